@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`cli`] | the commands |
 //! | [`config`], [`node`] | `waybill node` and `waybill connector`: one process of an organisation from its configuration file |
-//! | [`setup`], [`joining`] | a node's directory, as `waybill init` and `waybill join` make it; both sides of an invitation |
+//! | [`setup`], [`joining`] | a node's directory, as `waybill init`, `join`, `secure` and `install` make it; both sides of an invitation |
 //! | [`backup`] | `waybill backup` and `waybill restore`, and how the network lets a successor in |
 //! | [`dev`] | `waybill dev`: a network of four organisations in one process |
 //! | [`credentials`] | keys and certificates: an organisation's offline root, its nodes' keys, and reloading them |
@@ -22,4 +22,5 @@ pub mod dev;
 pub mod joining;
 pub mod logging;
 pub mod node;
+mod renewal;
 pub mod setup;

@@ -9,14 +9,16 @@
 //! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers
 //! serves reads alone.
 
-use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig, reload_folders, reload_trust};
+use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig, TlsConfig};
 use crate::credentials::Root;
 use crate::credentials::certificates::Certificates;
 use crate::credentials::renewal::Current;
+use crate::renewal::Configured;
+use crate::setup::administrator;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use waybill_admin::web::WebListener;
 use waybill_admin::{http, remote, web};
 use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
@@ -31,7 +33,11 @@ use waybill_schemas::SchemaListener;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, TcpListener};
 
+pub use crate::renewal::Renewal;
 pub use waybill_consensus::node::Stop;
+
+/// How long clients are kept waiting for a new administrator, who can be created only while most of the organisation's nodes run.
+const ADMINISTRATOR_WAIT: Duration = Duration::from_secs(10);
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -77,8 +83,8 @@ pub struct Parts {
 pub struct Listeners {
     /// The HTTP port.
     pub http: Vec<TcpListener>,
-    /// The names under which browsers may ask there, in lower case.
-    pub http_hosts: Vec<String>,
+    /// Who may ask there.
+    pub http_access: http::Access,
     /// The web page over HTTPS.
     pub web: Option<WebListener>,
     /// The sockets that accept no connections until the node is [open](Node::open).
@@ -106,16 +112,6 @@ pub struct Node {
     serving: Tasks,
 }
 
-/// What a node reads again from the files of its configuration.
-#[derive(Clone)]
-struct Configured {
-    file: PathBuf,
-    /// A separate connector has no clients.
-    is_connector: bool,
-    certificates: Arc<Certificates>,
-    folders: Folders,
-}
-
 impl Node {
     /// Starts a node from its parts. It answers operators at once, and clients when it is [open](Self::open).
     pub fn assemble(
@@ -123,13 +119,13 @@ impl Node {
     ) -> BoxFuture<'static, Result<Self, BrokerError>> {
         Box::pin(async move {
             let broker = Broker::start(broker).await?;
-            let (serving, Listeners { http, http_hosts, web, clients }) = (broker.tasks(), listeners);
+            let (serving, Listeners { http, http_access, web, clients }) = (broker.tasks(), listeners);
             if let Some(trust) = trust {
                 broker.logins.replace_trust(Arc::new(trust));
             }
             // Serve health checks before the node has joined. `/readyz` reports that it has not.
             for socket in http {
-                http::serve(broker.clone(), metrics.clone(), socket, http_hosts.clone(), &serving);
+                http::serve(broker.clone(), metrics.clone(), socket, http_access.clone(), &serving);
             }
             if let Some(listener) = web {
                 web::serve(broker.clone(), listener, &serving);
@@ -146,7 +142,8 @@ impl Node {
         let listeners = bind_for_clients(config, prepared.tls.as_ref()).await?;
         let settings = config.settings(listeners.clients.kafka.iter().map(|bound| bound.listener().clone()).collect());
         let page = config.web.listener.as_ref().filter(|_| listeners.web.is_some());
-        let node = Self::start_process(&config.process, prepared, settings, (listeners, Some(trust)), metrics).await?;
+        let for_clients = (listeners, Some(trust), config.tls.as_ref());
+        let node = Self::start_process(&config.process, prepared, settings, for_clients, metrics).await?;
         if let Some(address) = page {
             node.serving.span().in_scope(|| tracing::info!(%address, "the web page is served over HTTPS"));
         }
@@ -165,7 +162,7 @@ impl Node {
         config: &ProcessConfig,
         prepared: Prepared,
         settings: Settings,
-        (mut listeners, trust): (Listeners, Option<Trust>),
+        (mut listeners, trust, tls_config): (Listeners, Option<Trust>, Option<&TlsConfig>),
         metrics: PrometheusHandle,
     ) -> Result<Self, NodeError> {
         let Prepared { identity, agreement, roster, directory, tls, ports, warnings, .. } = prepared;
@@ -174,7 +171,10 @@ impl Node {
         }
         let identity = Arc::new(identity);
         listeners.http = vec![bind("http.listener", &config.http_listener).await?];
-        listeners.http_hosts = [&config.web_hosts[..], &[config.http_listener.host.to_ascii_lowercase()]].concat();
+        listeners.http_access = http::Access {
+            hosts: [&config.web_hosts[..], &[config.http_listener.host.to_ascii_lowercase()]].concat(),
+            token: config.token()?.as_deref().map(http::Token::new),
+        };
         let peer_listener = match ports.peer {
             true => Some(bind("peer.listener", &config.peer_listener).await?),
             false => None,
@@ -205,7 +205,7 @@ impl Node {
             consensus,
             identity.clone(),
             directory,
-            tls,
+            (tls, matches!(tls_config, Some(TlsConfig::Issuer(_)))),
         ));
 
         let removal = crate::backup::Removal::new(&agreement, &config.data_dir);
@@ -217,10 +217,17 @@ impl Node {
         let folders = Folders::start(broker, &config.folders, serving);
         crate::joining::start(config, &agreement, (broker.clone(), identity), serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
-        Ok(Node {
-            configured: Some(Configured { file: config.file.clone(), is_connector, certificates, folders }),
-            ..node
-        })
+        let configured = Configured {
+            file: config.file.clone(),
+            is_connector,
+            keys: config.keys.clone(),
+            listener_files: tls_config.map(TlsConfig::files).unwrap_or_default(),
+            certificates,
+            folders,
+        };
+        let node = Node { configured: Some(configured), ..node };
+        node.serving.restarting("certificate-files", node.renewal(), Renewal::follow_files);
+        Ok(node)
     }
 
     /// The node's broker.
@@ -236,6 +243,11 @@ impl Node {
     /// Waits until the node can serve reads, and lets Kafka clients in, if it has listeners for them.
     pub async fn open(&mut self) {
         self.broker.health.serves_reads().await;
+        if let Some(configured) = self.configured.as_ref().filter(|configured| !configured.is_connector)
+            && let Some(creating) = administrator::create(&configured.file, self.broker.clone())
+        {
+            let _ = tokio::time::timeout(ADMINISTRATOR_WAIT, self.serving.job("administrator", creating)).await;
+        }
         let ClientListeners { kafka, s3, schemas } = std::mem::take(&mut self.clients);
         let _entered = self.serving.span().enter();
         if let Some(listener) = s3 {
@@ -263,29 +275,6 @@ impl Node {
     pub async fn shutdown(self) {
         self.close().await;
         self.broker.shutdown().await;
-    }
-}
-
-/// Reloads the keys and certificates that an operator has renewed, and the sources and sinks.
-pub struct Renewal {
-    configured: Option<Configured>,
-    broker: Arc<Broker>,
-}
-
-impl Renewal {
-    /// Reloads the certificates and the provider's keys, and generates a new key for group names if the old key's file was deleted.
-    pub fn start(&self) {
-        if let Some(Configured { file, is_connector, certificates, folders }) = &self.configured {
-            certificates.reload();
-            if !is_connector {
-                reload_trust(file, &self.broker.logins);
-            }
-            reload_folders(file, *is_connector, &self.broker, folders);
-        }
-        self.broker.logins.refresh_keys();
-        let broker = self.broker.clone();
-        // In the background, since the organisation's other nodes may be down.
-        self.broker.tasks().job("group-key", async move { broker.renew_group_key().await });
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::partners::{Unanswered, unanswered};
 use serde::{Deserialize, Serialize};
 use waybill_broker::broker::Broker;
+use waybill_broker::settings::Weakness;
 use waybill_node::health::{self, Kind, Peer};
 use waybill_node::joining::{Issued, Pending, Usage};
 use waybill_node::registry::forwarding;
@@ -63,6 +64,9 @@ pub struct Status {
     /// This node's last backup.
     #[serde(default)]
     pub last_backup: Option<LastBackup>,
+    /// What is unsafe about its configuration.
+    #[serde(default, rename = "unsafe")]
+    pub weaknesses: Vec<Weakness>,
 }
 
 /// A finished backup.
@@ -184,7 +188,7 @@ impl Status {
     /// Its route on the HTTP port.
     pub const PATH: &str = "/v1/status";
 
-    /// Reads only memory.
+    /// Reads only memory, so it has no weaknesses.
     pub(crate) fn of(broker: &Broker) -> Self {
         let (ledgers, health) = (&broker.ledgers, broker.health.check());
         let (node, system, roster) = (&ledgers.consensus, ledgers.system(), ledgers.consensus.roster());
@@ -242,6 +246,7 @@ impl Status {
                 age_s: ledgers.now_ms().saturating_sub(last.time_ms) / 1000,
                 destination: plain(&last.destination),
             }),
+            weaknesses: Vec::new(),
             problems: health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem).collect(),
         }
     }

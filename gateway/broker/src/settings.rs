@@ -5,6 +5,8 @@ use crate::audit;
 use crate::leaders::Policy;
 use crate::observe::{detector, events};
 use crate::security::LoginSettings;
+use serde::{Deserialize, Serialize};
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::METADATA_LOG_BYTES;
@@ -81,6 +83,25 @@ pub struct Settings {
     pub keeps_erased: Option<String>,
     /// The configuration and the files that it names, for backups. Empty for a node that has no such file.
     pub own_files: Vec<OwnFile>,
+    /// Finds what is unsafe about the configuration and its files. `None` for a node that has no such file.
+    pub review: Option<Arc<dyn Review>>,
+}
+
+/// A configuration that can be asked what is unsafe about it.
+pub trait Review: Debug + Send + Sync {
+    /// Looks at files, so the answer follows their changes.
+    fn weaknesses(&self) -> Vec<Weakness>;
+}
+
+/// Something that is unsafe in production, although the node works.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Weakness {
+    /// Its name, for programs.
+    pub kind: String,
+    /// What is unsafe.
+    pub text: String,
+    /// What to do about it.
+    pub remedy: String,
 }
 
 impl Settings {
@@ -118,6 +139,7 @@ impl Settings {
             payloads: waybill_connector::Options::default(),
             keeps_erased: None,
             own_files: Vec::new(),
+            review: None,
         }
     }
 }

@@ -84,6 +84,11 @@ pub enum BackupError {
 }
 
 impl BackupFiles {
+    /// Whether a folder has a finished backup.
+    pub fn are_in(folder: &std::path::Path) -> bool {
+        folder.join(INDEX).exists()
+    }
+
     /// A path, or the address of a bucket whose credentials are in the environment.
     pub fn new(address: &str) -> Result<Self, BackupError> {
         Ok(Destination::new(address, &|name| std::env::var(name).ok()).map(BackupFiles)?)

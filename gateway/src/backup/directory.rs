@@ -4,11 +4,10 @@ use super::Failure;
 use super::restore::Restore;
 use super::source::Source;
 use crate::config::Ports;
-use crate::config::{
-    ConnectorConfig, KEY_COMMAND, NodeConfig, Prepared, ProcessConfig, names_key_file, setting_in, with_settings,
-};
+use crate::config::{ConnectorConfig, KEY_COMMAND, NodeConfig, Prepared, ProcessConfig, setting_in, with_settings};
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
-use crate::setup::{free_number, key_command};
+use crate::setup::service::Service;
+use crate::setup::{NodeDir, free_number, key_command};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,9 +24,6 @@ use waybill_storage::text_file;
 use waybill_transport::TcpListener;
 use waybill_transport::{Port, Route};
 use waybill_types::NodeEntry;
-
-/// Where the files go that the configuration names.
-const NAMED_FILES: &str = "files";
 
 pub(super) struct Directory {
     /// `node.toml` or `connector.toml`.
@@ -62,25 +58,20 @@ impl Directory {
             wanted.insert(KEY_COMMAND.to_owned(), command.clone());
             fs::create_dir_all(dir).map_err(failed(dir))?;
             for (setting, content) in files {
-                let place = format!("{NAMED_FILES}/{}", setting.replace('/', "-"));
-                fs::create_dir_all(dir.join(NAMED_FILES)).map_err(failed(dir))?;
-                let path = dir.join(&place);
-                let written = match names_key_file(&setting) {
-                    true => key_file::write(&path, &content),
-                    false => files::replace(&path, &content, Readers::Owner),
-                };
-                written.map_err(failed(&path))?;
+                let place = restore.dir.keep_file(&setting, &content)?;
                 wanted.insert(setting, place);
             }
             let listening = &restore.listening;
             let ports = [
                 ("peer.listener", listening.peer_listener()),
-                ("listeners", listening.kafka_port.map(|port| format!("PLAINTEXT://127.0.0.1:{port}"))),
                 ("http.listener", listening.http_port.map(|port| format!("127.0.0.1:{port}"))),
             ];
             wanted.extend(ports.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+            if let Some(port) = listening.kafka_port {
+                wanted.extend(listeners_with_port(&text, port));
+            }
             let text = with_settings(&text, &wanted, is_added);
-            files::replace(&file, text.as_bytes(), Readers::All).map_err(failed(&file))?;
+            files::replace(&file, text.as_bytes(), Readers::Owner).map_err(failed(&file))?;
         }
         Self::of(file)
     }
@@ -121,7 +112,11 @@ impl Directory {
     /// The command that runs it.
     pub fn command(&self) -> String {
         let kind = if matches!(self.config, Config::Node(_)) { "node" } else { "connector" };
-        format!("waybill {kind} --config {}", self.file.display())
+        let dir = NodeDir::new(self.file.parent().unwrap_or(Path::new("")));
+        match Service::of(&dir).filter(|_| kind == "node") {
+            Some(_) => format!("waybill install --dir {dir}"),
+            None => format!("waybill {kind} --config {}", self.file.display()),
+        }
     }
 
     /// Marks it as being restored from this backup, or finds that it is. Any other keys or data are refused.
@@ -230,6 +225,18 @@ impl Directory {
     pub fn parts_alone(&self) -> Result<NodeParts, Failure> {
         Ok(self.parts(self.load()?, Port::new(None, Route::Direct)))
     }
+}
+
+/// A secured node stays so, with another port for its first listener. Any other gets a plain one on loopback.
+fn listeners_with_port(backed_up: &str, port: u16) -> Vec<(String, String)> {
+    let values = ["listeners", "advertised.listeners"].map(|setting| Some((setting, setting_in(backed_up, setting)?)));
+    let moved = values.iter().flatten().filter_map(|(setting, value)| {
+        let (first, rest) = value.split_at(value.find(',').unwrap_or(value.len()));
+        let (place, _) = first.rsplit_once(':').filter(|_| first.trim().starts_with("SASL_SSL:"))?;
+        Some(((*setting).to_owned(), format!("{place}:{port}{rest}")))
+    });
+    let moved: Vec<_> = moved.collect();
+    if moved.is_empty() { vec![("listeners".into(), format!("PLAINTEXT://127.0.0.1:{port}"))] } else { moved }
 }
 
 /// The operator's command, and never the backup's: whoever had broken into the lost node could run it where the root is.

@@ -10,7 +10,7 @@ use crate::setup::NodeDir;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::HOST;
+use hyper::header::{AUTHORIZATION, HOST};
 use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Request, Response, StatusCode};
 use serde::Serialize;
@@ -41,8 +41,8 @@ pub(super) enum Preferred {
 
 /// Where a command asks. It displays as an address.
 pub(super) enum Target {
-    /// A node's HTTP port.
-    Port(String),
+    /// A node's HTTP port, and its token if it has one.
+    Port(String, Option<String>),
     /// A Kafka listener, after a login.
     User(Remote),
 }
@@ -50,7 +50,7 @@ pub(super) enum Target {
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Target::Port(address) => f.write_str(address),
+            Target::Port(address, _) => f.write_str(address),
             Target::User(remote) => f.write_str(&remote.server()),
         }
     }
@@ -68,11 +68,15 @@ impl NodeArguments {
             return self.login.load(self.dir.as_deref()).map(Target::User);
         }
         if let Some(node) = &self.node {
-            return Ok(Target::Port(node.clone()));
+            let config = self.dir.as_deref().and_then(|dir| NodeDir::new(dir).load().ok());
+            return Ok(Target::Port(node.clone(), config.map_or(Ok(None), |config| config.process.token())?));
         }
         if let Some(dir) = self.found_dir()? {
             return match dir.connector_config() {
-                Some(path) => Ok(Target::Port(http_address(&ConnectorConfig::load(&path)?.process))),
+                Some(path) => {
+                    let process = ConnectorConfig::load(&path)?.process;
+                    Ok(Target::Port(http_address(&process), process.token()?))
+                }
                 None => Ok(self.configured()?.1),
             };
         }
@@ -85,7 +89,7 @@ impl NodeArguments {
         let all = endpoints.organisations;
         let chosen = all.iter().find(fits).or(all.first());
         chosen
-            .map(|endpoint| Target::Port(endpoint.http.to_string()))
+            .map(|endpoint| Target::Port(endpoint.http.to_string(), None))
             .ok_or_else(|| CliError::usage("no organisation is running"))
     }
 
@@ -106,7 +110,8 @@ impl NodeArguments {
             .ok_or_else(|| CliError::usage("name the node's directory with --dir"))?
             .load()?;
         let address = self.node.clone().unwrap_or_else(|| http_address(&config.process));
-        Ok((config, Target::Port(address)))
+        let token = config.process.token()?;
+        Ok((config, Target::Port(address, token)))
     }
 
     /// The directory of the node that is asked. `None` for one that is named by its address, or is of `waybill dev`.
@@ -239,9 +244,9 @@ impl Stream {
 
 async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result<Stream, CliError> {
     let (status, body) = match target {
-        Target::Port(address) => {
-            ask_port(address, method, path, body).await.map(|it| (it.status(), Source::Port(it.into_body())))?
-        }
+        Target::Port(address, token) => ask_port((address, token.as_deref()), method, path, body)
+            .await
+            .map(|it| (it.status(), Source::Port(it.into_body())))?,
         Target::User(login) => {
             // A connection belongs to a runtime, and some commands have one for each request.
             let mut remote = login.another();
@@ -255,16 +260,21 @@ async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result
 
 /// Commands may carry a password, and are executed because they come from this machine. So they go through no proxy, and follow no
 /// redirection.
-async fn ask_port(address: &str, method: Method, path: &str, body: Bytes) -> Result<Response<Incoming>, AskError> {
+async fn ask_port(
+    (address, token): (&str, Option<&str>),
+    method: Method,
+    path: &str,
+    body: Bytes,
+) -> Result<Response<Incoming>, AskError> {
     let path = PathAndQuery::try_from(path).map_err(|error| AskError::InvalidPath(path.to_owned(), error))?;
-    let asked = request(address, method, path, body);
+    let asked = request((address, token), method, path, body);
     let answered = tokio::time::timeout(TIMEOUT, asked).await.unwrap_or_else(|_| Err("no answer in time".into()));
     answered.map_err(|cause| AskError::Unreachable(address.to_owned(), cause.to_string()))
 }
 
 /// Sends one request to a node's HTTP port, on a connection of its own and without a time limit.
 pub async fn request(
-    address: &str,
+    (address, token): (&str, Option<&str>),
     method: Method,
     path: PathAndQuery,
     body: Bytes,
@@ -274,6 +284,7 @@ pub async fn request(
     let (mut sender, connection) = client::over(stream).await?;
     // It ends with the response.
     Tasks::default().job("command-connection", connection);
-    let request = Request::builder().method(method).uri(path).header(HOST, address).body(Full::new(body))?;
-    Ok(sender.send_request(request).await?)
+    let request = Request::builder().method(method).uri(path).header(HOST, address);
+    let request = token.iter().fold(request, |request, token| request.header(AUTHORIZATION, format!("Bearer {token}")));
+    Ok(sender.send_request(request.body(Full::new(body))?).await?)
 }

@@ -3,8 +3,8 @@
 use super::node::{Kind, NodeCommand};
 use super::{
     CliError, Output, access, alerts, apply, approve, audit, backup, config, contract, delivery, dev, feed, file, find,
-    fork, hold, init, invite, keys, manual, network, node, org, partner, password, payload, receipt, recover, s3,
-    statement, status,
+    fork, hold, init, install, invite, keys, manual, network, node, org, partner, password, payload, receipt, recover,
+    s3, secure, statement, status,
 };
 use clap::Parser;
 
@@ -29,6 +29,15 @@ pub(super) enum Command {
     Invite(invite::Arguments),
     /// Join a network with an invitation code.
     Join(init::JoinArguments),
+    /// Run a node as a systemd service, with TLS, an administrator and a daily backup.
+    ///
+    /// It does what `waybill secure` does, moves the node to /etc/waybill and /var/lib/waybill, starts it, and prints a client's
+    /// properties. Run it as root, while the node does not run in a terminal. It can be repeated.
+    Install(install::Arguments),
+    /// Make a node demand TLS and a login, and create its administrator.
+    ///
+    /// It changes node.toml, closes the listeners that need no login, and prints a client's properties. It can be repeated.
+    Secure(secure::Arguments),
     /// Show who is connected, what is pending, and what to do about it.
     Status(status::Arguments),
     /// Approve or decline a pending change to the network.
@@ -133,6 +142,8 @@ impl Command {
             Command::Init(arguments) => init::init(arguments, out),
             Command::Invite(arguments) => invite::run(arguments, out),
             Command::Join(arguments) => init::join(arguments, out),
+            Command::Install(arguments) => install::run(arguments, out),
+            Command::Secure(arguments) => secure::run(arguments, out),
             Command::Status(arguments) => status::run(&arguments, out),
             Command::Approve(arguments) => approve::approve(arguments, out),
             Command::Role(arguments) => approve::role(arguments, out),

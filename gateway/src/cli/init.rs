@@ -4,12 +4,14 @@ use super::node::organisation;
 use super::output::{path, word};
 use super::{CliError, Output, runtime};
 use crate::joining::{Guest, Joined, Progress};
-use crate::setup::{Beginning, Listening, NodeDir, Ports};
+use crate::setup::service::Service;
+use crate::setup::{Beginning, Further, Listening, NodeDir, Ports, client_host};
 use serde_json::json;
 use std::io::Read;
 use std::path::PathBuf;
 use waybill_consensus::wall_ms;
 use waybill_identity::invitation::Code;
+use waybill_protocol::text::plain;
 use waybill_types::address::split_address;
 use waybill_types::network::Role;
 
@@ -41,6 +43,9 @@ pub(super) struct JoinArguments {
     dir: PathBuf,
     #[command(flatten)]
     listening: Listening,
+    /// For a further node of your organisation: the name under which your clients reach it. By default that in --address.
+    #[arg(long, value_name = "NAME", value_parser = client_host)]
+    host: Option<String>,
     /// Do not have the inviter try --address first, because the port is opened later.
     #[arg(long, requires = "address")]
     no_address_check: bool,
@@ -76,14 +81,14 @@ pub(super) fn init(
             "Its members will not see each other. Clients here name their topics in full, as in `partner.invoices`."
         );
     }
-    tell_next(&dir, listening.address.as_deref().unwrap_or_default(), &ports, out);
+    tell_next(&dir, listening.address.as_deref().unwrap_or_default(), &ports, None, out);
     say!(out, "Then invite a partner:\n  waybill invite NAME --dir {}", word(dir.path()));
     Ok(())
 }
 
 /// Joins with a code.
 pub(super) fn join(
-    JoinArguments { code, dir, listening, no_address_check }: JoinArguments,
+    JoinArguments { code, dir, listening, host, no_address_check }: JoinArguments,
     out: &Output,
 ) -> Result<(), CliError> {
     let mut text = code.concat();
@@ -93,7 +98,7 @@ pub(super) fn join(
     }
     let code = text.parse::<Code>().map_err(CliError::usage)?;
     super::keys::check_command()?;
-    let guest = Guest { code, dir: NodeDir::new(dir), listening, checks_address: !no_address_check };
+    let guest = Guest { code, dir: NodeDir::new(dir), listening, host, checks_address: !no_address_check };
     let mut told = Vec::new();
     let mut tell = |progress: Progress| {
         if !told.contains(&progress) {
@@ -104,7 +109,7 @@ pub(super) fn join(
         }
     };
     let joined = runtime()?.block_on(guest.join(&mut tell));
-    let Joined { agreement, node, ports } = joined?;
+    let Joined { agreement, node, ports, further } = joined?;
     let (org, roster) = (&node.org, agreement.roster());
     let place = if roster.role(org) == Some(Role::Core) { "in the core" } else { "a member" };
     let core: Vec<_> = roster.core().map(ToString::to_string).collect();
@@ -117,7 +122,24 @@ pub(super) fn join(
     if roster.nodes_of(org).len() == 2 {
         say!(out, "{org} has two nodes now, and needs both. With a third, any one may fail.");
     }
-    tell_next(&guest.dir, &node.peer_address, &ports, out);
+    match &further {
+        Some(Further { settings, notes, .. }) => {
+            out.fields(json!({ "inherited": settings }));
+            say!(out, "It has the inviter's settings: {}.", plain(&settings.join(", ")));
+            notes.iter().for_each(|note| say!(out, "{}", plain(note)));
+        }
+        None if roster.nodes_of(org).len() > 1 => {
+            say!(
+                out,
+                "The inviter has sent no settings: it runs an earlier release, or its log says why. Copy them by hand."
+            );
+        }
+        None => {}
+    }
+    tell_next(&guest.dir, &node.peer_address, &ports, further.as_ref(), out);
+    if let Some(found) = guest.dir.load().ok().and_then(|config| config.out_of_reach()) {
+        super::output::complain(&format!("warning: {}. On each node, {}", found.text, found.remedy));
+    }
     Ok(())
 }
 
@@ -137,7 +159,15 @@ fn tell_progress(progress: &Progress, out: &Output) {
     }
 }
 
-fn tell_next(dir: &NodeDir, address: &str, Ports { peer, kafka, http, .. }: &Ports, out: &Output) {
+fn tell_next(
+    dir: &NodeDir,
+    address: &str,
+    Ports { peer, kafka, http, .. }: &Ports,
+    further: Option<&Further>,
+    out: &Output,
+) {
+    let listeners = further.map_or(&[][..], |further| &further.listeners);
+    let kafka = listeners.first().map_or(*kafka, |listener| listener.bind.port);
     out.fields(json!({
         "dir": path(dir.path()),
         "config": path(&dir.config()),
@@ -150,7 +180,11 @@ fn tell_next(dir: &NodeDir, address: &str, Ports { peer, kafka, http, .. }: &Por
         Some(peer) => say!(out, "\n  other nodes    {address}, listening on {peer}"),
         None => say!(out, "\n  other nodes    no open port: this node dials out, through HTTPS_PROXY if that is set"),
     }
-    say!(out, "  Kafka clients  127.0.0.1:{kafka}\n  web page       http://127.0.0.1:{http}/\n");
+    let servers: Vec<_> = listeners.iter().map(|listener| listener.advertised.to_string()).collect();
+    let servers = if servers.is_empty() { format!("127.0.0.1:{kafka}") } else { servers.join(", ") };
+    let page = further.and_then(|further| further.page.as_ref());
+    let page = page.map_or_else(|| format!("http://127.0.0.1:{http}/"), |page| format!("https://{page}/"));
+    say!(out, "  Kafka clients  {servers}\n  web page       {page}\n");
     if dir.root().exists() {
         say!(
             out,
@@ -159,5 +193,10 @@ fn tell_next(dir: &NodeDir, address: &str, Ports { peer, kafka, http, .. }: &Por
             dir.root().display()
         );
     }
-    say!(out, "Start the node:\n  waybill node --config {}", word(&dir.config()));
+    // Root would leave files there that the service cannot write.
+    if Service::of(dir).is_none() {
+        say!(out, "Start the node:\n  waybill node --config {}", word(&dir.config()));
+    }
+    say!(out, "For production, make it a service with TLS, logins and a backup:");
+    say!(out, "  sudo waybill install --dir {} --backup DEST", word(dir.path()));
 }

@@ -2,15 +2,13 @@
 
 use super::output;
 use super::{CliError, DirArgument, Output};
-use crate::config::{KEY_COMMAND, KeyFiles, with_settings};
+use crate::config::{self, KEY_COMMAND, KeyFiles, with_settings};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{env, fs, io};
+use std::{env, io};
 use waybill_identity::key_file::{self, Conversion, KeyCommand, ROOT_VARIABLE, TIMEOUT_MS_DEFAULT, VARIABLE};
-use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
 
 #[derive(Debug, clap::Subcommand)]
@@ -124,17 +122,13 @@ fn convert(
 /// The file keeps its owner, its permissions and its comments.
 fn set_command(config: &Path, line: &str, out: &Output) -> Result<(), CliError> {
     let rewrite = || {
-        let config = fs::canonicalize(config)?;
-        let (text, before) = (text_file::read(&config)?, config.metadata()?);
+        let text = text_file::read(config)?;
         let wanted = BTreeMap::from([(KEY_COMMAND.to_owned(), line.to_owned())]);
         let changed = with_settings(&text, &wanted, |_| !line.is_empty());
         if changed == text {
             return Ok(false);
         }
-        files::replace_checked(&config, changed.as_bytes(), Readers::Owner, |new, _| {
-            fchown(new, Some(before.uid()), Some(before.gid()))?;
-            new.set_permissions(before.permissions())
-        })?;
+        config::rewrite(config, &changed, 0o777)?;
         Ok::<_, io::Error>(true)
     };
     let remedy = format!("The keys are converted: set {KEY_COMMAND} there yourself");

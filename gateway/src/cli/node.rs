@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use waybill_admin::telemetry;
 use waybill_broker::broker::BrokerError;
+use waybill_broker::settings::Review;
 use waybill_consensus::node as consensus;
 use waybill_consensus::node::Stop;
 use waybill_identity::key_file;
@@ -190,12 +191,17 @@ fn tell_systemd(what: &[sd_notify::NotifyState<'_>]) {
 /// Reports problems in a configuration and in the files that it names.
 pub(super) fn check(kind: Kind, config: &Path, out: &Output) -> Result<(), CliError> {
     let (what, checked) = match kind {
-        Kind::Node => ("node", NodeConfig::load(config).and_then(|config| Ok((config.prepare()?, config.process)))),
+        Kind::Node => {
+            let checked = |config: NodeConfig| Ok((config.prepare()?, config.weaknesses(), config.process));
+            ("node", NodeConfig::load(config).and_then(checked))
+        }
         Kind::Connector => {
-            ("connector", ConnectorConfig::load(config).and_then(|config| Ok((config.prepare()?, config.process))))
+            let checked =
+                |config: ConnectorConfig| Ok((config.prepare()?, config.process.weaknesses(), config.process));
+            ("connector", ConnectorConfig::load(config).and_then(checked))
         }
     };
-    let (prepared, process) = checked.map_err(|mistakes| CliError::Misconfigured(mistakes.to_string()))?;
+    let (prepared, weaknesses, process) = checked.map_err(|mistakes| CliError::Misconfigured(mistakes.to_string()))?;
     let (node, org, network) = (prepared.identity.node.0, prepared.identity.org.as_str(), &prepared.genesis.name);
     out.fields(json!({ "process": what, "node": node, "organisation": org, "network": network, "warnings": [] }));
     for warning in prepared.warnings.iter().chain(&process.doubts(&prepared)) {
@@ -203,6 +209,7 @@ pub(super) fn check(kind: Kind, config: &Path, out: &Output) -> Result<(), CliEr
         out.push("warnings", warning.to_string().into());
     }
     say!(out, "{what} {node} of {org} in network {network}");
+    super::secure::report(&weaknesses, out);
     Ok(())
 }
 

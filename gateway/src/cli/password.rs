@@ -1,6 +1,7 @@
 //! `waybill password`, and how commands ask for one.
 
 use super::{CliError, NodeArguments, Output, runtime};
+use crate::setup::administrator::Login;
 use console::Term;
 use serde_json::json;
 use std::io::{IsTerminal, stdin};
@@ -26,6 +27,10 @@ pub(super) fn run(Arguments { user, delete, node }: Arguments, out: &Output) -> 
     let (question, runtime) = (SetPassword { user: user.to_owned(), password }, runtime()?);
     let mut remote = runtime.block_on(node.connect())?;
     runtime.block_on(remote.ask(&question))?;
+    // Commands on this machine log in with the administrator's file.
+    if let (Ok(Some(dir)), Some(password)) = (node.found_dir(), question.password) {
+        dir.update_administrator(Some(Login { user: user.to_owned(), password }))?;
+    }
     out.fields(json!({ "user": user, "deleted": delete }));
     out.say(format_args!("{} {user}.", if delete { "Deleted the user" } else { "Set the password of" }))
 }

@@ -47,7 +47,7 @@ impl NodeArguments {
             return self.login.connect_for(purpose, self.dir.as_deref()).await;
         }
         let listeners = match &self.node {
-            Some(port) => get_json::<Status>(&Target::Port(port.clone()), Status::PATH).await?.listeners,
+            Some(port) => get_json::<Status>(&Target::Port(port.clone(), None), Status::PATH).await?.listeners,
             None => {
                 let all = Endpoints::load(&self.data_dir).map_err(CliError::usage)?.organisations;
                 all.iter().filter(|it| it.trades).take(1).map(|it| it.kafka.to_string()).collect()

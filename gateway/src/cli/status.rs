@@ -5,6 +5,7 @@ use super::output::word;
 use super::{CliError, NodeArguments, Output, runtime};
 use crate::credentials::NodeKeys;
 use crate::setup::NodeDir;
+use crate::setup::service::Service;
 use serde_json::json;
 use waybill_admin::partners::Unanswered;
 use waybill_admin::status::{Approval, Invited, Link, OutgoingName, PendingGrant, Request, Status};
@@ -49,7 +50,10 @@ fn of_dir(dir: &NodeDir, address: &str, asked: Result<Status, CliError>) -> Resu
     if let Some(reason) = Superseded::noted_in(&config.process.data_dir) {
         return Err(CliError::NodeDown(format!("node {id} of {org} must not run: {reason}")));
     }
-    let start = format!("Start it with: waybill node --config {}", word(&dir.config()));
+    let start = match Service::of(dir).filter(Service::is_set_up) {
+        Some(service) => format!("Start it with: systemctl start {}", service.unit()),
+        None => format!("Start it with: waybill node --config {}", word(&dir.config())),
+    };
     match asked {
         Ok(status) if status.node == id.0 && status.organisation == org.as_str() => Ok(status),
         Ok(Status { node, organisation, .. }) => Err(CliError::NodeDown(format!(
@@ -88,7 +92,8 @@ impl Report {
             None => "no longer part",
         };
         let (ready, clients) = (if status.ready { "ready" } else { "NOT READY" }, status.listeners.join(", "));
-        let page = if let Target::Port(port) = address { format!(" Web page: http://{port}/") } else { String::new() };
+        let page =
+            if let Target::Port(port, None) = address { format!(" Web page: http://{port}/") } else { String::new() };
         let is_removed = status.problems.iter().any(|problem| problem.kind == "removed");
         let standing = match is_removed {
             true => format!("{we} has been REMOVED from the network {network}, and this node runs on alone."),
@@ -109,6 +114,7 @@ impl Report {
         }
         report.section("Problems", shortened(status.problems.iter().map(|problem| problem.text.clone()).collect()));
         report.section("Safety", safety(status, flags));
+        report.section("Unsafe for production", super::secure::describe(&status.weaknesses));
         let (ours, others): (Vec<_>, Vec<_>) = status.approvals.iter().partition(|approval| approval.needs_us);
         let (to_us, from_us): (Vec<_>, Vec<_>) = status.requests.iter().partition(|request| request.owner == *we);
         let mut for_us: Vec<_> = ours.into_iter().map(|it| approval(it, flags)).collect();
@@ -288,7 +294,7 @@ mod tests {
             invitations: (0..100).map(invited).collect(),
             ..Status::default()
         };
-        let Report(text) = Report::of(&status, &Target::Port("127.0.0.1:9096".into()), "");
+        let Report(text) = Report::of(&status, &Target::Port("127.0.0.1:9096".into(), None), "");
         assert!(text.lines().count() < 22 && !text.contains("Problems"), "{text}");
         for expected in [
             "notary  node 3       core    NOT CONNECTED: the port is closed",

@@ -73,6 +73,7 @@ impl ConnectorConfig {
         settings.payloads.store = self.process.payload_store.clone();
         settings.keeps_erased = self.process.keeps_erased.clone();
         settings.own_files = self.process.own_files("connector.toml");
+        settings.review = Some(std::sync::Arc::new(self.process.clone()));
         settings.cleaner_backoff = self.process.cleaner_backoff;
         settings.ledger_retention = self.process.ledger_retention;
         settings.evidence_retention = self.process.evidence_retention;

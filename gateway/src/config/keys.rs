@@ -1,6 +1,7 @@
 //! `key.command`, and the files with keys that a configuration names.
 
 use super::process::ProcessConfig;
+use super::tls::{ISSUER, KEY, KEYSTORE};
 use super::values::{Mistakes, Values, number};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ pub const KEY_COMMAND: &str = "key.command";
 
 /// Whether a setting names a file that is read through [`key_file`], and so may be encrypted.
 pub fn names_key_file(setting: &str) -> bool {
-    setting.ends_with("ssl.keystore.location") || setting.ends_with(".secret.file")
+    setting.ends_with(KEYSTORE) || [KEY, ISSUER].contains(&setting) || setting.ends_with(".secret.file")
 }
 
 /// Gives the process its command, so it comes before any setting whose file may be encrypted.
@@ -62,7 +63,7 @@ impl KeyFiles {
             let failed = |error| Mistakes::one(config, None, format!("{}: {error}", dir.display()));
             files.extend(key_file::keys_in(&dir).map_err(failed)?);
         }
-        files.extend(path("ssl.keystore.location", ""));
+        files.extend([KEYSTORE, KEY, ISSUER].into_iter().filter_map(|setting| path(setting, "")));
         files.extend(singles.iter().filter_map(|setting| path(setting, "")));
         files.sort();
         files.dedup();

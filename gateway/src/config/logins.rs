@@ -2,10 +2,10 @@
 
 use super::values::{Mistakes, Values, flag, list, number};
 use super::{ClientListener, NodeConfig, WEEK_MS};
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use waybill_broker::security::certificates::{self, ClientAuth, Trust};
+use waybill_broker::security::is_loopback;
 use waybill_broker::security::oidc::http::{self, Http};
 use waybill_broker::security::oidc::{self, KeySettings, KeySource};
 use waybill_broker::security::{LoginSettings, Mechanism, keystore};
@@ -152,6 +152,12 @@ impl NodeConfig {
         self.certificates.load().map_err(|(setting, what)| self.process.wrong(setting, what))
     }
 
+    /// Whether each client of a listener must show who it is.
+    pub fn needs_login(&self, listener: &ClientListener) -> bool {
+        let protocol = listener.protocol;
+        protocol.uses_sasl() || protocol.uses_tls() && self.certificates.on_ssl == ClientAuth::Required
+    }
+
     /// What leaves a listener more open than it looks, or keeps all tokens out.
     pub(super) fn login_warnings(&self, trust: &Trust) -> Vec<String> {
         let (process, certificates, mut warnings) = (&self.process, &self.certificates, Vec::new());
@@ -163,13 +169,7 @@ impl NodeConfig {
         if lacks(SecurityProtocol::SaslSsl) {
             warnings.extend(process.without_effect(&[ON_SASL_SSL], "no listener is SASL_SSL"));
         }
-        let is_open = |it: &&ClientListener| {
-            let is_loopback =
-                it.bind.host == "localhost" || it.bind.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-            let needs_login =
-                it.protocol.uses_sasl() || it.protocol.uses_tls() && certificates.on_ssl == ClientAuth::Required;
-            !is_loopback && !needs_login
-        };
+        let is_open = |it: &&ClientListener| !is_loopback(&it.bind.host) && !self.needs_login(it);
         if self.permissions.super_users.iter().any(|user| user == "User:ANONYMOUS")
             && let Some(ClientListener { protocol, bind, .. }) = self.listeners.iter().find(is_open)
         {

@@ -16,6 +16,7 @@ mod events;
 mod example;
 mod folders;
 mod groups;
+mod inheritance;
 mod kafka;
 mod keys;
 mod logins;
@@ -28,28 +29,32 @@ mod reference;
 mod reload;
 mod s3;
 mod schemas;
+mod tls;
 mod values;
 mod variables;
+mod weaknesses;
 mod web;
 
 pub use connector::ConnectorConfig;
 pub use example::{Described, Example};
+pub use inheritance::{Heritage, Inherited};
 pub use keys::{KEY_COMMAND, KeyFiles, names_key_file};
-pub use moving::{setting_in, with_settings};
+pub use moving::{NamedPath, Purpose, named_paths, rewrite, setting_in, with_settings};
 pub use ports::Ports;
-pub use process::{Prepared, ProcessConfig};
-pub use reload::{reload_folders, reload_trust};
+pub use process::{Prepared, ProcessConfig, TOKEN_FILE};
+pub use reload::{reload_folders, reload_trust, reload_trust_files};
 pub use s3::S3Config;
 pub use schemas::SchemasConfig;
+pub use tls::{ISSUER, KEY, KEYSTORE, TlsConfig};
 pub use values::{Mistake, Mistakes};
+pub use weaknesses::ADMINISTRATOR_FILES;
 pub use web::WebConfig;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use values::{Values, address, both, flag, list, number};
 use waybill_broker::access::Permissions;
-use waybill_broker::security::tls::TlsFiles;
 use waybill_broker::security::{LoginSettings, certificates};
 use waybill_broker::settings::Settings;
 use waybill_groups::group;
@@ -57,8 +62,10 @@ use waybill_ledger::state_machine::Ordering;
 use waybill_node::listener::{Address, Listener, SecurityProtocol};
 use waybill_node::names::PlainNames;
 use waybill_node::policy::reachability::lacks_address;
+use waybill_types::address::{split_address, to_dial};
 use waybill_types::{NodeId, OrgId};
 
+const DEFAULT_LISTENERS: &str = "PLAINTEXT://127.0.0.1:9092";
 const WEEK_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 /// A node's configuration, as it was written.
@@ -76,7 +83,8 @@ pub struct NodeConfig {
     pub s3: S3Config,
     /// Schemas that travel with records.
     pub schemas: SchemasConfig,
-    keystore: Option<PathBuf>,
+    /// Where their certificate comes from.
+    pub tls: Option<TlsConfig>,
     logins: LoginSettings,
     certificates: certificates::Settings,
     num_partitions: i32,
@@ -86,7 +94,8 @@ pub struct NodeConfig {
     plain_names: PlainNames,
     inviter: Option<OrgId>,
     hides_members: bool,
-    permissions: Permissions,
+    /// Super users, and what is allowed without an ACL.
+    pub permissions: Permissions,
     connections_max: usize,
     queued_requests_bytes_max: usize,
     connection_idle_max: Duration,
@@ -108,6 +117,14 @@ pub struct ClientListener {
 }
 
 impl ClientListener {
+    /// The values of `listeners` and `advertised.listeners` that give these.
+    pub fn to_settings(listeners: &[Self]) -> [(String, String); 2] {
+        let join = |address: fn(&Self) -> &Address| {
+            listeners.iter().map(|it| format!("{}://{}", it.protocol, address(it))).collect::<Vec<_>>().join(",")
+        };
+        [("listeners".into(), join(|it| &it.bind)), ("advertised.listeners".into(), join(|it| &it.advertised))]
+    }
+
     /// Whether one of these lets in whoever reaches this host, without a login.
     fn admit_everybody(listeners: &[Self], host: &str) -> bool {
         let mut plain = listeners.iter().filter(|it| it.protocol == SecurityProtocol::Plaintext);
@@ -121,7 +138,11 @@ impl NodeConfig {
         Self::read(&mut Values::load(file)?)
     }
 
-    #[cfg(test)]
+    /// Reads a text as if it were in that file, without the variables that override settings.
+    pub fn of_text(file: &Path, text: &str) -> Result<Self, Mistakes> {
+        Self::parse(file, text, |name| std::env::var(name).ok().filter(|_| !name.starts_with(variables::PREFIX)))
+    }
+
     fn parse(
         file: &Path,
         text: &str,
@@ -137,10 +158,10 @@ impl NodeConfig {
         let connector = values.read("connector.node", "0", |text| {
             number(text, 0..=i64::from(i32::MAX)).map(|id| u32::try_from(id).ok().filter(|id| *id > 0).map(NodeId))
         });
-        let keystore = values.read("ssl.keystore.location", "", |text| Ok((!text.is_empty()).then(|| dir.join(text))));
+        let tls = tls::read(values, &dir);
         let (logins, certificates) = (logins::read(values, &dir), logins::certificates(values, &dir));
-        let web = web::read(values, &dir, keystore == Some(None), logins.as_ref());
-        let listeners = values.read("listeners", "PLAINTEXT://127.0.0.1:9092", listeners);
+        let web = web::read(values, &dir, tls == Some(None), logins.as_ref());
+        let listeners = values.read("listeners", DEFAULT_LISTENERS, listeners);
         let advertised = values.read("advertised.listeners", "", |text| match text {
             "" => Ok(None),
             text => self::listeners(text).map(Some),
@@ -175,14 +196,14 @@ impl NodeConfig {
             let paired = pair(bound, advertised);
             paired.map_err(|(name, what)| values.mistaken(name, "listeners", what)).ok()
         });
-        if let (Some(None), Some(listeners)) = (&keystore, &listeners)
+        if let (Some(None), Some(listeners)) = (&tls, &listeners)
             && let Some(secured) = listeners.iter().find(|listener| listener.protocol.uses_tls())
         {
             let what = format!("is missing: a PEM file with the key and the certificates of {}", secured.protocol);
             values.mistaken("ssl.keystore.location", "listeners", what);
         }
-        let s3 = s3::read(values, keystore == Some(None), listeners.as_deref());
-        let schemas = schemas::read(values, &dir, keystore == Some(None), listeners.as_deref());
+        let s3 = s3::read(values, tls == Some(None), listeners.as_deref());
+        let schemas = schemas::read(values, &dir, tls == Some(None), listeners.as_deref());
         let origins = values.finish()?;
         let read = || {
             Some(NodeConfig {
@@ -192,7 +213,7 @@ impl NodeConfig {
                 web: web?,
                 s3: s3?,
                 schemas: schemas?,
-                keystore: keystore?,
+                tls: tls?,
                 logins: logins?,
                 certificates: certificates?,
                 num_partitions: i32::try_from(num_partitions?).ok()?,
@@ -223,11 +244,7 @@ impl NodeConfig {
     /// Loads the keys, genesis, certificates and connector that the configuration names, and checks that they belong
     /// together.
     pub fn prepare(&self) -> Result<Prepared, Mistakes> {
-        let mut clients: Vec<_> = self.listeners.iter().map(|listener| ("listeners", &listener.bind)).collect();
-        clients.extend(self.web.listener.iter().map(|address| ("web.listener", address)));
-        clients.extend(self.s3.listener.iter().map(|address| ("s3.listener", address)));
-        clients.extend(self.schemas.listener.iter().map(|address| ("schema.listener", address)));
-        let prepared = self.process.prepare(&clients).and_then(|prepared| {
+        let prepared = self.process.prepare(&self.client_ports()).and_then(|prepared| {
             if let Some(connector) = self.connector {
                 self.check_connector(connector, &prepared)
                     .map_err(|what| self.process.wrong("connector.node", what))?;
@@ -235,13 +252,22 @@ impl NodeConfig {
             folders::check_connector(&self.process, prepared.has_connector, self.connector)?;
             Ok(prepared)
         });
-        let files =
-            self.keystore.as_ref().map(|path| TlsFiles { certificate_chain: path.clone(), private_key: path.clone() });
-        let tls = files.map(|files| files.load()).transpose();
-        let tls = tls.map_err(|error| self.process.wrong("ssl.keystore.location", error));
-        let (prepared, (tls, trust)) = both(prepared, both(tls, self.trust()))?;
+        let (prepared, (tls, trust)) = both(prepared, both(self.keystore(), self.trust()))?;
         let warnings = [prepared.warnings.clone(), self.warnings(&prepared), self.login_warnings(&trust)].concat();
         Ok(Prepared { tls, warnings, ..prepared })
+    }
+
+    /// Fails if two of its listeners have one port. Unlike [`prepare`](Self::prepare), it reads no file.
+    pub fn check_own_ports(&self) -> Result<(), Mistakes> {
+        self.process.check_ports(&[self.client_ports(), self.process.listeners(None)].concat())
+    }
+
+    fn client_ports(&self) -> Vec<checks::Listening<'_>> {
+        let mut clients: Vec<_> = self.listeners.iter().map(|listener| ("listeners", &listener.bind)).collect();
+        clients.extend(self.web.listener.iter().map(|address| ("web.listener", address)));
+        clients.extend(self.s3.listener.iter().map(|address| ("s3.listener", address)));
+        clients.extend(self.schemas.listener.iter().map(|address| ("schema.listener", address)));
+        clients
     }
 
     /// Settings of the gateway that have no effect.
@@ -264,7 +290,10 @@ impl NodeConfig {
             && !self.schemas.uses_tls
             && !self.listeners.iter().any(|listener| listener.protocol.uses_tls())
         {
-            warnings.extend(process.without_effect(&["ssl.keystore.location"], "no listener is SSL or SASL_SSL"));
+            warnings.extend(process.without_effect(&[KEYSTORE, ISSUER], "no listener is SSL or SASL_SSL"));
+        }
+        if let Some(TlsConfig::Files(_)) = self.tls {
+            warnings.extend(process.without_effect(&[ISSUER], &format!("{KEYSTORE} is set")));
         }
         if !prepared.has_connector && self.connector.is_none() {
             let reason = "without a connector address or connector.node, this node is a witness and creates no topics";
@@ -319,6 +348,7 @@ impl NodeConfig {
             payloads,
             keeps_erased: self.process.keeps_erased.clone(),
             own_files: self.process.own_files("node.toml"),
+            review: Some(Arc::new(self.clone())),
             cleaner_backoff: self.process.cleaner_backoff,
             ledger_retention: self.process.ledger_retention,
             evidence_retention: self.process.evidence_retention,
@@ -347,6 +377,11 @@ impl NodeConfig {
             ..Settings::new(listeners)
         }
     }
+}
+
+/// The host in a node's address, which may be an internal one. `None` if the node has no address.
+pub fn host_of(address: &str) -> Option<&str> {
+    split_address(to_dial(address, true)?).ok().map(|(host, _)| host)
 }
 
 fn organisations(text: &str) -> Result<Vec<OrgId>, String> {

@@ -1,40 +1,124 @@
-//! What a backup needs to know of a configuration file: the files that it names, and how to make it name others.
+//! What backups and moves need to know of a configuration file: the paths that it names, and how to change its settings.
 
-use super::logins::KEYS_TOKEN;
+use super::logins::{KEYS_TOKEN, KEYS_URL};
 use super::values::flatten;
 use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
+use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
 use toml_edit::Document;
+use waybill_broker::security::oidc::http::file_path;
 use waybill_node::backup::OwnFile;
+use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
+
+/// A file or a folder that a setting names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedPath {
+    /// The setting.
+    pub setting: String,
+    /// As it is written, so perhaps relative to the configuration.
+    pub path: PathBuf,
+    /// What the node does with it.
+    pub purpose: Purpose,
+}
+
+/// What a node does with a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// Its keys, its root, its genesis or its data.
+    State,
+    /// It reads this small file.
+    File,
+    /// It shares this folder with other programs.
+    Folder,
+    /// It checks that something is mounted there.
+    Mount,
+}
+
+impl NamedPath {
+    /// The path in a setting's value. `None` if the setting has another meaning, or names a bucket or nothing.
+    pub fn of(setting: &str, value: &str) -> Option<Self> {
+        let named = |path, purpose| Some(NamedPath { setting: setting.to_owned(), path, purpose });
+        let ends_with = |ends: &[&str]| ends.iter().any(|end| setting.ends_with(end));
+        match setting {
+            KEYS_URL => named(file_path(value)?, Purpose::File),
+            _ if value.is_empty() || value.contains("://") => None,
+            "genesis" | "keys" | "root.dir" | "data.dir" => named(value.into(), Purpose::State),
+            _ if ends_with(&[".location", ".file"]) => named(value.into(), Purpose::File),
+            _ if ends_with(&[".path", ".dir", ".move.to"]) => named(value.into(), Purpose::Folder),
+            _ if ends_with(&[".mount"]) => named(value.into(), Purpose::Mount),
+            _ => None,
+        }
+    }
+
+    /// The value with which the setting names another path.
+    pub fn value_for(&self, path: &Path) -> String {
+        let scheme = if self.setting == KEYS_URL { "file:" } else { "" };
+        format!("{scheme}{}", path.display())
+    }
+}
+
+/// All paths that the text of a configuration names.
+pub fn named_paths(text: &str) -> Vec<NamedPath> {
+    settings(text).iter().filter_map(|(setting, (value, _))| NamedPath::of(setting, value.trim())).collect()
+}
 
 /// The configuration in `file` under this name, and what it names apart from keys and data.
 pub(super) fn own_files(file: &Path, name: &str, genesis: &Path) -> Vec<OwnFile> {
     let (dir, text) = (file.parent().unwrap_or(Path::new("")), text_file::read(file).unwrap_or_default());
-    // Something else keeps that token fresh. A restored node must go on reading it there, and not from a copy.
-    let names_file =
-        |setting: &str| (setting.ends_with(".location") || setting.ends_with(".file")) && setting != KEYS_TOKEN;
-    let named = settings(&text).into_iter().filter(|(setting, (value, _))| names_file(setting) && !value.is_empty());
-    let named = named.map(|(setting, (value, _))| OwnFile { name: setting, path: dir.join(value) });
+    // Something else keeps these fresh. A restored node must go on reading them there, and not from a copy.
+    let is_copied =
+        |named: &NamedPath| named.purpose == Purpose::File && ![KEYS_TOKEN, KEYS_URL].contains(&&*named.setting);
+    let named = named_paths(&text).into_iter().filter(is_copied);
+    let named = named.map(|named| OwnFile { name: named.setting, path: dir.join(named.path) });
     let own = [(name, file), ("genesis", genesis)].map(|(name, path)| OwnFile { name: name.into(), path: path.into() });
     own.into_iter().chain(named).collect()
 }
 
-/// The text with other values for these settings, which are strings. Comments and all else stay. One that the text does not have
-/// is added if `is_added` says so.
+/// The text with other values for these settings. Comments and all else stay. One that the text does not have is added if
+/// `is_added` says so.
 pub fn with_settings(text: &str, wanted: &BTreeMap<String, String>, is_added: impl Fn(&str) -> bool) -> String {
     let (given, mut text) = (settings(text), text.to_owned());
-    // JSON's escapes are TOML's too.
-    let quoted = |value: &str| serde_json::Value::from(value).to_string();
     let mut places: Vec<_> =
         wanted.iter().filter_map(|(name, value)| Some((given.get(name)?.1.clone(), value))).collect();
     places.sort_by_key(|(place, _)| std::cmp::Reverse(place.start));
-    places.into_iter().for_each(|(place, value)| text.replace_range(place, &quoted(value)));
+    places.into_iter().for_each(|(place, value)| text.replace_range(place, &literal(value)));
     for (name, value) in wanted.iter().filter(|(name, _)| !given.contains_key(*name) && is_added(name)) {
-        text.insert_str(0, &format!("{name} = {}\n", quoted(value)));
+        text = with_line(&text, name, &literal(value));
     }
     text
+}
+
+/// At the end, unless a table would swallow it there. A dotted key cannot stand beside a `[table]` of the same name, but a
+/// quoted one can.
+fn with_line(text: &str, name: &str, literal: &str) -> String {
+    let line_end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+    let plain = [format!("{text}{line_end}{name} = {literal}\n"), format!("{name} = {literal}\n{text}")];
+    let fitting = plain.into_iter().find(|text| settings(text).contains_key(name));
+    fitting.unwrap_or_else(|| format!("{} = {literal}\n{text}", quoted(name)))
+}
+
+fn literal(value: &str) -> String {
+    let is_bare = value.parse::<bool>().is_ok() || value.parse::<i64>().is_ok_and(|number| number.to_string() == value);
+    if is_bare { value.to_owned() } else { quoted(value) }
+}
+
+fn quoted(text: &str) -> String {
+    // JSON's escapes are TOML's too.
+    serde_json::Value::from(text).to_string()
+}
+
+/// Replaces a configuration file. It keeps its owner, and those of its permissions that are in `mask`.
+pub fn rewrite(file: &Path, text: &str, mask: u32) -> io::Result<()> {
+    let file = fs::canonicalize(file)?;
+    let before = file.metadata()?;
+    files::replace_checked(&file, text.as_bytes(), Readers::Owner, |new, _| {
+        fchown(new, Some(before.uid()), Some(before.gid()))?;
+        new.set_permissions(Permissions::from_mode(before.mode() & mask))
+    })
 }
 
 /// The value that the text gives a setting, if that is a string.
@@ -63,6 +147,18 @@ mod tests {
         std::fs::write(&file, format!("{KEYS_TOKEN} = 'token'\nssl.crl.location = 'crl'")).unwrap();
         let names: Vec<_> = own_files(file.path(), "node.toml", "g".as_ref()).into_iter().map(|it| it.name).collect();
         assert_eq!(names, ["node.toml", "genesis", "ssl.crl.location"]);
+    }
+
+    #[test]
+    fn a_setting_is_added_where_it_has_its_meaning() {
+        let wanted = BTreeMap::from([("ssl.crl.strict.enable".to_owned(), "false".to_owned())]);
+        let added = |text| with_settings(text, &wanted, |_| true);
+        assert_eq!(added("keys = 'a'"), "keys = 'a'\nssl.crl.strict.enable = false\n");
+        assert_eq!(added("[[sink]]\n"), "ssl.crl.strict.enable = false\n[[sink]]\n");
+        assert_eq!(
+            added("[ssl]\nclient.auth = 'none'"),
+            "\"ssl.crl.strict.enable\" = false\n[ssl]\nclient.auth = 'none'"
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::Logins;
+use waybill_broker::security::certificates::Trust;
 use waybill_folders::Folders;
 
 /// A mistake elsewhere in the configuration must not hold up a revocation, so the files are then read under the old settings.
@@ -13,9 +14,18 @@ pub fn reload_trust(config_file: &Path, logins: &Logins) {
         Ok(config) => config.trust().map_err(|mistakes| mistakes.to_string()),
         Err(mistakes) => {
             tracing::error!(%mistakes, "the settings for clients' certificates were not read: keeping the old ones");
-            logins.trust().settings.load().map_err(|(_, reason)| reason)
+            return reload_trust_files(logins);
         }
     };
+    replace_trust(logins, loaded);
+}
+
+/// Reads the trust store and the revocation lists again, under the settings that are in force.
+pub fn reload_trust_files(logins: &Logins) {
+    replace_trust(logins, logins.trust().settings.load().map_err(|(_, reason)| reason));
+}
+
+fn replace_trust(logins: &Logins, loaded: Result<Trust, String>) {
     match loaded {
         Ok(trust) => {
             for warning in &trust.warnings {

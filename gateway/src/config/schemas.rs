@@ -11,8 +11,8 @@ use waybill_schemas::Settings;
 use waybill_transport::http::client::Identity;
 
 const URL: &str = "schema.registry.url";
-const USER_INFO: &str = "schema.registry.basic.auth.user.info";
-const TOKEN: &str = "schema.registry.bearer.auth.token";
+pub(super) const USER_INFO: &str = "schema.registry.basic.auth.user.info";
+pub(super) const TOKEN: &str = "schema.registry.bearer.auth.token";
 const TRUSTSTORE: &str = "schema.registry.ssl.truststore.location";
 const KEYSTORE: &str = "schema.registry.ssl.keystore.location";
 const PROXY: &str = "schema.registry.proxy.enable";

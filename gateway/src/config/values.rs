@@ -122,7 +122,7 @@ impl Values {
         let text = text_file::read(file).map_err(|error| {
             let remedy = match error.kind() {
                 std::io::ErrorKind::NotFound => ". `waybill config example` prints a file to start from",
-                _ => "",
+                _ => remedy_for(&error),
             };
             Mistakes::one(file, None, format!("{} cannot be read: {error}{remedy}", file.display()))
         })?;
@@ -208,6 +208,12 @@ impl Values {
         self.given.contains_key(name) || (self.environment)(&variables::of(name)).is_some()
     }
 
+    /// The text that the environment or the file gives a setting.
+    pub(super) fn text(&self, name: &str) -> Option<String> {
+        let in_file = || self.given.get(name).map(|given| given.text.clone());
+        (self.environment)(&variables::of(name)).or_else(in_file).map(|text| text.trim().to_owned())
+    }
+
     /// The configuration file.
     pub(super) fn file(&self) -> &Path {
         &self.origins.file
@@ -287,6 +293,14 @@ impl Values {
             Some(near) if nearness(near) > 0.8 => format!(": is it {near}?"),
             _ => ": `waybill config example` prints all settings".into(),
         }
+    }
+}
+
+/// What to add to the error of one of a node's private files.
+pub(super) fn remedy_for(error: &std::io::Error) -> &'static str {
+    match error.kind() {
+        std::io::ErrorKind::PermissionDenied => ". Run this as root or as the node's user",
+        _ => "",
     }
 }
 

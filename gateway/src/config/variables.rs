@@ -6,7 +6,7 @@
 use super::example::Example;
 use std::collections::BTreeSet;
 
-const PREFIX: &str = "WAYBILL_";
+pub(super) const PREFIX: &str = "WAYBILL_";
 
 /// What to do about a variable.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! A running node's certificates: renewed while the root is at hand, reloaded on request, and monitored for expiry.
+//! A running node's certificates: renewed while the root is at hand, reloaded on request or when their files change, and monitored for expiry.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -14,8 +14,8 @@ use waybill_node::health::{Kind, Notices, Problem};
 use waybill_tasks::blocking;
 use waybill_types::calendar::utc;
 
-use super::Root;
 use super::renewal::{self, Current};
+use super::{Root, listeners};
 
 const DAY_S: u64 = 24 * 60 * 60;
 /// For how many days before its end the operator is warned of the certificate for links.
@@ -37,6 +37,8 @@ pub struct Certificates {
     identity: Arc<Identity>,
     directory: Arc<Directory>,
     listeners: Option<Keystore>,
+    /// Whether the node issues that of its listeners itself.
+    issues_own: bool,
 }
 
 impl Certificates {
@@ -48,13 +50,19 @@ impl Certificates {
         consensus: Node,
         identity: Arc<Identity>,
         directory: Arc<Directory>,
-        listeners: Option<Keystore>,
+        (listeners, issues_own): (Option<Keystore>, bool),
     ) -> Self {
-        Certificates { genesis, root, notices, consensus, identity, directory, listeners }
+        Certificates { genesis, root, notices, consensus, identity, directory, listeners, issues_own }
     }
 
     /// Reloads them for new connections. An unusable certificate is ignored.
     pub fn reload(&self) {
+        self.reload_links();
+        self.reload_listeners();
+    }
+
+    /// Reloads only the one for other nodes.
+    pub fn reload_links(&self) {
         let mut links = self.identity.reload(&self.directory);
         if links.is_err() {
             // If it is from the organisation's new CA, other nodes may have disconnected this one before it learned of
@@ -63,6 +71,12 @@ impl Certificates {
             links = self.identity.reload(&self.directory);
         }
         tell("links", links);
+        self.measure();
+        self.warn();
+    }
+
+    /// Reloads only the one for clients.
+    pub fn reload_listeners(&self) {
         if let Some(listeners) = &self.listeners {
             tell("listeners", listeners.reload());
         }
@@ -88,7 +102,11 @@ impl Certificates {
         time.first_look().await;
         loop {
             let this = self.clone();
-            let is_postponed = blocking(move || this.renew_if_due()).await;
+            let renewing = blocking(move || {
+                this.issue_if_due();
+                this.renew_if_due()
+            });
+            let is_postponed = renewing.await;
             for sentence in if is_postponed { Vec::new() } else { self.warn() } {
                 if time.doubt().is_none() {
                     let finding = Finding::failed(Check::CertificateExpires, Subject::Node(self.identity.node));
@@ -96,6 +114,13 @@ impl Certificates {
                 }
             }
             waybill_tasks::tick(if time.certain_ms().is_none() { LOOK_IN_DOUBT_EVERY } else { LOOK_EVERY }).await;
+        }
+    }
+
+    fn issue_if_due(&self) {
+        let expiry = self.listeners.as_ref().filter(|_| self.issues_own).and_then(Keystore::expiry_unix_s);
+        if expiry.is_some_and(|expiry| expiry < wall_ms() / 1000 + listeners::RENEWAL_DAYS * DAY_S) {
+            self.reload_listeners();
         }
     }
 
@@ -116,7 +141,7 @@ impl Certificates {
         match &renewed {
             Ok(true) => {
                 tracing::info!("the root has renewed this node's certificate");
-                self.reload();
+                self.reload_links();
             }
             Ok(false) => {}
             Err(error) => tracing::debug!(%error, "the certificate cannot be renewed"),
@@ -145,7 +170,8 @@ impl Certificates {
                 "links" => {
                     (WARNING_DAYS, "the node cannot renew it, so stop it, and run `waybill recover --yes --root DIR`")
                 }
-                _ => (LISTENER_WARNING_DAYS, "renew ssl.keystore.location, and send SIGHUP"),
+                _ if self.issues_own => (LISTENER_WARNING_DAYS, "the log says why ssl.issuer.location cannot be used"),
+                _ => (LISTENER_WARNING_DAYS, "renew ssl.keystore.location"),
             };
             (expiry < wall_ms() / 1000 + days * DAY_S)
                 .then(|| format!("the certificate for {of} expires at {}: {remedy}", utc(expiry * 1000)))

@@ -5,11 +5,13 @@
 //! | an organisation's [`Root`], in a directory that is connected only when it is needed | an Ed25519 key, and a CA | to say who the organisation's nodes are, and to agree to a network |
 //! | a node ([`NodeKeys`]), made on its own machine | an Ed25519 key | votes and envelopes |
 //! | | a TLS key, with a certificate of the CA | links |
+//! | all nodes of an organisation that has no other CA | the [CA of their listeners](listeners) | the certificates that clients see |
 //!
-//! Private keys never leave their machine: a node sends its [`Request`] to the root, and gets a certificate back. Their
+//! The private keys of roots and nodes never leave their machine: a node sends its [`Request`] to the root, and gets a certificate back. Their
 //! files may be [encrypted](key_file).
 
 pub mod certificates;
+pub mod listeners;
 mod organisation;
 pub mod renewal;
 
@@ -302,6 +304,13 @@ impl NodeKeys {
 /// Replaces a key's file.
 pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), CredentialsError> {
     key_file::write(path, bytes).map_err(file_error(path))
+}
+
+/// A new password or token: 192 random bits, as letters and digits.
+pub(crate) fn generate_secret() -> Result<String, CredentialsError> {
+    let random = ring::rand::generate::<[u8; 24]>(&SystemRandom::new());
+    let random = random.map_err(|_| CredentialsError::Make("the system's random number generator failed".into()))?;
+    Ok(random.expose().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Generates a TLS key and writes it to its file. Returns the public key.

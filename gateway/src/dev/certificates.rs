@@ -6,12 +6,11 @@
 //! tls/listener.key.pem  its private key
 //! ```
 //!
-//! This CA is separate from the one for the organisation's nodes, so trusting it means trusting only these listeners,
-//! and no node accepts its certificates. Its private key is discarded immediately.
+//! The CA's private key is discarded immediately, since people may add this CA to their browsers.
 
 use super::network::{NetworkError, file_error};
-use crate::credentials::{CredentialsError, generate_key, write_private};
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose};
+use crate::credentials::listeners::ListenerAuthority;
+use crate::credentials::write_private;
 use std::fs;
 use std::path::{Path, PathBuf};
 use waybill_broker::security::tls::TlsFiles;
@@ -28,7 +27,7 @@ pub(super) struct Certificates {
 impl Certificates {
     /// Loads an organisation's certificates, or creates them. The CA's file is written last: if it is missing,
     /// everything is created again.
-    pub(super) fn open(organisation_dir: &Path, name: &str) -> Result<Self, NetworkError> {
+    pub(super) fn open(organisation_dir: &Path) -> Result<Self, NetworkError> {
         let dir = organisation_dir.join("tls");
         let certificates = Certificates {
             files: TlsFiles { certificate_chain: dir.join("listener.pem"), private_key: dir.join("listener.key.pem") },
@@ -36,33 +35,15 @@ impl Certificates {
         };
         if !certificates.ca.exists() {
             fs::create_dir_all(&dir).map_err(|source| file_error(&dir, source))?;
-            certificates.make(name)?;
+            certificates.make()?;
         }
         Ok(certificates)
     }
 
-    fn make(&self, name: &str) -> Result<(), NetworkError> {
-        let failed = |error: rcgen::Error| CredentialsError::Make(error.to_string());
-        let mut authority = CertificateParams::new(Vec::new()).map_err(failed)?;
-        authority.distinguished_name.push(DnType::OrganizationName, name);
-        authority.distinguished_name.push(DnType::CommonName, format!("{name} throw-away client CA of waybill dev"));
-        authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        let authority_key = generate_key()?;
-        let ca = authority.self_signed(&authority_key).map_err(failed)?.pem();
-        let issuer = Issuer::new(authority, authority_key);
-
-        let names = ["localhost", "127.0.0.1", "::1"].map(String::from);
-        let mut params = CertificateParams::new(names.to_vec()).map_err(failed)?;
-        params.distinguished_name.push(DnType::OrganizationName, name);
-        params.distinguished_name.push(DnType::CommonName, "localhost");
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        // Some clients use it to find the CA.
-        params.use_authority_key_identifier_extension = true;
-        let key = generate_key()?;
-        let certificate = params.signed_by(&key, &issuer).map_err(failed)?.pem();
-
+    fn make(&self) -> Result<(), NetworkError> {
+        let authority = ListenerAuthority::make()?;
+        let (key, certificate) = authority.certify_for_ever(&[])?;
+        let (certificate, ca) = (certificate.pem(), authority.certificate_pem());
         write_private(&self.files.private_key, key.serialize_pem().as_bytes())?;
         for (path, text) in [(&self.files.certificate_chain, certificate), (&self.ca, ca)] {
             // World-readable, for clients that other users of this machine run.
@@ -80,10 +61,10 @@ mod tests {
     #[test]
     fn certificates_are_made_once_and_can_be_used() {
         let dir = tempfile::tempdir().unwrap();
-        let made = Certificates::open(dir.path(), "acme").unwrap();
+        let made = Certificates::open(dir.path()).unwrap();
         let ca = fs::read(&made.ca).unwrap();
         made.files.load().unwrap();
-        let found = Certificates::open(dir.path(), "acme").unwrap();
+        let found = Certificates::open(dir.path()).unwrap();
         assert_eq!(fs::read(&found.ca).unwrap(), ca);
         assert!(String::from_utf8(ca).unwrap().starts_with("-----BEGIN CERTIFICATE-----"));
         let mode = fs::metadata(&made.files.private_key).unwrap().permissions().mode();

@@ -39,7 +39,7 @@ impl KafkaListeners {
         if let (Some(ssl), Some(sasl_plaintext), Some(sasl_ssl)) =
             (at(SecurityProtocol::Ssl), at(SecurityProtocol::SaslPlaintext), at(SecurityProtocol::SaslSsl))
         {
-            let certificates = Certificates::open(&org.dir, org.id.as_str())?;
+            let certificates = Certificates::open(&org.dir)?;
             tls = Some(certificates.files.load()?);
             let ca = std::path::absolute(&certificates.ca).map_err(|source| file_error(&certificates.ca, source))?;
             let web = web.as_ref().map(bound).transpose()?;

@@ -523,7 +523,8 @@ async fn start_node(
         SchemaListener { sockets, keystore: None, settings }
     });
     let clients = ClientListeners { kafka: kafka.all, s3, schemas };
-    let listeners = Listeners { http: ports::with_ipv6(http), http_hosts: Vec::new(), web: kafka.web, clients };
+    let listeners =
+        Listeners { http: ports::with_ipv6(http), http_access: Default::default(), web: kafka.web, clients };
     let node = Node::assemble(Parts { broker, listeners, trust: None, metrics }).await;
     Ok((node.map_err(|source| DevError::Node { org: id, source })?, endpoint))
 }

@@ -3,8 +3,9 @@
 //! All that it must remember is its keys, so it may be interrupted anywhere and started again.
 
 use super::wire::{self, INVITER_BYTES_MAX};
+use crate::config::Heritage;
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
-use crate::setup::{Beginning, Listening, NodeDir, Ports, SetupError};
+use crate::setup::{Beginning, Further, Listening, NodeDir, Ports, SetupError};
 use std::convert::Infallible;
 use std::time::Duration;
 use std::{env, io};
@@ -29,6 +30,9 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
 const TALK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two talks grows from the first to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+
+/// An inviter of release 0.3 sends no settings, and closes the connection as if it had broken. So a further node asks this often.
+const HERITAGE_ATTEMPTS: u32 = 3;
 
 /// Why a guest has not joined.
 #[derive(Debug, thiserror::Error)]
@@ -99,6 +103,15 @@ pub struct Joined {
     pub node: NodeEntry,
     /// Where it listens.
     pub ports: Ports,
+    /// What it has taken over, if it is a further node of its organisation and the inviter has sent its settings.
+    pub further: Option<Further>,
+}
+
+/// The inviter's side of one connection.
+struct Talked {
+    network: NetworkId,
+    answer: Answer,
+    heritage: Option<Heritage>,
 }
 
 /// One attempt to join.
@@ -109,6 +122,8 @@ pub struct Guest {
     pub dir: NodeDir,
     /// Its address and ports.
     pub listening: Listening,
+    /// The name under which clients reach a further node, if not that in its address.
+    pub host: Option<String>,
     /// Whether the inviter is to try that address first.
     pub checks_address: bool,
 }
@@ -118,27 +133,33 @@ impl Guest {
     pub async fn join(&self, tell: &mut dyn FnMut(Progress)) -> Result<Joined, JoinError> {
         self.dir.check_unfinished()?;
         self.listening.choose()?;
-        let (mut pause, mut is_waiting) = (PAUSES.0, false);
+        let (mut pause, mut is_waiting, mut admissions) = (PAUSES.0, false, 0);
         loop {
             let talked = timeout(TALK_TIMEOUT, self.talk(tell)).await;
             match talked.unwrap_or_else(|_| Err(self.failed(io::ErrorKind::TimedOut.into()))) {
                 Ok(None) => continue,
-                Ok(Some((network, Answer::Admitted { agreement, certificate }))) => {
-                    return self.finish(self.read(network, &agreement)?, certificate.as_deref());
-                }
-                Ok(Some((network, Answer::Waiting { change, waits_for }))) => {
-                    self.own_among(&change.part.nodes, Some(&change.part))?;
-                    tell(Progress::Proposed(proposal::words(network, &change)));
-                    tell(Progress::Waiting(format!("waiting for {}", plain(&waits_for))));
-                    is_waiting = true;
-                }
-                Ok(Some((_, Answer::Open { .. }))) => {}
-                // `check_unfinished` has made sure that they have never run.
-                Ok(Some((_, Answer::NumberTaken))) => files::remove_dir(&self.dir.keys())
-                    .map_err(|source| CredentialsError::File { path: self.dir.keys(), source })?,
-                Ok(Some((_, Answer::Later(reason)))) => tell(Progress::Waiting(format!("waiting: {}", plain(&reason)))),
-                Ok(Some((_, Answer::Unreachable(reason)))) => return Err(JoinError::Unreachable(plain(&reason))),
-                Ok(Some((_, Answer::Refused(reason)))) => return Err(JoinError::Refused(plain(&reason))),
+                Ok(Some(Talked { network, answer, heritage })) => match answer {
+                    Answer::Admitted { agreement, certificate } => {
+                        admissions += 1;
+                        if certificate.is_some() && heritage.is_none() && admissions < HERITAGE_ATTEMPTS {
+                            continue;
+                        }
+                        return self.finish(self.read(network, &agreement)?, certificate.as_deref(), heritage);
+                    }
+                    Answer::Waiting { change, waits_for } => {
+                        self.own_among(&change.part.nodes, Some(&change.part))?;
+                        tell(Progress::Proposed(proposal::words(network, &change)));
+                        tell(Progress::Waiting(format!("waiting for {}", plain(&waits_for))));
+                        is_waiting = true;
+                    }
+                    Answer::Open { .. } => {}
+                    // `check_unfinished` has made sure that they have never run.
+                    Answer::NumberTaken => files::remove_dir(&self.dir.keys())
+                        .map_err(|source| CredentialsError::File { path: self.dir.keys(), source })?,
+                    Answer::Later(reason) => tell(Progress::Waiting(format!("waiting: {}", plain(&reason)))),
+                    Answer::Unreachable(reason) => return Err(JoinError::Unreachable(plain(&reason))),
+                    Answer::Refused(reason) => return Err(JoinError::Refused(plain(&reason))),
+                },
                 // Approvals may take days, and the inviter's node may restart meanwhile.
                 Err(error @ (JoinError::Dial(_) | JoinError::Talk(..))) if is_waiting => {
                     tell(Progress::Waiting(format!("still trying: {error}")));
@@ -151,7 +172,7 @@ impl Guest {
     }
 
     /// One connection. `None` if it has made the keys, which the next one proves.
-    async fn talk(&self, tell: &mut dyn FnMut(Progress)) -> Result<Option<(NetworkId, Answer)>, JoinError> {
+    async fn talk(&self, tell: &mut dyn FnMut(Progress)) -> Result<Option<Talked>, JoinError> {
         let keys = NodeKeys::find(&self.dir.keys())?;
         let (mut stream, session, welcome) = self.greet(keys.as_ref()).await?;
         let Welcome { network, now_ms, invitation, answer, .. } = welcome;
@@ -159,7 +180,7 @@ impl Guest {
         if !matches!(answer, Answer::Refused(_)) {
             tell(Progress::Invited(invitation.clone(), invitation.words(&self.code.pin)));
         }
-        let Answer::Open { agreement } = answer else { return Ok(Some((network, answer))) };
+        let Answer::Open { agreement } = answer else { return Ok(Some(self.conclude(stream, network, answer).await)) };
         let agreement = self.read(network, &agreement)?;
         let application = self.application(&agreement, &invitation)?;
         let (Application::Organisation { listens, .. } | Application::Node { listens, .. }) = application;
@@ -175,12 +196,18 @@ impl Guest {
             None => None,
         };
         wire::send(&mut stream, &application).await.map_err(|error| self.failed(error))?;
-        tokio::select! {
-            answer = wire::receive(&mut stream, INVITER_BYTES_MAX) => {
-                Ok(Some((network, answer.map_err(|error| self.failed(error))?)))
-            }
+        let answer = tokio::select! {
+            answer = wire::receive(&mut stream, INVITER_BYTES_MAX) => answer.map_err(|error| self.failed(error))?,
             never = show_token(listener, session.token()) => match never {},
-        }
+        };
+        Ok(Some(self.conclude(stream, network, answer).await))
+    }
+
+    /// Reads the settings that follow the admission of a further node. An organisation's first node has the root, and takes none.
+    async fn conclude(&self, mut stream: TlsStream<TcpStream>, network: NetworkId, answer: Answer) -> Talked {
+        let is_further = matches!(answer, Answer::Admitted { certificate: Some(_), .. }) && !self.dir.root().exists();
+        let heritage = if is_further { wire::receive(&mut stream, INVITER_BYTES_MAX).await.ok() } else { None };
+        Talked { network, answer, heritage }
     }
 
     /// Connects, and makes sure that the other end is the pinned node.
@@ -232,7 +259,12 @@ impl Guest {
         Ok(Application::Organisation { change, listens })
     }
 
-    fn finish(&self, agreement: Agreement, certificate: Option<&[u8]>) -> Result<Joined, JoinError> {
+    fn finish(
+        &self,
+        agreement: Agreement,
+        certificate: Option<&[u8]>,
+        heritage: Option<Heritage>,
+    ) -> Result<Joined, JoinError> {
         let (org, _) = NodeKeys::owner(&self.dir.keys())?;
         let part = agreement.roster().part(&org);
         let (keys, node) = self.own_among(agreement.roster().nodes_of(&org), part)?;
@@ -248,15 +280,22 @@ impl Guest {
         let address = Some(node.peer_address.clone()).filter(|address| !address.is_empty());
         let has_proxy = ["HTTPS_PROXY", "https_proxy"].into_iter().filter_map(env::var_os).any(|url| !url.is_empty());
         let _lock = NodeDir::lock_known();
-        let ports = Listening { address, ..self.listening.clone() }.choose()?;
+        let listening = Listening { address, ..self.listening.clone() };
+        let ports = listening.choose()?;
         let ports = Ports { uses_proxy: has_proxy && node.is_reachable(), ..ports };
+        if let Some(heritage) = heritage {
+            let unusable = |reason: String| format!("the inviter's settings cannot be used: {}", plain(&reason));
+            let inherited = heritage.accept().map_err(|reason| JoinError::Refused(unusable(reason)))?;
+            let further = self.dir.finish_further(&agreement, (&listening, &ports), self.host.as_deref(), inherited)?;
+            return Ok(Joined { agreement, node, ports, further: Some(further) });
+        }
         let roster = agreement.roster();
         let network = agreement.genesis.network_id();
         let inviter = roster.members().iter().find(|member| Pin::new(network, &member.key) == self.code.pin);
         // The core is accepted anyway.
         let inviter = inviter.map(|member| &member.org).filter(|inviter| **inviter != org && !roster.is_core(inviter));
         self.dir.finish(&agreement, &ports, Beginning::Guest { inviter })?;
-        Ok(Joined { agreement, node, ports })
+        Ok(Joined { agreement, node, ports, further: None })
     }
 
     /// Our node among those that the inviter names for our organisation. They must have our keys.

@@ -2,6 +2,7 @@
 
 use super::genesis::Current;
 use super::wire::{self, GUEST_BYTES_MAX};
+use crate::config::Heritage;
 use crate::credentials::{CredentialsError, Root};
 use std::io;
 use std::path::PathBuf;
@@ -34,6 +35,8 @@ pub(super) struct Host {
     pub current: Arc<Current>,
     /// Where the organisation's root is, unless it is offline.
     pub root: Option<PathBuf>,
+    /// The configuration that the organisation's further nodes inherit. A separate connector has none for them.
+    pub config_file: Option<PathBuf>,
 }
 
 /// An application that fits its invitation.
@@ -68,15 +71,25 @@ impl Host {
         let has_key = |key: &PublicKey| hello.is_from(key, &session);
         let answer = self.standing(&issued, has_key).await;
         let may_apply = matches!(answer, Answer::Open { .. });
+        let heritage = self.heritage(&issued, &answer).await;
         let proof = (&*self.identity, ledgers.consensus.network(), &session);
         let welcome = Welcome::new(proof, ledgers.now_ms(), issued.invitation.clone(), answer);
         wire::send(&mut stream, &Greeting::Known(Box::new(welcome))).await?;
         if !may_apply {
-            return Ok(());
+            return send_heritage(&mut stream, heritage).await;
         }
         let application = wire::receive(&mut stream, GUEST_BYTES_MAX).await?;
         let (Ok(answer) | Err(answer)) = self.take(&issued, application, has_key, session.token()).await;
-        wire::send(&mut stream, &answer).await
+        wire::send(&mut stream, &answer).await?;
+        send_heritage(&mut stream, self.heritage(&issued, &answer).await).await
+    }
+
+    /// Our settings, for a guest that has proved to be a node of our organisation. They have secrets.
+    async fn heritage(&self, issued: &Issued, answer: &Answer) -> Option<Heritage> {
+        let is_ours = issued.invitation.org == self.broker.ledgers.org && matches!(answer, Answer::Admitted { .. });
+        let file = self.config_file.clone().filter(|_| is_ours)?;
+        let read = blocking(move || Heritage::of(&file)).await;
+        read.inspect_err(|mistakes| tracing::error!(%mistakes, "a further node cannot inherit the settings")).ok()
     }
 
     /// How things stand for a guest that has the code.
@@ -256,6 +269,14 @@ impl Host {
         if let Err(error) = approved {
             tracing::warn!(error, change = pending.what, "the root in root.dir has not signed: use `waybill approve`");
         }
+    }
+}
+
+/// It follows the last answer, where guests of release 0.3 have stopped reading.
+async fn send_heritage(stream: &mut TlsStream<TcpStream>, heritage: Option<Heritage>) -> io::Result<()> {
+    match heritage {
+        Some(heritage) => wire::send(stream, &heritage).await,
+        None => Ok(()),
     }
 }
 

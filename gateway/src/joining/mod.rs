@@ -34,5 +34,6 @@ pub(crate) fn start(
         let file = config.genesis.clone();
         tasks.restarting("genesis", current.clone(), move |current| current.follow(file.clone()));
     }
-    host::Host { broker, identity, current, root: config.root.clone() }.serve(tasks);
+    let config_file = (!broker.settings.listeners.is_empty()).then(|| config.file.clone());
+    host::Host { broker, identity, current, root: config.root.clone(), config_file }.serve(tasks);
 }

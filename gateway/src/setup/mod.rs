@@ -6,18 +6,36 @@
 //! keys/          the node's keys and certificate
 //! root/          the organisation's root, until it is taken offline. Further nodes have none
 //! data/          ledgers and payloads
+//! files/         copies of the files that inherited or restored settings name
+//! tls/           from `waybill secure`: the CA of the listeners, and ca.pem for clients
 //! ```
+//!
+//! | module | holds |
+//! |---|---|
+//! | `ports` | where a new node listens |
+//! | `further` | the configuration of a node that inherits another's settings |
+//! | [`securing`], [`administrator`] | TLS, logins, and the first user |
+//! | [`moving`], [`service`] | a node under systemd |
+//! | `known` | the directories that commands find by themselves |
 
+pub mod administrator;
+mod further;
 mod known;
+pub mod moving;
 mod ports;
+pub mod securing;
+pub mod service;
 
-pub use ports::{Listening, Ports, node_address};
+pub use further::Further;
+pub use ports::{Listening, Ports, client_host, node_address};
 
-use crate::config::{KEY_COMMAND, Mistakes, NodeConfig};
+use crate::config::{KEY_COMMAND, Mistakes, NodeConfig, names_key_file};
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
 use ring::rand::{SystemRandom, generate};
 use std::ops::Range;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::roster::Roster;
@@ -27,6 +45,17 @@ use waybill_types::{NodeId, OrgId, OrganisationNodes};
 /// Numbers are drawn at random, so that nodes which join through different inviters need not agree. Lower ones are left to those
 /// who choose by hand.
 const NUMBERS: Range<u32> = 100_000..1_000_000;
+
+/// Where the files go that inherited or restored settings name.
+const NAMED_FILES: &str = "files";
+
+/// The settings of an organisation's first node.
+const FIRST: &str = r#"
+# A topic is private until it is shared.
+default.ordering = "auto"
+# Who may do everything, and share topics with Kafka's tools. User:ANONYMOUS is every client without a login.
+super.users = "User:ANONYMOUS"
+"#;
 
 /// The settings of the founder of a network that hides its members.
 const HIDING: &str = "
@@ -71,6 +100,12 @@ pub enum SetupError {
     /// The ports do not fit.
     #[error("{0}")]
     Ports(String),
+    /// What the operator has asked for cannot be done. The text says what to change.
+    #[error("{0}")]
+    Refused(String),
+    /// A file or a directory cannot be read, written or moved.
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, io::Error),
     /// Keys or files cannot be made.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
@@ -216,12 +251,53 @@ impl NodeDir {
     /// Writes the genesis and the configuration, and remembers the directory for commands that are not given one.
     pub fn finish(&self, agreement: &Agreement, ports: &Ports, beginning: Beginning<'_>) -> Result<(), SetupError> {
         self.check_genesis(agreement)?;
+        let partners = match beginning {
+            Beginning::Guest { inviter: Some(org) } => {
+                format!("\n# What it shares is accepted.\ninvited.by = \"{org}\"\n")
+            }
+            Beginning::Founder { hides_members: true } => HIDING.to_owned(),
+            Beginning::Guest { inviter: None } | Beginning::Founder { hides_members: false } => String::new(),
+        };
+        self.finish_with(agreement, &(configuration(ports) + FIRST + &partners))
+    }
+
+    fn finish_with(&self, agreement: &Agreement, configuration: &str) -> Result<(), SetupError> {
         agreement.save(&self.genesis())?;
-        let path = self.config();
-        files::replace(&path, configuration(ports, beginning).as_bytes(), Readers::All)
-            .map_err(|source| CredentialsError::File { path, source })?;
+        // Secrets may be added to it later.
+        files::replace(&self.config(), configuration.as_bytes(), Readers::Owner).map_err(failed(&self.config()))?;
         self.remember();
         Ok(())
+    }
+
+    /// Keeps a copy of the file that a setting names. Returns its path, relative to the configuration.
+    pub fn keep_file(&self, setting: &str, content: &[u8]) -> Result<String, SetupError> {
+        let place = format!("{NAMED_FILES}/{}", setting.replace('/', "-"));
+        self.write(&place, content, if names_key_file(setting) { Secrecy::Key } else { Secrecy::Private })?;
+        Ok(place)
+    }
+
+    /// Replaces a file in the directory or one level below. What root writes belongs to the directory's owner, who runs the node.
+    fn write(&self, name: &str, content: &[u8], secrecy: Secrecy) -> Result<(), SetupError> {
+        let path = self.0.join(name);
+        let folder = path.parent().unwrap_or(&self.0);
+        let write = || {
+            if !folder.exists() {
+                fs::create_dir_all(folder)?;
+                self.give_to_owner(folder)?;
+            }
+            match secrecy {
+                Secrecy::Public => files::replace(&path, content, Readers::All)?,
+                Secrecy::Private => files::replace(&path, content, Readers::Owner)?,
+                Secrecy::Key => key_file::write(&path, content)?,
+            }
+            self.give_to_owner(&path)
+        };
+        write().map_err(failed(&path))
+    }
+
+    fn give_to_owner(&self, path: &Path) -> io::Result<()> {
+        let owner = self.0.metadata()?;
+        if rustix::process::geteuid().is_root() { lchown(path, Some(owner.uid()), Some(owner.gid())) } else { Ok(()) }
     }
 
     /// Notes the directory for commands that are not given one. If that fails they need `--dir`, and say so.
@@ -243,6 +319,21 @@ impl NodeDir {
     }
 }
 
+/// Who may read a file.
+#[derive(Clone, Copy)]
+enum Secrecy {
+    Public,
+    /// Its owner.
+    Private,
+    /// Its owner, and it is encrypted if the node's keys are.
+    Key,
+}
+
+fn failed(path: &Path) -> impl FnOnce(io::Error) -> SetupError + use<> {
+    let path = path.to_owned();
+    move |error| SetupError::File(path, error)
+}
+
 /// A number that no node of the network has or had.
 pub fn free_number(roster: &Roster) -> Result<NodeId, CredentialsError> {
     loop {
@@ -261,12 +352,8 @@ pub fn key_command() -> Option<String> {
     std::env::var(key_file::VARIABLE).ok().map(|line| line.trim().to_owned())
 }
 
-fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports, beginning: Beginning<'_>) -> String {
-    let partners = match beginning {
-        Beginning::Guest { inviter: Some(org) } => format!("\n# What it shares is accepted.\ninvited.by = \"{org}\"\n"),
-        Beginning::Founder { hides_members: true } => HIDING.to_owned(),
-        Beginning::Guest { inviter: None } | Beginning::Founder { hides_members: false } => String::new(),
-    };
+/// The settings that every new node has of its own.
+fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports) -> String {
     let peer = match peer {
         Some(peer) => {
             format!("# Where other nodes connect. The node's address must lead here.\npeer.listener = \"{peer}\"")
@@ -288,19 +375,14 @@ fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports, beginning: Beg
         r#"# `waybill config example` explains every setting, and `waybill config check` reports mistakes.
 
 {peer}{proxy}
-# Where Kafka clients connect.
+# Where Kafka clients connect. `waybill secure` sets up TLS and logins, and lets other machines in.
 listeners = "PLAINTEXT://127.0.0.1:{kafka}"
-# The web page, metrics, and the commands of `waybill`.
+# Health checks, metrics, and the commands of `waybill`.
 http.listener = "127.0.0.1:{http}"
-
-# A topic is private until it is shared.
-default.ordering = "auto"
-# Who may share topics with Kafka's tools. This is every client without a login: name real users before you let other machines in.
-super.users = "User:ANONYMOUS"
 
 # While the organisation's root is here, the node signs for those whom you invite.
 root.dir = "root"
 follow.genesis = true
-{partners}{key_command}"#
+{key_command}"#
     )
 }

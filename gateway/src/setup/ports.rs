@@ -1,8 +1,12 @@
 //! Where a new node listens.
 
 use super::{NodeDir, SetupError};
+use crate::config::NodeConfig;
+use rustls::pki_types::ServerName;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use waybill_broker::security::is_loopback;
+use waybill_node::listener::Address;
 use waybill_types::address::{check_node_address, split_address, to_dial};
 
 const KAFKA: u16 = 9092;
@@ -55,15 +59,10 @@ impl Listening {
 
     /// Fills in ports that nobody listens on, and that no other known node of this machine has.
     pub fn choose(&self) -> Result<Ports, SetupError> {
-        let others = NodeDir::known().into_iter().filter_map(|dir| dir.load().ok());
-        let taken = others.flat_map(|config| {
-            let own = [config.process.peer_listener.port, config.process.http_listener.port];
-            config.listeners.into_iter().map(|listener| listener.bind.port).chain(own)
-        });
-        self.choose_beside(taken.collect(), |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
+        self.choose_among(&mut FreePorts::of_machine())
     }
 
-    fn choose_beside(&self, mut taken: BTreeSet<u16>, is_free: impl Fn(u16) -> bool) -> Result<Ports, SetupError> {
+    pub(super) fn choose_among(&self, free: &mut FreePorts) -> Result<Ports, SetupError> {
         let peer = self.peer_listener();
         let peer_port = peer.as_deref().and_then(|peer| Some(split_address(peer).ok()?.1));
         let given: Vec<u16> = [peer_port, self.kafka_port, self.http_port].into_iter().flatten().collect();
@@ -72,16 +71,70 @@ impl Listening {
                 "port {twice} is given twice: nodes, Kafka clients and HTTP need one each"
             )));
         }
-        taken.extend(given);
-        let choose = |given: Option<u16>, first: u16, flag: &str| {
-            let free = || (first..=u16::MAX).step_by(STEP).find(|port| !taken.contains(port) && is_free(*port));
-            given
-                .or_else(free)
-                .ok_or_else(|| SetupError::Ports(format!("no free port was found: name one with {flag}")))
-        };
-        let kafka = choose(self.kafka_port, KAFKA, "--kafka-port")?;
-        Ok(Ports { peer, kafka, http: choose(self.http_port, HTTP, "--http-port")?, uses_proxy: false })
+        free.taken.extend(given);
+        let kafka = free.take(self.kafka_port, KAFKA, "--kafka-port")?;
+        Ok(Ports { peer, kafka, http: free.take(self.http_port, HTTP, "--http-port")?, uses_proxy: false })
     }
+}
+
+/// Hands out ports that nobody listens on, and that no known node of this machine has.
+pub(super) struct FreePorts {
+    taken: BTreeSet<u16>,
+    is_free: fn(u16) -> bool,
+}
+
+impl FreePorts {
+    pub fn of_machine() -> Self {
+        let mut free = FreePorts {
+            taken: BTreeSet::new(),
+            is_free: |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok(),
+        };
+        NodeDir::known().into_iter().filter_map(|dir| dir.load().ok()).for_each(|config| free.avoid(&config));
+        free
+    }
+
+    pub fn avoid(&mut self, config: &NodeConfig) {
+        let own = [&config.process.peer_listener, &config.process.http_listener];
+        let endpoints = [&config.web.listener, &config.s3.listener, &config.schemas.listener].into_iter().flatten();
+        let all = config.listeners.iter().map(|listener| &listener.bind).chain(own).chain(endpoints);
+        self.taken.extend(all.map(|address| address.port));
+    }
+
+    /// The port that is given, or the first free one in steps from `first`. The error suggests `flag`.
+    pub fn take(&mut self, given: Option<u16>, first: u16, flag: &str) -> Result<u16, SetupError> {
+        let free = || (first..=u16::MAX).step_by(STEP).find(|port| !self.taken.contains(port) && (self.is_free)(*port));
+        let port = given.or_else(free);
+        let port = port.ok_or_else(|| SetupError::Ports(format!("no free port was found: name one with {flag}")))?;
+        self.taken.insert(port);
+        Ok(port)
+    }
+}
+
+/// Where to listen in order to be reached as `host`: on all interfaces, unless that is a name of the loopback.
+pub(super) fn listener_for(host: &str, port: u16) -> Address {
+    let host = match host.parse::<IpAddr>() {
+        Ok(ip) if ip.is_loopback() => host,
+        Ok(IpAddr::V6(_)) => "::",
+        _ if is_loopback(host) => "127.0.0.1",
+        _ => "0.0.0.0",
+    };
+    Address { host: host.into(), port }
+}
+
+/// The name under which clients reach a node, unless the operator gives one: that in its address, or else the machine's.
+pub(super) fn default_host(address: &str) -> String {
+    let of_machine = || client_host(std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim()).ok();
+    let in_address = crate::config::host_of(address).and_then(|host| client_host(host).ok());
+    in_address.or_else(of_machine).unwrap_or_else(|| "localhost".into())
+}
+
+/// Checks a name under which clients are to reach a node. It must fit into a certificate.
+pub fn client_host(text: &str) -> Result<String, String> {
+    let host = text.trim_matches(['[', ']']).to_ascii_lowercase();
+    if host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) || ServerName::try_from(host.as_str()).is_err() {
+        return Err("clients cannot dial that: give this machine's name or address, without a port".into());
+    }
+    Ok(host)
 }
 
 /// Checks an address that an operator gives to a node.
@@ -121,9 +174,10 @@ mod tests {
 
     #[test]
     fn ports_avoid_other_nodes_listeners_and_each_other() {
-        let ports = at("acme.example:9096").choose_beside([9092].into(), |port| port != 9192).unwrap();
+        let mut free = FreePorts { taken: [9092].into(), is_free: |port| port != 9192 };
+        let ports = at("acme.example:9096").choose_among(&mut free).unwrap();
         assert_eq!((ports.kafka, ports.http), (9292, 9196));
         let twice = Listening { kafka_port: Some(9094), ..at("acme.example:9094") };
-        assert!(twice.choose_beside([].into(), |_| true).unwrap_err().to_string().contains("9094 is given twice"));
+        assert!(twice.choose_among(&mut free).unwrap_err().to_string().contains("9094 is given twice"));
     }
 }

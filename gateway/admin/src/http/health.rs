@@ -5,6 +5,7 @@ use crate::partners::Partner;
 use crate::reply::{Refused, Reply, json, text};
 use crate::status::Status;
 use axum::http::StatusCode;
+use waybill_tasks::blocking;
 
 pub(super) async fn live(_: Call) -> Reply {
     text("ok")
@@ -22,9 +23,11 @@ pub(super) async fn partners(call: Call) -> Reply {
 
 pub(super) async fn status(call: Call) -> Reply {
     let status = Status::of(&call.port.broker);
-    // Whom the organisation has invited, what it is about to share, its names and its backups are private to it.
+    // Whom the organisation has invited, what it is about to share, its names, its backups and its weaknesses are private to it.
     json(&if call.is_insider() {
-        status
+        let review = call.port.broker.settings.review.clone();
+        let weaknesses = blocking(move || review.map(|review| review.weaknesses()).unwrap_or_default()).await;
+        Status { weaknesses, ..status }
     } else {
         Status {
             invitations: Vec::new(),

@@ -1,8 +1,8 @@
 //! A node's HTTP port: `/livez`, `/readyz`, `/metrics` and `/events`, and the routes behind the commands
 //! `waybill receipt`, `audit`, `network`, `access`, `contract`, `delivery` and `payload`.
 //!
-//! It is for the organisation's own operators: it listens on loopback unless configured otherwise. Commands that have logged in
-//! reach the same routes through [`UserRoutes`].
+//! It is for the organisation's own operators: it listens on loopback unless configured otherwise, and may demand a [`Token`].
+//! Commands that have logged in reach the same routes through [`UserRoutes`].
 //!
 //! [`routes()`] lists what is served, [`call`] and [`query`] are what handlers share, and each other module has the
 //! handlers of one subject.
@@ -34,6 +34,7 @@ mod routes;
 mod rules;
 mod statements;
 mod takeovers;
+mod token;
 mod unpulled;
 
 pub use crate::commands::{AccessChange, Deciding, Expecting, HoldCommand, InvitationCommand, Inviter};
@@ -51,6 +52,7 @@ pub use proposals::{ProposalCommand, Proposed};
 pub use recovery::{Recovering, RecoveringError};
 pub use routes::{Needs, Route, routes};
 pub use takeovers::{Founding, Planned, StepError};
+pub use token::Token;
 pub use unpulled::UNPULLED_PATH;
 
 use crate::reply::{Refused, Reply};
@@ -79,22 +81,29 @@ use waybill_transport::TcpListener;
 /// Operators and scrapers are few.
 const CONNECTIONS_MAX: usize = 64;
 
+/// Who may ask at the HTTP port.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// The names under which browsers may ask, in lower case, besides IP addresses and localhost.
+    pub hosts: Vec<String>,
+    /// What all requests must show, except probes and scrapes.
+    pub token: Option<Token>,
+}
+
 /// What the requests to one socket share.
 struct Port {
     broker: Arc<Broker>,
     /// `None` for [`UserRoutes`].
     metrics: Option<PrometheusHandle>,
     site: Arc<Site>,
-    /// The names under which browsers may ask.
-    hosts: Vec<String>,
+    access: Access,
     /// A permit for each stream of events.
     streams: Arc<Semaphore>,
     tasks: Tasks,
 }
 
-/// Starts serving. When `tasks` stops, the socket and all its connections are closed at once. Browsers may ask by address,
-/// as localhost, or under one of `hosts`, which are in lower case.
-pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListener, hosts: Vec<String>, tasks: &Tasks) {
+/// Starts serving. When `tasks` stops, the socket and all its connections are closed at once.
+pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListener, access: Access, tasks: &Tasks) {
     tasks.essential("metrics-upkeep", self::metrics::aggregate(metrics.clone()));
     let server = Server {
         name: "http",
@@ -116,7 +125,7 @@ pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListen
         tcp_user_timeout: None,
         linger: None,
     };
-    let router = router(broker, Some(metrics), hosts, tasks.clone());
+    let router = router(broker, Some(metrics), access, tasks.clone());
     server.start(vec![listener], server::handler(router), tasks);
 }
 
@@ -127,7 +136,7 @@ pub(crate) struct UserRoutes(Router);
 impl UserRoutes {
     pub fn new(broker: Arc<Broker>) -> Self {
         let tasks = broker.tasks();
-        UserRoutes(router(broker, None, Vec::new(), tasks))
+        UserRoutes(router(broker, None, Access::default(), tasks))
     }
 
     /// The largest body that any route takes from this user.
@@ -144,9 +153,9 @@ impl UserRoutes {
     }
 }
 
-fn router(broker: Arc<Broker>, metrics: Option<PrometheusHandle>, hosts: Vec<String>, tasks: Tasks) -> Router {
+fn router(broker: Arc<Broker>, metrics: Option<PrometheusHandle>, access: Access, tasks: Tasks) -> Router {
     let (site, streams) = (Site::new(broker.clone()), Arc::new(Semaphore::new(events::STREAMS_MAX)));
-    let port = Arc::new(Port { broker, metrics, site, hosts, streams, tasks });
+    let port = Arc::new(Port { broker, metrics, site, access, streams, tasks });
     let handler = |route: Option<Arc<Route>>| {
         let port = port.clone();
         move |Extension(connection): Extension<Connection>, request: Request| async move {
@@ -212,11 +221,20 @@ async fn answer(
     }
 }
 
-/// Decides about a request to the HTTP port, which has no authentication, and may be exposed to metrics collectors.
+/// Decides about a request to the HTTP port, which knows no users, and may be exposed to metrics collectors.
 fn admit(port: &Port, route: Option<&Route>, connection: &Connection, head: &Parts) -> Result<(), Refused> {
     let is_post = head.method == Method::POST;
-    if may_be_rebound(&head.headers, &port.hosts) {
+    if may_be_rebound(&head.headers, &port.access.hosts) {
         return Err(Refused::forbidden("a browser must use the node's IP address, localhost, or a name in web.hosts"));
+    }
+    if let Some(token) = &port.access.token
+        && !route.is_some_and(|route| route.is_public)
+        && !token.is_in(&head.headers)
+    {
+        return Err(Refused::forbidden(
+            "this port needs the token in http.token.file: name the node's directory with --dir, log in with --command-config, \
+             or use the web page at web.listener",
+        ));
     }
     // Browsers send `Origin`, and no web page may act as an operator.
     if is_post && head.headers.contains_key(ORIGIN) && !web::dropped::is_upload(head) {

@@ -32,6 +32,8 @@ pub struct Route {
     pub path: &'static str,
     /// A command that is executed because it comes from the node's own machine, and refused from any other.
     pub trusts_loopback: bool,
+    /// Whether the HTTP port serves it without its token.
+    pub is_public: bool,
     /// What a user needs for it.
     pub needs: Needs,
     /// The deferred evidence that it waits for.
@@ -40,6 +42,10 @@ pub struct Route {
 }
 
 impl Route {
+    fn public(self) -> Self {
+        Route { is_public: true, ..self }
+    }
+
     fn awaiting(self, awaited: Awaited) -> Self {
         Route { awaits: Some(awaited), ..self }
     }
@@ -82,9 +88,9 @@ pub fn routes() -> Vec<Route> {
     const APPLY: Needs = SuperUser("apply or export a file");
     const TAKE_OVER: Needs = SuperUser("take over ledgers");
     vec![
-        get("/livez", HttpPort, health::live),
-        get("/readyz", HttpPort, health::ready),
-        get("/metrics", HttpPort, metrics::tell),
+        get("/livez", HttpPort, health::live).public(),
+        get("/readyz", HttpPort, health::ready).public(),
+        get("/metrics", HttpPort, metrics::tell).public(),
         get("/events", HttpPort, events::stream),
         get("/v1/receipts/{topic}", Topics, receipts::of_range).awaiting(Awaited::Countersignature),
         get("/v1/receipts/{topic}/{partition}/{offset}", Topics, receipts::of_offset)
@@ -156,7 +162,7 @@ where
     F: Future<Output = Reply> + Send + 'static,
 {
     let handler = Box::new(move |call| Box::pin(handler(call)) as _);
-    Route { method: Method::GET, path, trusts_loopback: false, needs, awaits: None, handler }
+    Route { method: Method::GET, path, trusts_loopback: false, is_public: false, needs, awaits: None, handler }
 }
 
 /// Unless it executes an [`AdminCommand`], the handler must tell the audit log what it changes.

@@ -5,6 +5,7 @@
 
 use crate::access::Session;
 use crate::groups::coordinator;
+use crate::security::is_loopback;
 use crate::txns;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse, GroupId, TransactionalId};
@@ -33,6 +34,9 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// librdkafka keeps asking on the connection that it fetches with.
 const OUTAGE_AFTER: Duration = Duration::from_secs(24);
 
+const OUT_OF_REACH: &str = "the coordinator is on another machine, and accepts only clients of that machine: run `waybill secure` on \
+                            each node, or set advertised.listeners";
+
 /// Returns the coordinating node.
 pub async fn handle(
     session: &Session,
@@ -56,6 +60,12 @@ pub async fn handle(
     let left = groups.missing_since().map_or(OUTAGE_AFTER, |since| OUTAGE_AFTER.saturating_sub(since.elapsed()));
     let elected = elected(ledgers, groups, &context.listener);
     let there = tokio::time::timeout(ELECTION_TIMEOUT.min(left), elected).await.ok().flatten();
+    // The client would come back here and be sent on again, for ever. It gives up on this error, and shows the reason.
+    let is_out_of_reach = there.as_ref().is_some_and(|(node, address)| {
+        *node != ledgers.node && *address == context.listener.address && is_loopback(&address.host)
+    });
+    let refused =
+        refused.or(is_out_of_reach.then(|| (Refusal::InvalidRequest, StrBytes::from_static_str(OUT_OF_REACH))));
     let unavailable =
         || (Refusal::CoordinatorUnavailable, StrBytes::from_static_str("the organisation's nodes have no leader now"));
     let found = match refused.map_or_else(|| there.ok_or_else(unavailable), Err) {

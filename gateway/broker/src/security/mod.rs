@@ -68,6 +68,11 @@ pub fn host_of(address: IpAddr) -> IpAddr {
 pub const NO_LOGIN: &str =
     "ANONYMOUS stands for clients that do not log in, so it cannot have a password: choose another name";
 
+/// Whether a host name or an address leads every machine to itself.
+pub fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+}
+
 /// Whether this is the name of clients that do not log in. No login has it: it is often a super user, for a listener on loopback.
 pub fn is_anonymous(name: &str) -> bool {
     name == Principal::Anonymous.user()

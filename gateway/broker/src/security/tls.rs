@@ -7,6 +7,7 @@ use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
+use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use waybill_identity::{OwnCertificate, expiry_unix_s, tls_provider};
@@ -44,19 +45,36 @@ pub enum TlsError {
     },
 }
 
+/// Where listeners get their certificate.
+pub trait CertificateSource: Debug + Send + Sync {
+    /// The certificate to present from now on, with its key.
+    fn certified_key(&self) -> Result<CertifiedKey, TlsError>;
+}
+
 /// The certificate that listeners present to clients. It can be reloaded while they run.
 #[derive(Clone, Debug)]
 pub struct Keystore {
     /// The TLS configuration for their connections.
     pub config: Arc<ServerConfig>,
-    files: TlsFiles,
+    source: Arc<dyn CertificateSource>,
     shown: Arc<OwnCertificate>,
 }
 
 impl Keystore {
-    /// Reloads the files. If they are invalid, listeners keep the current certificate.
+    /// Takes the first certificate from its source.
+    pub fn open(source: impl CertificateSource + 'static) -> Result<Self, TlsError> {
+        let shown = OwnCertificate::new(Arc::new(source.certified_key()?));
+        let config = ServerConfig::builder_with_provider(tls_provider())
+            .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
+            .expect("the provider has cipher suites for both versions")
+            .with_no_client_auth()
+            .with_cert_resolver(shown.clone());
+        Ok(Keystore { config: Arc::new(config), source: Arc::new(source), shown })
+    }
+
+    /// Asks the source again. If it fails, listeners keep the current certificate.
     pub fn reload(&self) -> Result<(), TlsError> {
-        self.shown.replace(self.files.read()?);
+        self.shown.replace(Arc::new(self.source.certified_key()?));
         Ok(())
     }
 
@@ -77,25 +95,19 @@ impl Keystore {
 impl TlsFiles {
     /// Reads both files.
     pub fn load(&self) -> Result<Keystore, TlsError> {
-        let shown = OwnCertificate::new(self.read()?);
-        let config = ServerConfig::builder_with_provider(tls_provider())
-            .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
-            .map_err(|error| self.refused(error))?
-            .with_no_client_auth()
-            .with_cert_resolver(shown.clone());
-        Ok(Keystore { config: Arc::new(config), files: self.clone(), shown })
+        Keystore::open(self.clone())
     }
+}
 
-    fn read(&self) -> Result<Arc<CertifiedKey>, TlsError> {
+impl CertificateSource for TlsFiles {
+    fn certified_key(&self) -> Result<CertifiedKey, TlsError> {
         let chain = keystore::certificates(&self.certificate_chain);
         let chain = chain.map_err(|reason| file_error(&self.certificate_chain, reason))?;
         let key = keystore::private_key(&self.private_key).map_err(|reason| file_error(&self.private_key, reason))?;
-        let pair = CertifiedKey::from_der(chain, key, &tls_provider());
-        pair.map(Arc::new).map_err(|error| self.refused(error))
-    }
-
-    fn refused(&self, error: rustls::Error) -> TlsError {
-        TlsError::Refused { path: self.certificate_chain.display().to_string(), reason: error.to_string() }
+        CertifiedKey::from_der(chain, key, &tls_provider()).map_err(|error| TlsError::Refused {
+            path: self.certificate_chain.display().to_string(),
+            reason: error.to_string(),
+        })
     }
 }
 

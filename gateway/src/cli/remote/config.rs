@@ -9,7 +9,7 @@ use crate::config::ClientListener;
 use crate::dev::Endpoints;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tokio_rustls::TlsConnector;
 use waybill_broker::security::oidc::http::{self, Http};
 use waybill_broker::security::{Mechanism, keystore};
@@ -55,7 +55,8 @@ impl Config {
             let tls = protocol.uses_tls().then(|| file.tls()).transpose()?;
             Ok((tls, protocol.uses_sasl().then(|| file.login()).transpose()?, file))
         };
-        let (tls, login, file) = match &arguments.command_config {
+        let own = if arguments.is_given() { None } else { administrator_file(dir)? };
+        let (tls, login, file) = match arguments.command_config.as_ref().or(own.as_ref()) {
             Some(path) => read(path).map_err(|error| CliError::file(path, error))?,
             None => Default::default(),
         };
@@ -72,6 +73,14 @@ impl Config {
         };
         Ok(Config { servers: servers.collect::<Result<_, _>>()?, tls, login, route })
     }
+}
+
+/// The login that `waybill secure` has left in the node's directory. A password is never sent to a server that an option names.
+fn administrator_file(dir: Option<&Path>) -> Result<Option<PathBuf>, CliError> {
+    if dir.is_none() && Endpoints::load(Path::new(DEV_DATA_DIR)).is_ok() {
+        return Ok(None);
+    }
+    Ok(find_dir(dir)?.map(|dir| dir.administrator_file()).filter(|file| file.exists()))
 }
 
 /// Finds the node as other commands do. The usual port may be another organisation's.
@@ -92,6 +101,9 @@ fn default_server(
         .listeners;
     let fitting =
         listeners.iter().find(|it| (it.protocol.uses_tls(), it.protocol.uses_sasl()) == (uses_tls, uses_sasl));
+    if fitting.is_none() && !uses_tls && !uses_sasl {
+        return Err(CliError::usage("this node needs a login: name a client's properties with --command-config"));
+    }
     let ClientListener { bind, advertised, .. } =
         fitting.or(listeners.first()).ok_or_else(|| CliError::usage("name a listener with --bootstrap-server"))?;
     let is_on_loopback = bind.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());

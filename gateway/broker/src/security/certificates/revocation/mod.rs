@@ -51,7 +51,7 @@ pub(super) enum Objection {
     AuthorityRevoked(String),
     #[error("ssl.crl.location has no list from {0} that covers the chain")]
     NoList(String),
-    #[error("the list from {0} in ssl.crl.location is past its next update: fetch a new one, and send SIGHUP")]
+    #[error("the list from {0} in ssl.crl.location is past its next update: fetch a new one")]
     Overdue(String),
     #[error("the list from {0} in ssl.crl.location is not valid yet: compare the clocks")]
     Early(String),
@@ -185,7 +185,7 @@ impl Revocations {
                 warnings.push(format!("{first}{effect}"));
             } else if lists.iter().any(is_overdue) {
                 warnings.push(format!(
-                    "ssl.crl.location has a list from {name} that is past its next update{effect}: fetch a new one, and send SIGHUP"
+                    "ssl.crl.location has a list from {name} that is past its next update{effect}: fetch a new one"
                 ));
             }
         }

@@ -1,0 +1,24 @@
+//! The token of the HTTP port. Other users of a machine, sidecars and forwarded ports all come from loopback, but only the
+//! node's operators can read its files.
+
+use axum::http::HeaderMap;
+use axum::http::header::AUTHORIZATION;
+use waybill_types::Digest;
+use waybill_types::digest::Hasher;
+
+/// Only its hash is kept, so the time that a comparison takes tells nothing about it.
+#[derive(Clone, Debug)]
+pub struct Token(Digest);
+
+impl Token {
+    /// The token with this text.
+    pub fn new(text: &str) -> Self {
+        Token(Hasher::digest(b"waybill-http-token", text.as_bytes()))
+    }
+
+    /// Whether a request shows it as a bearer token (RFC 6750).
+    pub(super) fn is_in(&self, headers: &HeaderMap) -> bool {
+        let shown = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
+        shown.is_some_and(|(scheme, text)| scheme.eq_ignore_ascii_case("Bearer") && Token::new(text.trim()).0 == self.0)
+    }
+}

@@ -1,0 +1,87 @@
+//! `waybill secure`, and how commands name what is still unsafe.
+
+use super::output::{path, remark};
+use super::{CliError, DirArgument, Output};
+use crate::setup::NodeDir;
+use crate::setup::administrator::Login;
+use crate::setup::securing::{Secured, Securing};
+use serde_json::json;
+use waybill_broker::settings::{Review, Weakness};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    securing: Securing,
+    #[command(flatten)]
+    dir: DirArgument,
+}
+
+pub(super) fn run(Arguments { securing, dir }: Arguments, out: &Output) -> Result<(), CliError> {
+    let dir = dir.find("the node")?;
+    let secured = securing.apply(&dir)?;
+    say!(out, "The node needs TLS and a login from its next start on. If it runs, restart it.");
+    tell(&dir, &secured, out);
+    report(&dir.load()?.weaknesses(), out);
+    Ok(())
+}
+
+/// Says how clients connect. Only a password that nobody knows yet is shown: the output may go to a log.
+pub(super) fn tell(dir: &NodeDir, secured: &Secured, out: &Output) {
+    let Secured { server, page, user, new_password, closed, others_lack_ca } = secured;
+    let client = dir.client_properties(server.clone());
+    let login = Login { user: user.clone(), password: new_password.clone().unwrap_or_else(|| "PASSWORD".into()) };
+    let (properties, file) =
+        (client.for_librdkafka(&login), Some(dir.administrator_file()).filter(|file| file.exists()));
+    out.fields(json!({
+        "dir": path(dir.path()),
+        "bootstrap_server": server.to_string(),
+        "page": format!("https://{page}/"),
+        "administrator": user,
+        "password": new_password,
+        "ca": client.ca.as_deref().map(path),
+        "properties": properties,
+        "properties_file": file.as_deref().map(path),
+        "closed": closed,
+    }));
+    say!(out, "\n  Kafka clients  {server}\n  web page       https://{page}/");
+    if !closed.is_empty() {
+        say!(out, "  closed         {}", closed.join(", "));
+    }
+    match &file {
+        Some(file) => say!(out, "\nThe administrator's properties are in {}, and for Java beside it:", file.display()),
+        None => say!(out, "\nThe administrator has the same password as before. A client's properties are:"),
+    }
+    say!(out, "\n{properties}");
+    if let Some(ca) = &client.ca {
+        say!(out, "Clients on other machines need a copy of {}.", ca.display());
+    }
+    say!(
+        out,
+        "Other users can do nothing until an ACL allows it. Add them with `waybill password USER`, or on the web page."
+    );
+    if *others_lack_ca {
+        let issuer = dir.path().join("tls/issuer.pem");
+        say!(out, "Your other nodes need the same CA: give them a copy of {} with --issuer.", issuer.display());
+    }
+}
+
+/// Names what is unsafe, on standard error and as a field.
+pub(super) fn report(weaknesses: &[Weakness], out: &Output) {
+    out.fields(json!({ "unsafe": weaknesses }));
+    if !weaknesses.is_empty() && !out.is_json() {
+        let lines = describe(weaknesses).join("\n").replace('\n', "\n  ");
+        remark(&format!("\nUnsafe for production\n  {lines}"));
+    }
+}
+
+/// An entry for each remedy, with all that it mends.
+pub(super) fn describe(weaknesses: &[Weakness]) -> Vec<String> {
+    let mut remedies: Vec<(&str, String)> = Vec::new();
+    for Weakness { text, remedy, .. } in weaknesses {
+        match remedies.iter_mut().find(|(known, _)| known == remedy) {
+            Some((_, lines)) => *lines += &format!("\n{text}"),
+            None => remedies.push((remedy, text.clone())),
+        }
+    }
+    remedies.into_iter().map(|(remedy, lines)| format!("{lines}\n  to mend: {remedy}")).collect()
+}

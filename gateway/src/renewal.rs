@@ -1,0 +1,130 @@
+//! What a running node reads again from the files of its configuration: all of it at SIGHUP, and certificates when they change.
+
+use crate::config::{reload_folders, reload_trust, reload_trust_files};
+use crate::credentials::NodeKeys;
+use crate::credentials::certificates::Certificates;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use waybill_broker::broker::Broker;
+use waybill_folders::Folders;
+use waybill_tasks::blocking;
+
+/// Files are compared at this interval. That works on every file system, and through the links that Kubernetes and certbot
+/// replace.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// The parts of a node that come from its configuration.
+#[derive(Clone)]
+pub(crate) struct Configured {
+    pub file: PathBuf,
+    /// A separate connector has no clients.
+    pub is_connector: bool,
+    /// The directory of the node's keys.
+    pub keys: PathBuf,
+    /// The files of the listeners' certificate.
+    pub listener_files: Vec<PathBuf>,
+    pub certificates: Arc<Certificates>,
+    pub folders: Folders,
+}
+
+/// Reloads the keys and certificates that an operator has renewed, and the sources and sinks.
+#[derive(Clone)]
+pub struct Renewal {
+    /// `None` without a configuration file, as in `waybill dev`.
+    pub(crate) configured: Option<Configured>,
+    pub(crate) broker: Arc<Broker>,
+}
+
+impl Renewal {
+    /// Reloads the certificates and the provider's keys, and generates a new key for group names if the old key's file was deleted.
+    pub fn start(&self) {
+        if let Some(Configured { file, is_connector, certificates, folders, .. }) = &self.configured {
+            certificates.reload();
+            if !is_connector {
+                reload_trust(file, &self.broker.logins);
+            }
+            reload_folders(file, *is_connector, &self.broker, folders);
+        }
+        self.broker.logins.refresh_keys();
+        let broker = self.broker.clone();
+        // In the background, since the organisation's other nodes may be down.
+        self.broker.tasks().job("group-key", async move { broker.renew_group_key().await });
+    }
+
+    /// Reloads certificates, the trust store and revocation lists whenever their files have changed.
+    pub(crate) async fn follow_files(self) {
+        let mut followed = <[Followed; 3]>::default();
+        loop {
+            let this = self.clone();
+            followed = blocking(move || this.reload_changed(followed)).await;
+            waybill_tasks::tick(LOOK_EVERY).await;
+        }
+    }
+
+    fn reload_changed(&self, [mut links, mut listeners, mut trust]: [Followed; 3]) -> [Followed; 3] {
+        if let Some(Configured { keys, listener_files, certificates, .. }) = &self.configured {
+            if links.has_changed(&[keys.join(NodeKeys::CERTIFICATE)]) {
+                certificates.reload_links();
+            }
+            if listeners.has_changed(listener_files) {
+                certificates.reload_listeners();
+            }
+            let settings = &self.broker.logins.trust().settings;
+            if trust.has_changed(&Vec::from_iter(settings.authorities.iter().chain(&settings.revocations).cloned())) {
+                reload_trust_files(&self.broker.logins);
+            }
+        }
+        [links, listeners, trust]
+    }
+}
+
+/// Files that are read together.
+#[derive(Default)]
+struct Followed {
+    /// As they were at the last reload, or at the first look.
+    loaded: Option<Vec<Version>>,
+    /// As they were at the last look.
+    seen: Vec<Version>,
+}
+
+/// The inode, its length, and the time of its last change, which a change of permissions sets too. `None` for a missing file.
+type Version = Option<(u64, u64, i64, i64)>;
+
+impl Followed {
+    /// True once for each change, when the files have stayed the same for two looks: a file that is half written could lack a
+    /// CA, and its clients would be disconnected.
+    fn has_changed(&mut self, files: &[PathBuf]) -> bool {
+        let version = |file: &PathBuf| file.metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
+        let now: Vec<_> = files.iter().map(version).collect();
+        let is_settled = std::mem::replace(&mut self.seen, now.clone()) == now;
+        let loaded = self.loaded.get_or_insert_with(|| now.clone());
+        is_settled && std::mem::replace(loaded, now.clone()) != now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn a_change_counts_once_and_only_when_the_file_has_come_to_rest() {
+        let dir = tempfile::tempdir().unwrap();
+        let (files, mut followed) = ([dir.path().join("ca.pem")], Followed::default());
+        let mut looks = |count: usize| (0..count).map(|_| followed.has_changed(&files)).collect::<Vec<_>>();
+        fs::write(&files[0], "old").unwrap();
+        assert_eq!(looks(2), [false, false]);
+        fs::write(&files[0], "").unwrap();
+        assert_eq!(looks(1), [false]);
+        fs::write(&files[0], "renewed").unwrap();
+        assert_eq!(looks(3), [false, true, false]);
+
+        // As Kubernetes replaces the files of a secret.
+        fs::write(dir.path().join("next"), "renewed").unwrap();
+        fs::remove_file(&files[0]).unwrap();
+        std::os::unix::fs::symlink("next", &files[0]).unwrap();
+        assert_eq!(looks(3), [false, true, false]);
+    }
+}

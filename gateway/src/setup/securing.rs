@@ -1,0 +1,321 @@
+//! `waybill secure`: changes a node's directory so that every client needs TLS and a login.
+//!
+//! It can be repeated, and then changes only what its options ask for. The configuration is written last, so an interrupted run
+//! leaves the node as it was.
+
+use super::administrator::{ClientProperties, Login};
+use super::ports::{FreePorts, client_host, default_host, listener_for};
+use super::{NodeDir, Secrecy, SetupError, failed};
+use crate::config::{
+    self, ClientListener, ISSUER, KEY, KEYSTORE, NodeConfig, TOKEN_FILE, TlsConfig, setting_in, with_settings,
+};
+use crate::credentials::listeners::ListenerAuthority;
+use crate::credentials::{NodeKeys, generate_secret};
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use waybill_broker::security::tls::TlsFiles;
+use waybill_broker::security::{NO_LOGIN, is_anonymous, is_loopback, keystore};
+use waybill_ledger::genesis::Agreement;
+use waybill_node::listener::{Address, SecurityProtocol};
+use waybill_storage::text_file;
+
+const KAFKA_PORT: u16 = 9093;
+const WEB_PORT: u16 = 9097;
+const ADMINISTRATOR: &str = "admin";
+const ANONYMOUS: &str = "User:ANONYMOUS";
+const DENY_BY_DEFAULT: &str = "allow.everyone.if.no.acl.found";
+/// Relative to the configuration.
+pub(super) const CA_FILE: &str = "tls/ca.pem";
+const ISSUER_FILE: &str = "tls/issuer.pem";
+const TOKEN_NAME: &str = "http.token";
+/// All permissions but those of others.
+const PRIVATE: u32 = 0o770;
+
+/// What the operator has said about TLS and the administrator.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Securing {
+    /// The name under which your clients reach this node. By default that in its address, or else the machine's.
+    #[arg(long, value_name = "NAME", value_parser = client_host)]
+    pub host: Option<String>,
+    /// The port for Kafka clients. By default 9093, or 9193 if that is taken, and so on.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub port: Option<u16>,
+    /// The port of the web page with a sign-in. By default 9097, or 9197 if that is taken, and so on.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub web_port: Option<u16>,
+    /// A PEM file with a certificate for that name from your own CA, its chain and its key. It stays where it is, and is reloaded
+    /// when it changes. Without one, Waybill makes a CA and renews the certificate itself.
+    #[arg(long, value_name = "FILE")]
+    pub keystore: Option<PathBuf>,
+    /// A PEM file with the key, if that is not in --keystore.
+    #[arg(long, value_name = "FILE", requires = "keystore")]
+    pub key: Option<PathBuf>,
+    /// The certificate of the CA that has issued --keystore, unless clients trust it anyway.
+    #[arg(long, value_name = "FILE", requires = "keystore")]
+    pub ca: Option<PathBuf>,
+    /// For a further node that joined before the first was secured: a copy of the first node's tls/issuer.pem. The administrator
+    /// keeps their password.
+    #[arg(long, value_name = "FILE", conflicts_with = "keystore")]
+    pub issuer: Option<PathBuf>,
+    /// The administrator, who becomes a super user. By default `admin`, unless the node has a super user with a name.
+    #[arg(long, value_name = "USER", value_parser = user_name)]
+    pub admin: Option<String>,
+    /// A file with the administrator's password. By default a new administrator gets a random one.
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// Give the administrator another random password, because theirs is lost or known to others.
+    #[arg(long, conflicts_with = "password_file")]
+    pub new_password: bool,
+}
+
+/// A node's directory after [`Securing::apply`].
+#[derive(Clone, Debug)]
+pub struct Secured {
+    /// Where clients connect.
+    pub server: Address,
+    /// Where people sign in.
+    pub page: Address,
+    /// The administrator's name.
+    pub user: String,
+    /// Their password, if this run has made it up.
+    pub new_password: Option<String>,
+    /// The listeners that needed no login or no TLS.
+    pub closed: Vec<String>,
+    /// Whether the organisation has other nodes, which lack the CA that this run has made.
+    pub others_lack_ca: bool,
+}
+
+impl Securing {
+    /// Checks all that was given, and then writes the files.
+    pub fn apply(&self, dir: &NodeDir) -> Result<Secured, SetupError> {
+        let _lock = NodeDir::lock_known();
+        dir.load()?;
+        let (file, text) = (dir.config(), text_file::read(&dir.config()).map_err(failed(&dir.config()))?);
+        let before = NodeConfig::of_text(&file, &text)?;
+        let (agreement, (org, id)) =
+            (Agreement::load(&before.process.genesis)?, NodeKeys::owner(&before.process.keys)?);
+        let address = agreement.roster().node(id).map(|node| node.peer_address.as_str()).unwrap_or_default();
+
+        let mut wanted = BTreeMap::new();
+        let (server, page, closed) = self.listeners(&before, address, &mut wanted)?;
+        let (user, is_new) = self.permissions(&before, &text, &mut wanted);
+        let given = self.password_file.as_deref().map(read_password).transpose()?;
+        let known = dir.administrator().filter(|known| known.user == user);
+        let needs_one = self.new_password || is_new && self.issuer.is_none();
+        let new_password = (given.is_none() && needs_one).then(generate_secret).transpose()?;
+        let has_no_certificate = before.tls.is_none() && self.keystore.is_none();
+        let authority = match &self.issuer {
+            Some(file) => Some(ListenerAuthority::load(file).map_err(refused(file))?),
+            None => has_no_certificate.then(ListenerAuthority::make).transpose()?,
+        };
+        let ca = self.ca.as_deref().map(read_ca).transpose()?;
+        self.certificate(&before, &server.host, authority.is_some(), &mut wanted)?;
+        if before.process.token_file.is_none() {
+            wanted.insert(TOKEN_FILE.into(), TOKEN_NAME.into());
+        }
+        let text = with_settings(&text, &wanted, |setting| !wanted[setting].is_empty());
+        let after = NodeConfig::of_text(&file, &text)?;
+        after.check_own_ports()?;
+
+        match (&authority, &after.tls, ca) {
+            (Some(authority), ..) => drop(dir.keep_issuer(authority.to_pem().as_bytes())?),
+            // A restored node has the CA, and nothing for its clients.
+            (None, Some(TlsConfig::Issuer(file)), _) => dir.write_ca_of(file)?,
+            (None, _, Some(ca)) => dir.write(CA_FILE, &ca, Secrecy::Public)?,
+            (None, _, None) if matches!(before.tls, Some(TlsConfig::Issuer(_))) => dir.remove_ca()?,
+            (None, _, None) => {}
+        }
+        if before.process.token_file.is_none() {
+            dir.make_token()?;
+        }
+        let changed = given.or(new_password.clone()).map(|password| Login { user: user.clone(), password });
+        if let Some(login) = &changed {
+            dir.leave_note(login)?;
+        }
+        if let Some(login) = changed.or(known) {
+            dir.write_administrator(&dir.client_properties(server.clone()), &login)?;
+        }
+        config::rewrite(&file, &text, PRIVATE).map_err(failed(&file))?;
+        dir.hide_secrets(&after);
+        let others_lack_ca = has_no_certificate && self.issuer.is_none() && agreement.roster().nodes_of(&org).len() > 1;
+        Ok(Secured { server, page, user, new_password, closed, others_lack_ca })
+    }
+
+    /// Returns where clients connect, where people sign in, and which listeners are closed.
+    fn listeners(
+        &self,
+        before: &NodeConfig,
+        address: &str,
+        wanted: &mut BTreeMap<String, String>,
+    ) -> Result<(Address, Address, Vec<String>), SetupError> {
+        let is_safe = |listener: &ClientListener| listener.protocol.uses_tls() && before.needs_login(listener);
+        let (mut kept, closed): (Vec<_>, Vec<_>) = before.listeners.iter().cloned().partition(is_safe);
+        let earlier = kept.extract_if(.., |listener| listener.protocol == SecurityProtocol::SaslSsl).next();
+        let open = before.listeners.iter().map(|listener| &listener.advertised.host).find(|host| !is_loopback(host));
+        let earlier_host = earlier.as_ref().map(|listener| &listener.advertised.host);
+        let host = self.host.as_ref().or(earlier_host).or(open).cloned().unwrap_or_else(|| default_host(address));
+
+        let mut free = FreePorts::of_machine();
+        free.avoid(before);
+        // An address that the operator has chosen stays, unless it shuts the new host out.
+        let mut place = |earlier: Option<&Address>, given: Option<u16>, first: u16, flag: &str| {
+            let port = free.take(given.or(earlier.map(|earlier| earlier.port)), first, flag)?;
+            let fitting =
+                earlier.filter(|earlier| is_loopback(&host) || !is_loopback(&earlier.host) || self.host.is_none());
+            Ok::<_, SetupError>(fitting.map_or_else(|| listener_for(&host, port), |it| Address { port, ..it.clone() }))
+        };
+        let bind = place(earlier.as_ref().map(|listener| &listener.bind), self.port, KAFKA_PORT, "--port")?;
+        let web = place(before.web.listener.as_ref(), self.web_port, WEB_PORT, "--web-port")?;
+        let port = self.port.or(earlier.as_ref().map(|listener| listener.advertised.port)).unwrap_or(bind.port);
+        let server = Address { host: host.clone(), port };
+        kept.insert(0, ClientListener { protocol: SecurityProtocol::SaslSsl, bind, advertised: server.clone() });
+        wanted.extend(ClientListener::to_settings(&kept));
+        wanted.insert("web.listener".into(), web.to_string());
+        let closed = closed.iter().map(|listener| format!("{}://{}", listener.protocol, listener.bind));
+        Ok((server, Address { host, port: web.port }, closed.collect()))
+    }
+
+    /// Returns the administrator, and whether they become a super user only now.
+    fn permissions(&self, before: &NodeConfig, text: &str, wanted: &mut BTreeMap<String, String>) -> (String, bool) {
+        let mut super_users: Vec<_> =
+            before.permissions.super_users.iter().filter(|user| *user != ANONYMOUS).cloned().collect();
+        let named = super_users.iter().filter_map(|user| user_name(user).ok());
+        let first = named.min_by_key(|user| user != ADMINISTRATOR);
+        let user = self.admin.clone().or(first).unwrap_or_else(|| ADMINISTRATOR.into());
+        let principal = format!("User:{user}");
+        let is_new = !super_users.contains(&principal);
+        super_users.extend(is_new.then_some(principal));
+        if super_users != before.permissions.super_users {
+            wanted.insert("super.users".into(), super_users.join(";"));
+        }
+        if setting_in(text, DENY_BY_DEFAULT).is_none() {
+            wanted.insert(DENY_BY_DEFAULT.into(), "false".into());
+        }
+        let anonymous = ["s3.anonymous.enable", "schema.anonymous.enable"].into_iter();
+        wanted.extend(anonymous.filter(|it| setting_in(text, it).is_some()).map(|it| (it.into(), "false".into())));
+        (user, is_new)
+    }
+
+    /// Chooses the settings of the certificate, and makes sure that one of the operator's names the host.
+    fn certificate(
+        &self,
+        before: &NodeConfig,
+        host: &str,
+        has_new_issuer: bool,
+        wanted: &mut BTreeMap<String, String>,
+    ) -> Result<(), SetupError> {
+        let absolute = |path: &PathBuf| std::path::absolute(path).map_err(failed(path));
+        let mut set = |values: [&Path; 3]| {
+            let values = values.map(|path| path.display().to_string());
+            wanted.extend([KEYSTORE, KEY, ISSUER].map(String::from).into_iter().zip(values));
+        };
+        let none = Path::new("");
+        let files = match (&self.keystore, &before.tls) {
+            (Some(chain), _) => {
+                let (chain, key) = (absolute(chain)?, self.key.as_ref().map(absolute).transpose()?);
+                set([&chain, key.as_deref().unwrap_or(none), none]);
+                TlsFiles { private_key: key.unwrap_or_else(|| chain.clone()), certificate_chain: chain }
+            }
+            _ if has_new_issuer => {
+                set([none, none, Path::new(ISSUER_FILE)]);
+                return Ok(());
+            }
+            (None, Some(TlsConfig::Files(files))) => files.clone(),
+            (None, _) => return Ok(()),
+        };
+        if files.load().map_err(|error| SetupError::Refused(error.to_string()))?.is_valid_for(host) {
+            return Ok(());
+        }
+        Err(refused(&files.certificate_chain)(format!(
+            "the certificate is not for {host}, so clients would refuse it: give one of its names with --host"
+        )))
+    }
+}
+
+impl NodeDir {
+    /// What clients need to reach the node at `server`.
+    pub fn client_properties(&self, server: Address) -> ClientProperties {
+        ClientProperties { server, ca: self.0.join(CA_FILE).canonicalize().ok() }
+    }
+
+    /// Writes the administrator's files anew, after the directory has moved or with another password. Does nothing if there are none,
+    /// or if that is another user's.
+    pub fn update_administrator(&self, changed: Option<Login>) -> Result<(), SetupError> {
+        let Some(known) = self.administrator().filter(|known| changed.as_ref().is_none_or(|it| it.user == known.user))
+        else {
+            return Ok(());
+        };
+        let listener = self.load()?.listeners.into_iter().find(|it| it.protocol == SecurityProtocol::SaslSsl);
+        let client = listener.map(|listener| self.client_properties(listener.advertised));
+        client.map_or(Ok(()), |client| self.write_administrator(&client, &changed.unwrap_or(known)))
+    }
+
+    /// Keeps the CA of the listeners, and its certificate for clients. Returns the value of the setting.
+    pub(super) fn keep_issuer(&self, pem: &[u8]) -> Result<String, SetupError> {
+        self.write(ISSUER_FILE, pem, Secrecy::Key)?;
+        self.write_ca_of(&self.0.join(ISSUER_FILE))?;
+        Ok(ISSUER_FILE.into())
+    }
+
+    /// Makes a token for the HTTP port. Returns the value of the setting.
+    pub(super) fn make_token(&self) -> Result<String, SetupError> {
+        self.write(TOKEN_NAME, format!("{}\n", generate_secret()?).as_bytes(), Secrecy::Private)?;
+        Ok(TOKEN_NAME.into())
+    }
+
+    fn write_ca_of(&self, issuer: &Path) -> Result<(), SetupError> {
+        let authority = ListenerAuthority::load(issuer).map_err(refused(issuer))?;
+        self.write(CA_FILE, authority.certificate_pem().as_bytes(), Secrecy::Public)
+    }
+
+    fn remove_ca(&self) -> Result<(), SetupError> {
+        let path = self.0.join(CA_FILE);
+        if path.exists() { fs::remove_file(&path).map_err(failed(&path)) } else { Ok(()) }
+    }
+
+    /// Files elsewhere may have other readers on purpose. They, and those that this fails for, are reported as unsafe.
+    fn hide_secrets(&self, config: &NodeConfig) {
+        let Ok(dir) = self.0.canonicalize() else { return };
+        let files = config.process.files_with_secrets().into_iter().filter_map(|file| file.canonicalize().ok());
+        for file in files.filter(|file| file.starts_with(&dir)) {
+            if let Ok(found) = file.metadata() {
+                let _ = fs::set_permissions(&file, fs::Permissions::from_mode(found.permissions().mode() & PRIVATE));
+            }
+        }
+    }
+}
+
+fn read_password(file: &Path) -> Result<String, SetupError> {
+    let text = text_file::read(file).map_err(failed(file))?;
+    let password = text.trim_end_matches(['\r', '\n']);
+    // A properties file cannot carry those.
+    if password.is_empty() || password.trim() != password || password.contains(char::is_control) {
+        return Err(refused(file)("it must have the password on one line, without a space at either end".into()));
+    }
+    Ok(password.to_owned())
+}
+
+/// Only certificates are copied, since everybody can read the copy.
+fn read_ca(file: &Path) -> Result<Vec<u8>, SetupError> {
+    let certificates = keystore::authorities(file).map_err(refused(file))?;
+    Ok(certificates.iter().map(crate::credentials::listeners::pem).collect::<String>().into_bytes())
+}
+
+fn user_name(text: &str) -> Result<String, String> {
+    let name = text.strip_prefix("User:").unwrap_or(text);
+    if is_anonymous(name) {
+        return Err(NO_LOGIN.into());
+    }
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-@".contains(letter);
+    match name.len() {
+        1..=64 if name.chars().all(is_plain) => Ok(name.to_owned()),
+        _ => Err("write 1 to 64 letters, digits and . _ - @".into()),
+    }
+}
+
+fn refused(file: &Path) -> impl FnOnce(String) -> SetupError + use<> {
+    let file = file.display().to_string();
+    move |reason| SetupError::Refused(format!("{file}: {reason}"))
+}

@@ -1,0 +1,355 @@
+//! A node as a service of systemd, with a daily backup.
+//!
+//! The node's unit comes with the package. What depends on this machine is written here: a drop-in with the folders that the
+//! node may write to, and the units of the backup.
+
+use super::{NodeDir, SetupError, failed};
+use crate::config::{NamedPath, Purpose};
+use std::ffi::OsStr;
+use std::os::unix::fs::{PermissionsExt, lchown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, fs, io};
+use waybill_storage::files::{self, Readers};
+
+const USER: &str = "waybill";
+const CONFIG_DIR: &str = "/etc/waybill";
+const UNITS: &str = "/etc/systemd/system";
+/// What `ProtectHome` and `PrivateTmp` hide from the units.
+const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+/// A node that has joined through a proxy goes on needing it.
+const PROXY_VARIABLES: [&str; 6] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy"];
+/// A new node is ready only when the others are there, which may take days.
+const START_WAIT: Duration = Duration::from_secs(60);
+const HEADER: &str =
+    "# Written by `waybill install`, which replaces this file. Make your own changes with `systemctl edit`.\n";
+
+/// The service of one node. A machine has one without a name, and any number with names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Service {
+    name: Option<String>,
+}
+
+/// The ids of the user that services run as.
+#[derive(Clone, Copy, Debug)]
+pub struct Account {
+    user: u32,
+    group: u32,
+}
+
+impl Service {
+    /// The one with this name, which must fit into a unit's.
+    pub fn named(name: Option<String>) -> Self {
+        Service { name }
+    }
+
+    /// The one whose directory this is.
+    pub fn of(dir: &NodeDir) -> Option<Self> {
+        let path = std::path::absolute(&dir.0).ok()?.components().collect::<PathBuf>();
+        match path.to_str()?.strip_prefix(CONFIG_DIR)? {
+            "" => Some(Service { name: None }),
+            rest => Some(Service { name: Some(service_name(rest.strip_prefix('-')?).ok()?) }),
+        }
+    }
+
+    /// The node's unit.
+    pub fn unit(&self) -> String {
+        self.name.as_ref().map_or("waybill-node".into(), |name| format!("waybill-node@{name}"))
+    }
+
+    /// The name of the backup's service and timer.
+    pub fn backup_unit(&self) -> String {
+        self.suffixed("waybill-backup")
+    }
+
+    /// Where the node's configuration and keys are.
+    pub fn dir(&self) -> PathBuf {
+        self.suffixed(CONFIG_DIR).into()
+    }
+
+    /// Where its data is.
+    pub fn data_dir(&self) -> PathBuf {
+        self.suffixed("/var/lib/waybill").into()
+    }
+
+    /// The file with the variables of the node and of its backup.
+    pub fn environment_file(&self) -> PathBuf {
+        self.suffixed("/etc/default/waybill").into()
+    }
+
+    /// Whether `waybill install` has set it up.
+    pub fn is_set_up(&self) -> bool {
+        self.drop_in().exists()
+    }
+
+    fn drop_in(&self) -> PathBuf {
+        Path::new(UNITS).join(format!("{}.service.d/install.conf", self.unit()))
+    }
+
+    /// Whether an earlier run has set up a backup.
+    pub fn has_backup(&self) -> bool {
+        Path::new(UNITS).join(format!("{}.timer", self.backup_unit())).exists()
+    }
+
+    fn suffixed(&self, text: &str) -> String {
+        self.name.as_ref().map_or(text.into(), |name| format!("{text}-{name}"))
+    }
+
+    /// Makes sure that this user can set the service up on this machine, and creates the service's user if there is none.
+    pub fn check_machine(&self) -> Result<Account, SetupError> {
+        let refused = |reason: &str| Err(SetupError::Refused(reason.into()));
+        if !rustix::process::geteuid().is_root() {
+            return refused("only root can install a service: repeat this with sudo");
+        }
+        if !Path::new("/run/systemd/system").exists() {
+            return refused("systemd does not run here. `waybill secure` sets up TLS and logins without a service");
+        }
+        run("systemctl", &["daemon-reload"])?;
+        if self.property("LoadState")? != "loaded" {
+            return refused(&format!(
+                "systemd has no unit {}: install Waybill from its package or archive",
+                self.unit()
+            ));
+        }
+        // The archive creates no user.
+        if run("id", &[USER]).is_err() {
+            run(
+                "useradd",
+                &["--system", "--user-group", "--home-dir", "/var/lib/waybill", "--shell", "/usr/sbin/nologin", USER],
+            )?;
+        }
+        let id = |flag| {
+            run("id", &[flag, USER])?.parse().map_err(|_| SetupError::Refused("`id` has printed no number".into()))
+        };
+        Ok(Account { user: id("-u")?, group: id("-g")? })
+    }
+
+    /// Fails for paths that the service would not see, or that cannot be written into a unit.
+    pub fn check_visible<'a>(paths: impl IntoIterator<Item = (&'a str, &'a Path)>) -> Result<(), SetupError> {
+        let mut reasons = Vec::new();
+        for (what, path) in paths {
+            if let Some(hidden) = hidden_above(path) {
+                reasons.push(format!(
+                    "{what} is {}, and the service cannot see {hidden}: choose a place such as /srv",
+                    path.display()
+                ));
+            } else if path.to_str().is_none_or(|text| text.contains(char::is_control)) {
+                reasons.push(format!("{what} has a character that systemd does not take: rename it"));
+            }
+        }
+        if reasons.is_empty() { Ok(()) } else { Err(SetupError::Refused(reasons.join("\n") + "\nNothing was changed")) }
+    }
+
+    /// Gives the node's files to the service, and lets it write to its folders. Returns what it still cannot use.
+    pub fn set_up(&self, account: Account, data: &Path, outside: &[NamedPath]) -> Result<Vec<NamedPath>, SetupError> {
+        let dir = NodeDir::new(self.dir());
+        fs::create_dir_all(data).map_err(failed(data))?;
+        for tree in [dir.path(), data] {
+            tree.canonicalize().and_then(|tree| account.own(&tree)).map_err(failed(tree))?;
+        }
+        // Root runs the key command in this file, so the service's user must not be its owner.
+        let config = dir.config();
+        let private = fs::Permissions::from_mode(0o640);
+        lchown(&config, Some(0), None).and_then(|()| fs::set_permissions(&config, private)).map_err(failed(&config))?;
+
+        let environment = self.environment_file();
+        if !environment.exists() {
+            let variables = PROXY_VARIABLES.iter().filter_map(|name| Some((name, env::var(name).ok()?)));
+            let lines: String = variables.map(|(name, value)| format!("{name}=\"{}\"\n", escaped(&value))).collect();
+            let text = format!(
+                "# Variables of the node and of its backup, such as HTTPS_PROXY or AWS_ACCESS_KEY_ID.\n{lines}"
+            );
+            write(&environment, &text, Readers::Owner)?;
+        }
+        let written = outside.iter().filter(|named| matches!(named.purpose, Purpose::Folder | Purpose::State));
+        let mut folders: String =
+            written.map(|named| format!("ReadWritePaths={}\n", word(&format!("-{}", named.path.display())))).collect();
+        if data != self.data_dir() {
+            let (variable, path) =
+                (word(&format!("WAYBILL_DATA_DIR={}", data.display())), word(&data.to_string_lossy()));
+            folders += &format!("Environment={variable}\nReadWritePaths={path}\n\n[Unit]\nRequiresMountsFor={path}\n");
+        }
+        let text = format!(
+            "{HEADER}[Service]\nEnvironmentFile=-{}\nStateDirectoryMode=0700\n{folders}",
+            environment.display()
+        );
+        write(&self.drop_in(), &text, Readers::All)?;
+
+        let is_usable = |named: &&NamedPath| match named.purpose {
+            Purpose::Mount => true,
+            Purpose::File => account.may("-r", &named.path),
+            // A source that keeps its originals only reads, and a root may be offline.
+            _ if named.setting.starts_with("source.") && named.setting.ends_with(".path") => {
+                account.may("-r", &named.path)
+            }
+            _ => named.setting == "root.dir" || account.may("-w", &named.path),
+        };
+        Ok(outside.iter().filter(|named| !is_usable(named)).cloned().collect())
+    }
+
+    /// Writes the units of a daily backup into a bucket, or into a folder with an absolute path. One that `has_backup` already is
+    /// given to the service.
+    pub fn set_up_backup(&self, account: Account, destination: &str, has_backup: bool) -> Result<(), SetupError> {
+        let (unit, node, folder) = (self.backup_unit(), self.unit(), Path::new(destination));
+        let mut mounts = String::new();
+        if folder.is_absolute() {
+            let give = || {
+                fs::create_dir_all(folder)?;
+                // Anything else there belongs to somebody, and the first backup shows whether the service can write beside it.
+                if fs::read_dir(folder)?.next().is_none() || has_backup {
+                    // A network drive may refuse that, and let the service write all the same.
+                    let _ = account.own(&folder.canonicalize()?);
+                }
+                Ok(())
+            };
+            give().map_err(failed(folder))?;
+            mounts = format!("ReadWritePaths={}\n", word(destination));
+        }
+        let needs_mount = mounts.replace("ReadWritePaths", "RequiresMountsFor");
+        let (dir, environment) = (self.dir(), self.environment_file());
+        let (dir, environment, argument) =
+            (dir.display(), environment.display(), word(&destination.replace('$', "$$")));
+        let service = format!(
+            "{HEADER}[Unit]\nDescription=Backup of {node}\nAfter={node}.service\n{needs_mount}\n\
+             [Service]\nType=oneshot\nExecStart=waybill backup {argument} --dir {dir}\nUser={USER}\nEnvironmentFile=-{environment}\n\
+             UMask=0077\nNoNewPrivileges=yes\nPrivateTmp=yes\nProtectHome=yes\nProtectSystem=strict\n{mounts}"
+        );
+        let timer = format!(
+            "{HEADER}[Unit]\nDescription=Daily backup of {node}\n\n\
+             [Timer]\nOnCalendar=daily\nRandomizedDelaySec=1h\nPersistent=true\n\n[Install]\nWantedBy=timers.target\n"
+        );
+        write(&Path::new(UNITS).join(format!("{unit}.service")), &service, Readers::All)?;
+        write(&Path::new(UNITS).join(format!("{unit}.timer")), &timer, Readers::All)?;
+        run("systemctl", &["daemon-reload"])?;
+        run("systemctl", &["enable", "--now", &format!("{unit}.timer")]).map(drop)
+    }
+
+    /// Stops the node, if it runs as this service.
+    pub fn stop(&self) -> Result<(), SetupError> {
+        run("systemctl", &["stop", &self.unit()]).map(drop)
+    }
+
+    /// Starts the node now and at each boot. Returns false if it runs, and still waits for other nodes.
+    pub fn start(&self) -> Result<bool, SetupError> {
+        let unit = self.unit();
+        run("systemctl", &["daemon-reload"])?;
+        run("systemctl", &["enable", &unit])?;
+        self.stop()?;
+        // It fails for a unit that has not failed and is not loaded.
+        let _ = run("systemctl", &["reset-failed", &unit]);
+        run("systemctl", &["start", "--no-block", &unit])?;
+        let deadline = Instant::now() + START_WAIT;
+        while Instant::now() < deadline {
+            match self.property("SubState")?.as_str() {
+                "running" => return Ok(true),
+                "failed" | "auto-restart" => return Err(self.failure(&unit, "does not start")),
+                _ => std::thread::sleep(Duration::from_millis(200)),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Takes a backup as the timer will, and waits for it.
+    pub fn back_up(&self) -> Result<(), SetupError> {
+        let unit = self.backup_unit();
+        run("systemctl", &["start", &unit])
+            .map(drop)
+            .map_err(|_| self.failure(&unit, "has failed, although the node runs"))
+    }
+
+    fn property(&self, name: &str) -> Result<String, SetupError> {
+        run("systemctl", &["show", "--property", name, "--value", &self.unit()])
+    }
+
+    fn failure(&self, unit: &str, what: &str) -> SetupError {
+        let _ = run("journalctl", &["--sync"]);
+        let log = run(
+            "journalctl",
+            &["--unit", unit, "--identifier", "waybill", "--lines", "3", "--output", "cat", "--quiet"],
+        );
+        SetupError::Refused(format!(
+            "{unit} {what}. Its log ends with:\n{}\nCorrect that, and run `waybill install --dir {}`. Variables, such as a \
+             bucket's credentials, go into {}",
+            log.unwrap_or_default(),
+            self.dir().display(),
+            self.environment_file().display()
+        ))
+    }
+}
+
+impl Account {
+    /// Follows no link.
+    fn own(self, path: &Path) -> io::Result<()> {
+        if path.symlink_metadata()?.is_dir() {
+            fs::read_dir(path)?.try_for_each(|entry| self.own(&entry?.path()))?;
+        }
+        lchown(path, Some(self.user), Some(self.group))
+    }
+
+    /// Asks `test`, with all the groups of the user if `runuser` is there to set them.
+    fn may(self, flag: &str, path: &Path) -> bool {
+        let arguments = [OsStr::new(flag), path.as_os_str()];
+        let with_groups = Command::new("runuser").args(["-u", USER, "--", "test"]).args(arguments).status();
+        let status =
+            with_groups.or_else(|_| Command::new("test").args(arguments).uid(self.user).gid(self.group).status());
+        status.is_ok_and(|status| status.success())
+    }
+}
+
+/// The folder that keeps a service from seeing a path, if there is one.
+pub(super) fn hidden_above(path: &Path) -> Option<&'static str> {
+    let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    HIDDEN.into_iter().find(|hidden| path.starts_with(hidden) || real.starts_with(hidden))
+}
+
+/// Checks the name of a further service.
+pub fn service_name(text: &str) -> Result<String, String> {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+    match text.len() {
+        1..=63 if text.chars().all(is_plain) => Ok(text.to_owned()),
+        _ => Err("write 1 to 63 letters, digits, - and _".into()),
+    }
+}
+
+/// Returns what the program prints.
+fn run(program: &str, arguments: &[&str]) -> Result<String, SetupError> {
+    let failure =
+        |reason: &str| SetupError::Refused(format!("`{program} {}` has failed: {reason}", arguments.join(" ")));
+    let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| failure(&error.to_string()))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
+        false => Err(failure(String::from_utf8_lossy(&output.stderr).trim())),
+    }
+}
+
+fn write(path: &Path, text: &str, readers: Readers) -> Result<(), SetupError> {
+    let folder = path.parent().unwrap_or(path);
+    fs::create_dir_all(folder).and_then(|()| files::replace(path, text.as_bytes(), readers)).map_err(failed(path))
+}
+
+/// One word in a unit file (systemd.syntax(7)), in which no specifier is expanded.
+fn word(text: &str) -> String {
+    format!("\"{}\"", escaped(text).replace('%', "%%"))
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('\\', r"\\").replace('"', "\\\"")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_has_the_service_whose_unit_looks_there() {
+        let unit = |dir: &str| Service::of(&NodeDir::new(dir)).map(|service| service.unit());
+        assert_eq!(unit("/etc/waybill/").as_deref(), Some("waybill-node"));
+        assert_eq!(unit("/etc/waybill-hooli").as_deref(), Some("waybill-node@hooli"));
+        for other in ["/etc/waybill/old", "/etc/waybills", "/etc/waybill-a/b", "/srv/waybill"] {
+            assert_eq!(unit(other), None, "{other}");
+        }
+    }
+}
