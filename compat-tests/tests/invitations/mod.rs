@@ -11,5 +11,6 @@ mod member_limits;
 mod names;
 mod received;
 mod removal;
+mod secured;
 mod signatures;
 mod two_companies;

@@ -56,7 +56,7 @@ fn found(acme: &mut Machine) {
     assert!(founded.contains("The root key is in node/root") && founded.contains("To take it offline"), "{founded}");
     let config = fs::read_to_string(acme.path("node/node.toml")).unwrap();
     assert!(config.contains("\ndefault.ordering = \"auto\"\n") && config.contains("\nsuper.users = "), "{config}");
-    assert_eq!(acme.says("config check node/node.toml"), "node 1 of acme in network acme\n");
+    assert_eq!(acme.run("config check node/node.toml").text(), "node 1 of acme in network acme\n");
     acme.refuses(&format!("init globex {}", acme.flags(true)), "node has a node already");
     acme.refuses("status", "node 1 of acme is not running");
     assert_eq!(acme.status()["running"], false);

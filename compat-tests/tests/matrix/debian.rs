@@ -142,6 +142,22 @@ impl Machine {
         command::run(&mut command, stdin, LIMIT).expect_success(script).text()
     }
 
+    /// What a script that must fail prints on standard error.
+    pub fn refusal(&self, script: &str) -> String {
+        let finished = command::run(&mut self.enter(script).expect("a running machine"), b"", LIMIT);
+        assert!(!finished.status.success(), "{script}: {finished:?}");
+        finished.stderr
+    }
+
+    /// Gives the machine an address that is not of the loopback.
+    pub fn add_address(&self, address: &str) {
+        let mut command = Command::new("nsenter");
+        command
+            .arg(format!("--net=/proc/{}/ns/net", self.running.pid()))
+            .args(["ip", "address", "add", address, "dev", "lo"]);
+        command::run(&mut command, b"", LIMIT).expect_success("ip address add");
+    }
+
     /// kcat in the machine's network.
     pub fn kcat(&self, arguments: &[&str], stdin: &[u8]) -> Finished {
         kcat_at(&self.running, arguments, stdin)

@@ -13,6 +13,7 @@ mod group;
 mod kcat;
 mod large;
 mod package;
+mod production;
 mod results;
 mod round_trip;
 mod security;

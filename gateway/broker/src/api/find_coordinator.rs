@@ -60,12 +60,12 @@ pub async fn handle(
     let left = groups.missing_since().map_or(OUTAGE_AFTER, |since| OUTAGE_AFTER.saturating_sub(since.elapsed()));
     let elected = elected(ledgers, groups, &context.listener);
     let there = tokio::time::timeout(ELECTION_TIMEOUT.min(left), elected).await.ok().flatten();
-    // The client would come back here and be sent on again, for ever. It gives up on this error, and shows the reason.
+    // The client would come back here and be sent on again, for ever. This is the error that clients pass on to their user.
     let is_out_of_reach = there.as_ref().is_some_and(|(node, address)| {
         *node != ledgers.node && *address == context.listener.address && is_loopback(&address.host)
     });
     let refused =
-        refused.or(is_out_of_reach.then(|| (Refusal::InvalidRequest, StrBytes::from_static_str(OUT_OF_REACH))));
+        refused.or(is_out_of_reach.then(|| (Refusal::ClusterDenied, StrBytes::from_static_str(OUT_OF_REACH))));
     let unavailable =
         || (Refusal::CoordinatorUnavailable, StrBytes::from_static_str("the organisation's nodes have no leader now"));
     let found = match refused.map_or_else(|| there.ok_or_else(unavailable), Err) {

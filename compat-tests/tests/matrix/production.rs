@@ -1,0 +1,141 @@
+//! The guide to production, from the package, on a machine that runs systemd. Its nodes have one address each.
+
+use std::fs;
+
+use tempfile::TempDir;
+use waybill_compat_tests::turn;
+use waybill_compat_tests::wait::{LIMIT, eventually};
+
+use super::debian::Machine;
+use super::package::pack;
+
+const GUIDE: &str = include_str!("../../../docs/guides/production.md");
+/// From the range for documentation (RFC 5737). They exist only in the machine's own network namespace.
+const HOSTS: [&str; 4] = ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"];
+
+/// The tutorial's second company, run by a user in their home, with a sink and one file received.
+const TUTORIAL: &str = r#"
+    useradd --create-home olga
+    install -d -m 777 "/srv/in 100%"
+    code=$(waybill invite globex)
+    runuser -l olga -c "waybill join $code --dir node"
+    printf '[[sink]]\ntopic = "documents"\npath = "incoming"\n' >>/home/olga/node/node.toml
+    systemd-run --unit tutorial --uid olga --working-directory /home/olga waybill node --config node/node.toml
+    waybill access grant globex documents
+    echo first >/root/first.txt
+    waybill file send documents /root/first.txt --wait"#;
+
+#[test]
+#[ignore = "needs root, debootstrap, iproute2 and kcat"]
+fn three_commands_give_a_secured_service_that_others_join_and_a_tutorials_node_moves_in() {
+    let _turn = turn::take();
+    let output = TempDir::new().expect("a temporary directory");
+    let package = fs::read(&pack(output.path(), &["--no-image"], &[])[0]).expect("a package");
+    let machine = Machine::start();
+    HOSTS.iter().for_each(|host| machine.add_address(host));
+    machine.run_with("cat >/root/waybill.deb; apt-get update", &package);
+
+    let commands = GUIDE.split_once("```sh\n").and_then(|(_, rest)| rest.split_once("```")).expect("commands").0;
+    assert!(commands.lines().count() <= 4, "{commands}");
+    let commands =
+        commands.replace("./waybill_0.4.0-1_amd64.deb", "-y /root/waybill.deb").replace("kafka.acme.example", HOSTS[0]);
+    let printed = machine.run(&commands.replace("waybill.acme.example", HOSTS[0]));
+    let is_property =
+        |line: &&str| line.split_once('=').is_some_and(|(key, _)| key.contains('.') && !key.contains(' '));
+    let properties: String = printed.lines().filter(is_property).map(|line| format!("{line}\n")).collect();
+    assert_eq!(properties, machine.run("cat /etc/waybill/admin.properties"));
+
+    // A client elsewhere has the printed properties, and a copy of the CA.
+    let (file, ca) = (output.path().join("admin.properties"), output.path().join("ca.pem"));
+    fs::write(&ca, machine.run("cat /etc/waybill/tls/ca.pem")).unwrap();
+    fs::write(&file, properties.replace("/etc/waybill/tls/ca.pem", ca.to_str().unwrap())).unwrap();
+    let kcat =
+        |arguments: &[&str], input: &[u8]| machine.kcat(&[&["-F", file.to_str().unwrap()], arguments].concat(), input);
+    kcat(&["-P", "-t", "orders"], b"one book\n").expect_success("kcat sends");
+    assert!(!machine.kcat(&["-b", "127.0.0.1:9092", "-L", "-m", "1"], b"").status.success());
+    expect_services(&machine, "waybill-node waybill-backup.timer");
+    expect_privacy(&machine);
+
+    further_nodes_join(&machine);
+    let brokers = eventually("clients see three brokers", LIMIT, || {
+        Some(kcat(&["-L"], b"").text()).filter(|it| it.contains("3 brokers"))
+    });
+    assert!(HOSTS[..3].iter().all(|host| brokers.contains(&format!("at {host}:"))), "{brokers}");
+    let read = kcat(&["-G", "billing", "-X", "auto.offset.reset=earliest", "-c", "1", "-q", "orders"], b"");
+    assert_eq!(read.expect_success("kcat reads in a group").text(), "one book\n");
+
+    a_tutorials_node_moves_in(&machine);
+
+    // The root goes offline, which leaves nothing unsafe. The nightly backup can be restored with it.
+    machine.run("mv /etc/waybill/root /root/acme-root; systemctl start waybill-backup");
+    assert!(!machine.run("waybill status --dir /etc/waybill").contains("Unsafe"));
+    assert_eq!(machine.run("waybill config check --dir /etc/waybill 2>&1"), "node 1 of acme in network acme\n");
+    machine.run("waybill restore /mnt/backup/acme --root /root/acme-root --check");
+
+    // Repeated, it keeps the password. A node that cannot start says why.
+    machine.run("waybill install --dir /etc/waybill");
+    kcat(&["-P", "-t", "orders"], b"two books\n").expect_success("kcat sends");
+    let refusal = machine.refusal("mv /etc/waybill/keys/tls.crt.der /root; waybill install --dir /etc/waybill");
+    assert!(refusal.contains("waybill-node does not start") && refusal.contains("tls.crt.der"), "{refusal}");
+}
+
+fn expect_services(machine: &Machine, units: &str) {
+    machine.run(&format!("for unit in {units}; do systemctl is-enabled $unit; systemctl is-active $unit; done"));
+}
+
+/// Another user of the machine can read only what is public, and can do nothing.
+fn expect_privacy(machine: &Machine) {
+    let find =
+        "find /etc/waybill /etc/default/waybill /var/lib/waybill /mnt/backup/acme -type f -readable 2>/dev/null | sort";
+    let readable = machine.run(&format!("cd /; runuser -u nobody -- sh -c '{find}'"));
+    let is_public = |file: &str| [".json", ".crt.der", "/ca.pem"].iter().any(|end| file.ends_with(end));
+    assert!(readable.contains("ca.pem") && readable.lines().all(is_public), "{readable}");
+    let refusal =
+        machine.refusal("cd /; runuser -u nobody -- waybill access grant globex orders --node 127.0.0.1:9096");
+    assert!(refusal.contains("http.token.file"), "{refusal}");
+    assert!(machine.refusal("cd /; runuser -u nobody -- waybill status").contains("Run this as root"));
+}
+
+/// On machines of their own they would need neither a name nor other ports.
+fn further_nodes_join(machine: &Machine) {
+    for (index, name) in [(1, "second"), (2, "third")] {
+        let printed = machine.run(&format!(
+            "waybill join $(waybill invite acme --dir /etc/waybill) --dir /etc/waybill-{name} --address {}:{index}9094
+            waybill install --dir /etc/waybill-{name} --backup /mnt/backup/{name}",
+            HOSTS[index]
+        ));
+        assert!(printed.contains("sasl.password=PASSWORD"), "the administrator has one: {printed}");
+        expect_services(machine, &format!("waybill-node@{name} waybill-backup-{name}.timer"));
+    }
+}
+
+fn a_tutorials_node_moves_in(machine: &Machine) {
+    machine.run(&format!("cd /etc/waybill\n{TUTORIAL}"));
+    let arrives = |path: &str| {
+        eventually(path, LIMIT, || (machine.run(&format!("test ! -e '{path}' || echo yes")) == "yes\n").then_some(()))
+    };
+    arrives("/home/olga/node/incoming/first.txt");
+    let install =
+        format!("cd /home/olga; waybill install --dir node --backup '/mnt/backup/globex $1' --host {}", HOSTS[3]);
+    assert!(machine.refusal(&install).contains("has another node"));
+    let install = format!("{install} --name globex");
+    assert!(machine.refusal(&install).contains("is running: stop it"));
+    machine.run("systemctl stop tutorial");
+    let refusal = machine.refusal(&install);
+    assert!(
+        refusal.contains("sink.1.path is /home/olga/node/incoming") && refusal.contains("Nothing was changed"),
+        "{refusal}"
+    );
+    assert_eq!(machine.run("ls /home/olga/node"), "data\ngenesis.json\nincoming\nkeys\nnode.toml\nroot\n");
+
+    machine.run(r#"sed -i 's|"incoming"|"/srv/in 100%"|' /home/olga/node/node.toml"#);
+    // Its data comes from another file system.
+    machine.run("mkdir /var/lib/waybill-globex; mount -t tmpfs data /var/lib/waybill-globex");
+    machine.run(&install);
+    assert_eq!(machine.run("ls /home/olga/node"), "incoming\n");
+    expect_services(machine, "waybill-node@globex waybill-backup-globex.timer");
+    machine.run("test -s '/mnt/backup/globex $1/waybill-backup'");
+    assert_eq!(machine.run("cd /etc/waybill-globex; waybill file get documents first.txt -o -"), "first\n");
+    machine.run("cd /etc/waybill; echo second >/root/second.txt; waybill file send documents /root/second.txt --wait");
+    arrives("/srv/in 100%/second.txt");
+}
