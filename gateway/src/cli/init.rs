@@ -1,19 +1,22 @@
 //! `waybill init` and `waybill join`: from an empty directory to a node that can start.
 
 use super::node::organisation;
-use super::output::{path, word};
+use super::output::{path, remark, word};
 use super::{CliError, Output, runtime};
-use crate::joining::{Guest, Joined, Progress};
+use crate::joining::{Guest, Joined, Progress, mail};
 use crate::setup::service::Service;
 use crate::setup::{Beginning, Further, Listening, NodeDir, Ports, client_host};
 use serde_json::json;
-use std::io::Read;
+use std::io::{IsTerminal, Read, stdin};
 use std::path::PathBuf;
 use waybill_consensus::wall_ms;
 use waybill_identity::invitation::Code;
 use waybill_protocol::text::plain;
 use waybill_types::address::split_address;
 use waybill_types::network::Role;
+
+/// A mail's text comes before its attachments.
+const MAIL_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("address", |address| address.required(true)))]
@@ -35,7 +38,7 @@ pub(super) struct InitArguments {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct JoinArguments {
-    /// The code from `waybill invite`. `-` reads it from standard input, where other users of the machine do not see it.
+    /// The code from `waybill invite`, or a whole mail that has it. `-` reads it from standard input, where other users of the machine do not see it.
     #[arg(required = true)]
     code: Vec<String>,
     /// The directory for the root, the node's keys, its configuration and its data.
@@ -91,12 +94,7 @@ pub(super) fn join(
     JoinArguments { code, dir, listening, host, no_address_check }: JoinArguments,
     out: &Output,
 ) -> Result<(), CliError> {
-    let mut text = code.concat();
-    if text == "-" {
-        let read = std::io::stdin().take(64 << 10).read_to_string(&mut text);
-        read.map_err(|error| CliError::Input("the code", error))?;
-    }
-    let code = text.parse::<Code>().map_err(CliError::usage)?;
+    let code = read_code(&code)?;
     super::keys::check_command()?;
     let guest = Guest { code, dir: NodeDir::new(dir), listening, host, checks_address: !no_address_check };
     let mut told = Vec::new();
@@ -141,6 +139,17 @@ pub(super) fn join(
         super::output::complain(&format!("warning: {}. On each node, {}", found.text, found.remedy));
     }
     Ok(())
+}
+
+fn read_code(words: &[String]) -> Result<Code, CliError> {
+    let mut mail = words.join("\n").into_bytes();
+    if words == ["-"] {
+        if stdin().is_terminal() {
+            remark("Paste the code, or the mail that has it. Then press Enter and Ctrl-D.");
+        }
+        stdin().take(MAIL_BYTES_MAX).read_to_end(&mut mail).map_err(|error| CliError::Input("the code", error))?;
+    }
+    mail::find_code(&mail).map_err(CliError::usage)
 }
 
 fn tell_progress(progress: &Progress, out: &Output) {

@@ -10,6 +10,7 @@
 mod genesis;
 mod guest;
 mod host;
+pub mod mail;
 pub(crate) mod wire;
 
 pub use guest::{Guest, JoinError, Joined, Progress};

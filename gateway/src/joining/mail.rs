@@ -1,0 +1,180 @@
+//! Finds an invitation's code in a pasted mail.
+//!
+//! A code has no mark at its end, and mail programs wrap and quote it. So each word after its beginning is tried as the last, and the
+//! checksum decides. The mail is read both as it is and as quoted-printable (RFC 2045, 6.7), since a paste has no headers that say which.
+
+use waybill_identity::invitation::{Code, CodeError};
+
+const PREFIX: &str = "waybill";
+/// The letters and digits of a code with the longest host name.
+const CODE_CHARS_MAX: usize = 520;
+/// A word that begins like a code and is shorter, such as `waybill2027`, is taken for prose.
+const DAMAGED_CHARS_MIN: usize = 16;
+
+/// Why a text gives no code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MailError {
+    /// It has none that is whole.
+    #[error(transparent)]
+    Code(#[from] CodeError),
+    /// A thread may quote an earlier invitation, or one for somebody else.
+    #[error("this text has {0} different invitation codes: give only the part with yours")]
+    Several(usize),
+}
+
+/// The one code in a mail, however often that has it. The mail may have any encoding of which ASCII is a part.
+pub fn find_code(mail: &[u8]) -> Result<Code, MailError> {
+    let readings = [words(mail), words(&unescaped(mail))];
+    let mut codes = Vec::new();
+    for code in readings.iter().flat_map(|words| codes_in(words)) {
+        if !codes.contains(&code) {
+            codes.push(code);
+        }
+    }
+    match &codes[..] {
+        [only] => Ok(only.clone()),
+        [] => Err(why_none(&readings[0]).into()),
+        several => Err(MailError::Several(several.len())),
+    }
+}
+
+/// The runs of letters and digits, in lower case.
+fn words(text: &[u8]) -> Vec<String> {
+    let runs = text.split(|byte| !byte.is_ascii_alphanumeric()).filter(|run| !run.is_empty());
+    runs.map(|run| String::from_utf8_lossy(run).to_ascii_lowercase()).collect()
+}
+
+/// Decodes `=3D` and the like. A soft line break has no letters, so it can stay.
+fn unescaped(mut text: &[u8]) -> Vec<u8> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let mut decoded = Vec::with_capacity(text.len());
+    while let [first, rest @ ..] = text {
+        if let [b'=', high, low, after @ ..] = text
+            && let Some((high, low)) = digit(high).zip(digit(low))
+        {
+            decoded.push((high << 4 | low) as u8);
+            text = after;
+        } else {
+            decoded.push(*first);
+            text = rest;
+        }
+    }
+    decoded
+}
+
+fn codes_in(words: &[String]) -> Vec<Code> {
+    let mut ends = Vec::new();
+    let mut letters = String::new();
+    for word in words {
+        letters += word;
+        ends.push(letters.len());
+    }
+    let code_at = |(start, _)| {
+        let later = &ends[ends.partition_point(|end| *end <= start + PREFIX.len())..];
+        let tried =
+            later.iter().take_while(|end| **end <= start + CODE_CHARS_MAX).map(|end| letters[start..*end].parse());
+        // Without the version after the prefix, no further word helps.
+        tried.take_while(|parsed| matches!(parsed, Ok(_) | Err(CodeError::Damaged))).find_map(Result::ok)
+    };
+    letters.match_indices(PREFIX).filter_map(code_at).collect()
+}
+
+/// "Waybill is" would parse as a damaged code, so only a word that looks like one counts.
+fn why_none(words: &[String]) -> CodeError {
+    let looks_like_code = |word: &&String| {
+        let after = word.strip_prefix(PREFIX).and_then(|rest| rest.chars().next());
+        after == Some('1') || after.is_some() && word.len() >= DAMAGED_CHARS_MIN
+    };
+    let mut errors = words.iter().filter(looks_like_code).filter_map(|word| word.parse::<Code>().err());
+    errors.find(|error| *error != CodeError::NoCode).unwrap_or(CodeError::NoCode)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    const CODE: &str = "waybill1040g2081040g2081040g2081041040g2081040g2081040g208162rvdcmq6ay31dnr6rs9t74r3jd7we2hk2";
+    const PROSE: &str = "([a-zA-Z0-9]{1,9}[ ,.=\n]|Waybill is |waybill join |Grüße |-- \n){0,12}";
+
+    /// Codes of many lengths.
+    fn codes() -> impl Strategy<Value = Code> {
+        "[a-z][a-z0-9-]{0,40}[a-z]:[1-9][0-9]{0,3}".prop_map(|address| {
+            let mut code: Code = CODE.parse().unwrap();
+            code.address = address;
+            code
+        })
+    }
+
+    fn quoted_printable(text: &str) -> String {
+        let (mut encoded, mut column) = (String::new(), 0);
+        for byte in text.bytes() {
+            let is_literal = byte == b'\n' || byte.is_ascii_graphic() && byte != b'=';
+            let piece = if is_literal { char::from(byte).to_string() } else { format!("={byte:02X}") };
+            if column + piece.len() > 75 {
+                encoded += "=\r\n";
+                column = 0;
+            }
+            column = if byte == b'\n' { 0 } else { column + piece.len() };
+            encoded += &piece;
+        }
+        encoded
+    }
+
+    #[test]
+    fn a_text_without_one_whole_code_says_why() {
+        let mut other: Code = CODE.parse().unwrap();
+        other.address = "globex.example:9094".into();
+        for (text, error) in [
+            (String::new(), CodeError::NoCode.into()),
+            ("Waybill is ready, and Waybill 2 is in waybill2027.".into(), CodeError::NoCode.into()),
+            (format!("Hello,\n{}\nRegards", &CODE[..60]), CodeError::Damaged.into()),
+            (format!("Waybill invitation: {}", CODE.replace("waybill1", "waybill2")), CodeError::Later.into()),
+            (format!("Take this one: {other}\n> {CODE}"), MailError::Several(2)),
+        ] {
+            assert_eq!(find_code(text.as_bytes()), Err(error), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_code_may_be_repeated_long_or_among_bytes_that_are_not_utf_8() {
+        let mut code: Code = CODE.parse().unwrap();
+        code.address = format!("internal:{}example:65535", format!("{}.", "a".repeat(60)).repeat(4));
+        let mail = [b"Gr\xfc\xdfe ", format!("{code} again\n> {code}").as_bytes()].concat();
+        assert_eq!(find_code(&mail), Ok(code));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn a_code_is_found_however_mail_has_wrapped_quoted_and_encoded_it(
+            code in codes(),
+            (before, after) in (PROSE, PROSE),
+            width in 3..100_usize,
+            line_break in "(-|\u{200b}| )?\r?\n(> ?){0,3}",
+            is_encoded: bool,
+        ) {
+            let text = code.to_string();
+            let lines = Vec::from_iter(text.as_bytes().chunks(width).map(String::from_utf8_lossy));
+            let mail = format!("{before} \u{201c}{}\u{201d} {after}", lines.join(&line_break));
+            let mail = if is_encoded { quoted_printable(&mail) } else { mail };
+            prop_assert_eq!(find_code(mail.as_bytes()), Ok(code), "{}", mail);
+        }
+
+        #[test]
+        fn a_code_that_lacks_a_letter_never_becomes_another(code in codes(), at: prop::sample::Index, after in PROSE) {
+            let mut text = code.to_string();
+            text.remove(8 + at.index(text.len() - 9));
+            let found = find_code(format!("{text} - {after}").as_bytes());
+            // Only if the next word is the very letter that is missing.
+            prop_assert!(found == Err(CodeError::Damaged.into()) || found == Ok(code));
+        }
+
+        #[test]
+        fn other_bytes_have_no_code(bytes: Vec<u8>, prose in PROSE) {
+            prop_assert!(find_code(&[prose.as_bytes(), &bytes].concat()).is_err());
+        }
+    }
+}
