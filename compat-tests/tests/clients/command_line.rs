@@ -4,6 +4,7 @@ use std::fs;
 use std::net::{TcpListener, TcpStream};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
+use serde_json::{Value, json};
 use waybill_compat_tests::harness::Harness;
 use waybill_compat_tests::login::Login;
 use waybill_compat_tests::network::{Data, ORGANISATIONS};
@@ -70,6 +71,36 @@ fn completions_and_man_pages_are_printed() {
     assert_eq!(command::run(&mut std::process::Command::new("bash"), script.as_bytes(), LIMIT).text(), "--without\n");
     assert!(run(&["man", "file", "send"]).text().contains(".TH waybill-file-send 1"));
     assert!(run(&["man", "file", "post"]).stderr.contains("there is no command `file post`"));
+}
+
+#[test]
+fn with_json_standard_output_is_json_and_a_failure_ends_standard_error() {
+    let data = Data::new();
+    let network = data.start();
+    let run = |line: &str| {
+        let mut waybill = binary::command(&line.split(' ').collect::<Vec<_>>());
+        waybill.args(["--json", "--node", network.http("acme")]).current_dir(data.harness().path());
+        command::run(&mut waybill, b"", LIMIT)
+    };
+    fs::write(data.harness().path().join("note"), "one").expect("a file");
+    for (line, field, expected) in [
+        ("file send notes note --wait", "/received_by", json!(["globex"])),
+        ("file get --topic notes note -o copy", "/bytes", json!(3)),
+        ("receipt export notes -o receipt", "/file", json!("receipt")),
+        ("delivery status notes", "/skips", json!(false)),
+        ("network hide-members --dry-run", "/hidden", json!(false)),
+        ("access reserve prices", "/error", Value::Null),
+        ("file rm notes note", "/removed/0/name", json!("note")),
+    ] {
+        let printed: Value = serde_json::from_slice(&run(line).expect_success(line).stdout).expect(line);
+        assert_eq!(printed.pointer(field).unwrap_or(&Value::Null), &expected, "{line}: {printed}");
+    }
+    for (line, code, kind) in [("audit unknown", 1, "refused"), ("audit --unknown", 2, "usage")] {
+        let failed = run(line);
+        let error: Value = serde_json::from_str(failed.stderr.lines().last().expect(line)).expect(line);
+        assert_eq!((failed.status.code(), &error["kind"], failed.text()), (Some(code), &json!(kind), String::new()));
+    }
+    assert!(run("audit notes --until 2026-12-31").expect_success("audit").stderr.contains("leaves that day out"));
 }
 
 #[test]

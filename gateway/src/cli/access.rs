@@ -1,7 +1,7 @@
 //! `waybill access`: grants, offers, requests and approvals between organisations.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{CliError, NodeArguments, Output, runtime};
+use super::{CliError, NodeArguments, Output, dates, runtime};
 use clap::Subcommand;
 use waybill_admin::http::AccessChange;
 
@@ -10,6 +10,7 @@ const PATH: &str = "/v1/access";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct AccessArguments {
+    /// Without one: list what partners have granted you, your own grants, offers and requests.
     #[command(subcommand)]
     command: Option<AccessCommand>,
     #[command(flatten)]
@@ -28,7 +29,7 @@ enum AccessCommand {
         /// Grant write access instead of read access.
         #[arg(long)]
         write: bool,
-        /// When access expires: 2027-01-31, or 2027-01-31T12:00Z.
+        /// When access expires: 2027-01-31T12:00Z. A date means 00:00 UTC, so it leaves that day out.
         #[arg(long, value_name = "TIME")]
         until: Option<String>,
     },
@@ -84,7 +85,7 @@ enum AccessCommand {
         /// Approve a request for write access instead of read access.
         #[arg(long)]
         write: bool,
-        /// When access expires: 2027-01-31, or 2027-01-31T12:00Z.
+        /// When access expires: 2027-01-31T12:00Z. A date means 00:00 UTC, so it leaves that day out.
         #[arg(long, value_name = "TIME")]
         until: Option<String>,
     },
@@ -101,7 +102,7 @@ enum AccessCommand {
         #[arg(long)]
         reason: String,
     },
-    /// Agree that a partner orders one of its topics alone, with waybill.ordering=owner.
+    /// Agree that a partner sequences one of its topics alone, with waybill.ordering=owner.
     Consent {
         /// The partner's topic: `acme.orders`.
         topic: String,
@@ -137,6 +138,9 @@ pub(super) fn run(arguments: AccessArguments, out: &Output) -> Result<(), CliErr
         let answer = runtime.block_on(get_text(&address, &path))?;
         return out.document(answer);
     };
+    if let AccessCommand::Grant { until, .. } | AccessCommand::Approve { until, .. } = &command {
+        dates::remark_on_until(until.as_deref());
+    }
     out.say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &change(command)?))?.trim_end()))
 }
 

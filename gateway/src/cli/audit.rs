@@ -1,7 +1,7 @@
 //! `waybill audit`.
 
 use super::client::{Preferred, get};
-use super::{CliError, NodeArguments, Output, runtime, unwritten};
+use super::{CliError, NodeArguments, Output, dates, runtime, unwritten};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::io::Write;
 
@@ -17,7 +17,7 @@ struct NarrowedArguments {
     /// Sent at this time or later: 2023-11-14, or 2023-11-14T22:13:20Z.
     #[arg(long, value_name = "TIME", conflicts_with = "evidence")]
     since: Option<String>,
-    /// Sent at this time or earlier.
+    /// Sent at this time or earlier. A date means 00:00 UTC, so it leaves that day out.
     #[arg(long, value_name = "TIME", conflicts_with = "evidence")]
     until: Option<String>,
     /// Only batches that this organisation sent, received or was refused.
@@ -54,6 +54,7 @@ pub(super) struct Arguments {
 /// Prints the audit of topics, or the replicas proved to have signed conflicting messages.
 pub(super) fn run(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     let address = arguments.node.address(Preferred::Witness)?;
+    dates::remark_on_until(arguments.narrowed.until.as_deref().filter(|_| !arguments.permissions));
     let format = out.format();
     let partition = arguments.partition.map(|partition| format!("&partition={partition}")).unwrap_or_default();
     let path = match (&arguments.topic, arguments.evidence) {

@@ -3,8 +3,8 @@
 use super::node::{Kind, NodeCommand};
 use super::{
     CliError, Output, access, alerts, apply, approve, audit, backup, config, contract, delivery, dev, feed, file, find,
-    fork, hold, init, install, invite, keys, manual, network, node, org, partner, password, payload, receipt, recover,
-    s3, secure, statement, status,
+    fork, help, hold, init, install, invite, keys, manual, network, node, org, partner, password, payload, receipt,
+    recover, s3, secure, statement, status,
 };
 use clap::Parser;
 
@@ -15,21 +15,21 @@ pub(super) struct Cli {
     #[command(subcommand)]
     pub command: Command,
     /// Print JSON, for programs.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, display_order = 900)]
     pub json: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Run a network of four organisations in one process, to try Waybill.
+    /// Try Waybill: run four organisations in one process.
     Dev(dev::Arguments),
-    /// Found a network: create your organisation's root key and its first node.
+    /// Found a network, with your root key and first node.
     Init(init::InitArguments),
-    /// Print an invitation code for another organisation, or for another node of yours.
+    /// Print a code that invites a partner, or another node of yours.
     Invite(invite::Arguments),
     /// Join a network with an invitation code.
     Join(init::JoinArguments),
-    /// Run a node as a systemd service, with TLS, an administrator and a daily backup.
+    /// Run a node under systemd, with TLS, logins and a daily backup.
     ///
     /// It does what `waybill secure` does, moves the node to /etc/waybill and /var/lib/waybill, starts it, and prints a client's
     /// properties. Run it as root, while the node does not run in a terminal. It can be repeated.
@@ -38,17 +38,17 @@ pub(super) enum Command {
     ///
     /// It changes node.toml, closes the listeners that need no login, and prints a client's properties. It can be repeated.
     Secure(secure::Arguments),
-    /// Show who is connected, what is pending, and what to do about it.
+    /// Show who is connected, what is pending, and what to do.
     Status(status::Arguments),
     /// Approve or decline a pending change to the network.
     Approve(approve::ApproveArguments),
-    /// Make an organisation part of the core, a member, or a voting member.
+    /// Make an organisation part of the core, a member, or a voter.
     Role(approve::RoleArguments),
     /// Remove an organisation from the network, or one of your nodes.
     Remove(approve::RemoveArguments),
     /// Set or change this node's address.
     Address(approve::AddressArguments),
-    /// Run an organisation's node, or create its keys.
+    /// Run your node, or create its keys.
     #[command(args_conflicts_with_subcommands = true)]
     Node {
         #[command(subcommand)]
@@ -56,72 +56,88 @@ pub(super) enum Command {
         #[command(flatten)]
         run: node::RunArguments,
     },
-    /// Run an organisation's connector beside its storage, for gateways that have none.
+    /// Run a connector beside its storage, for gateways without one.
     Connector(node::RunArguments),
-    /// Manage an organisation's offline root key, which admits its nodes and signs for it in networks.
+    /// Manage your root key, and your organisation's legal name.
+    ///
+    /// The root admits the organisation's nodes, and signs for it in networks. It can stay offline.
     #[command(subcommand)]
     Org(org::OrgCommand),
-    /// Create, join or leave a network by passing files round, for roots that stay offline.
+    /// Change a network by passing files round; show its rules and limits.
+    ///
+    /// Files suit roots that stay offline. Otherwise `init`, `invite`, `join`, `role` and `remove` are shorter.
     #[command(subcommand)]
     Network(network::NetworkCommand),
     /// Send, fetch, list and remove files of any size.
     File(file::FileArguments),
     /// Manage the access keys of the S3 endpoint.
     S3(s3::S3Arguments),
-    /// Create a user or change their password, for Kafka clients and the web page.
+    /// Create a user, or change their password.
     ///
-    /// The password is asked for, or read from standard input. It is sent to the node, so use TLS from another machine.
+    /// Users log in with Kafka clients and on the web page. The password is asked for, or read from standard input. It is sent to the node, so use TLS from another machine.
     Password(password::Arguments),
-    /// Grant and revoke access to topics; list, offer, request, approve and decline it.
+    /// Share topics with partners, and list what they share with you.
     Access(access::AccessArguments),
-    /// List failed checks and unusual behaviour; mark an alert as expected.
+    /// List failed checks and unusual behaviour.
     Alerts(alerts::AlertsArguments),
-    /// Accept or decline what other organisations grant; drop their copies; set their budgets.
+    /// List partners, accept or decline their grants, and set budgets.
     Partner(partner::Arguments),
-    /// Make partners, topics, grants, budgets, feeds, ACLs and quotas agree with a TOML file, or write one of today's state.
+    /// Make the node agree with a TOML file, or export one.
     ///
-    /// It can be repeated, deletes no topic, and takes nothing away without --prune.
+    /// The file has partners, topics, grants, budgets, feeds, ACLs and quotas. The command can be repeated, deletes no topic, and takes nothing away without --prune.
     Apply(apply::Arguments),
-    /// Say when a topic expects something, and get an alert otherwise; give its consumers a header with each record's sender.
+    /// Get an alert when a topic is silent for too long.
+    ///
+    /// It can also give a topic's consumers a header with each record's sender.
     Feed(feed::Arguments),
-    /// Pause a partner's pulls or writes in a topic; show such holds, release or revoke.
+    /// Pause a partner's pulls or writes in a topic, or list such holds.
     Hold(hold::HoldArguments),
-    /// Write, test, install, list and remove contracts; release or reject quarantined batches.
+    /// Write and install contracts, and decide what they quarantine.
     #[command(subcommand)]
     Contract(contract::ContractCommand),
-    /// Handle batches that were not served in time: show or answer claims, wait or skip.
+    /// Handle batches that their sender did not serve in time.
     #[command(subcommand)]
     Delivery(delivery::DeliverySubcommand),
-    /// Erase records everywhere, or show the status of erasures.
+    /// Erase records everywhere, or give up lost ones.
     #[command(subcommand)]
     Payload(payload::PayloadCommand),
-    /// Copy a running node into a folder or a bucket, or bring that copy up to date. Only the organisation's root can read it.
+    /// Back a running node up into a folder or a bucket.
+    ///
+    /// A later run brings that copy up to date. Only the organisation's root can read it.
     Backup(backup::BackupArguments),
-    /// Create the successor of a lost node from its backup, in the directory --dir.
+    /// Test a backup, or create a lost node's successor from it.
+    ///
+    /// The successor is made in the directory --dir.
     Restore(backup::RestoreArguments),
-    /// After any accident: say what happened to a node, what would help, and what would be lost. With --yes, do it.
+    /// After any accident: say what happened and what helps, and do it.
+    ///
+    /// It also says what would be lost, and changes nothing without --yes.
     Recover(recover::Arguments),
-    /// Encrypt the keys of a node, a connector or a root; list them, or decrypt them.
+    /// List, encrypt or decrypt the keys of a node, connector or root.
     #[command(subcommand)]
     Keys(keys::KeysCommand),
-    /// Check a configuration file, or print an example.
+    /// Check a configuration, or print an example.
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Find records by key, header, text or time, in all partitions of a topic.
+    /// Find records by key, header, text or time.
     ///
-    /// It says how far it has looked, and fails if a match may be missing. On a lazy topic it signs for nothing without --pull.
+    /// It searches all partitions, says how far it has looked, and fails if a match may be missing. On a lazy topic it signs for nothing without --pull.
     Find(find::Arguments),
-    /// Export and verify proofs of delivery. Verification works offline.
+    /// Export proofs of delivery, and verify them offline.
     #[command(subcommand)]
     Receipt(receipt::ReceiptCommand),
-    /// Write what you and a partner have sent each other in a month: totals, a table, the receipts, and what is missing.
+    /// Write what you and a partner sent each other in a month.
+    ///
+    /// The folder has totals, a table, the receipts, and what is missing.
     Statement(statement::Arguments),
-    /// Export and verify the proof that two histories of a partition were signed.
+    /// Export and verify proof that two histories were signed.
     #[command(subcommand)]
     Fork(fork::ForkCommand),
-    /// Show the delivery history of topics, past permissions, or replicas caught signing conflicting messages.
+    /// Show past deliveries, past permissions, or replicas caught lying.
     Audit(audit::Arguments),
-    /// Print a script that completes commands and options in a shell.
+    /// List all commands, by job.
+    Commands,
+    /// Print a script that completes commands in a shell.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
@@ -172,6 +188,7 @@ impl Command {
             Command::Statement(arguments) => statement::run(arguments, out),
             Command::Audit(arguments) => audit::run(&arguments, out),
             Command::Man(arguments) => manual::man(arguments, out),
+            Command::Commands => help::list(out),
             Command::Completions { shell } => manual::completions(shell, out),
         }
     }

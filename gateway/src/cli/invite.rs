@@ -23,10 +23,10 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Arguments {
     /// The organisation to invite. Your own name invites another node of yours.
     org: String,
-    /// Invite it into the core, which orders the network's ledgers and approves who joins. It then needs an address.
+    /// Invite it into the core, which sequences the network's ledgers and approves who joins. It then needs an address.
     #[arg(long)]
     core: bool,
-    /// Let the code expire sooner than in a week: 2027-01-31, or 2027-01-31T12:00Z.
+    /// Let the code expire sooner than in a week: 2027-01-31T12:00Z. A date means 00:00 UTC, so it leaves that day out.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     /// Withdraw the invitation, unless the organisation has joined.
@@ -44,6 +44,7 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out
             runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationCommand::PATH, &command))?;
         return out.say(answer);
     }
+    super::dates::remark_on_until(until.as_deref());
     let expires_ms = until.map(expiry).transpose()?;
     let inviting = runtime.block_on(Inviting::begin(&node))?;
     let issuing = inviting.issue(org, if core { Role::Core } else { Role::Member }, expires_ms);

@@ -1,7 +1,7 @@
 //! `waybill completions` and `waybill man`. Their text has a format of its own, so with `--json` it is the `result`.
 
 use super::output::path;
-use super::{Cli, CliError, Output};
+use super::{Cli, CliError, Output, help};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use serde_json::json;
@@ -40,7 +40,7 @@ pub(super) fn man(ManArguments { command, output }: ManArguments, out: &Output) 
 
 /// The tree of commands, each with its full name and the options that it inherits.
 pub(super) fn commands() -> Command {
-    let mut all = Cli::command().disable_help_subcommand(true);
+    let mut all = help::tree().disable_help_subcommand(true);
     all.build();
     all
 }

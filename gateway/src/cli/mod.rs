@@ -1,6 +1,7 @@
 //! The command line.
 //!
-//! `commands` has the tree of commands, and each has a module with its arguments. All follow three conventions, which a test checks:
+//! `commands` has the tree of commands, and each has a module with its arguments and an entry in `help::jobs`.
+//! All follow three conventions, which a test checks:
 //!
 //! - They print through an [`Output`], which gives them `--json`.
 //! - They find their node by [`NodeArguments`] or, if they need only its files, by [`DirArgument`].
@@ -28,6 +29,7 @@ mod config;
 mod contract;
 #[cfg(test)]
 mod conventions;
+mod dates;
 mod delivery;
 mod dev;
 mod error;
@@ -35,6 +37,7 @@ mod feed;
 mod file;
 mod find;
 mod fork;
+mod help;
 mod hold;
 mod init;
 mod install;
@@ -65,7 +68,7 @@ mod words;
 
 pub use client::request;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 use commands::Cli;
 use error::CliError;
 use output::{Output, unwritten};
@@ -94,7 +97,7 @@ pub fn run(words: impl IntoIterator<Item = impl Into<OsString>>) -> ExitCode {
 }
 
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut tree = Cli::command();
+    let mut tree = help::tree();
     let words = words::with_topic_in_place(&tree, words);
     let mut matches = tree.try_get_matches_from_mut(words)?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut tree))

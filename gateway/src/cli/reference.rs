@@ -1,83 +1,79 @@
-//! Tests that `docs/reference/commands.md` says what `--help` says. With `WAYBILL_COMMANDS_RECORD=1` the page is written.
+//! Tests that `docs/reference/commands.md` agrees with `--help`. With `WAYBILL_COMMANDS_RECORD=1` the page is written.
 
-use super::{NodeArguments, manual};
+use super::help::JOBS;
+use super::{NodeArguments, manual, place};
 use clap::builder::StyledStr;
-use clap::{Arg, Args, Command};
+use clap::{Arg, ArgAction, Args, Command};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
 const MARK: &str = "<!-- The rest is generated from the commands' help by gateway/src/cli/reference.rs. -->\n";
-const HEADER: &str = "\n| Argument | Meaning |\n|---|---|\n";
+const WORDS_MAX: usize = 3500;
 
 #[test]
 fn the_page_says_what_the_help_says() {
     let (all, mut of_node) = (manual::commands(), NodeArguments::augment_args(Command::new("node")));
     of_node.build();
-    let shared: Vec<_> = arguments(&of_node).map(row).collect();
-    let mut generated = String::from("\n| Command | Purpose |\n|---|---|\n");
-    for command in all.get_subcommands() {
-        generated += &format!("| [`{0}`](#waybill-{0}) | {1} |\n", command.get_name(), prose(command.get_about()));
+    let mut generated = format!("\n## {}\n\n", place::HEADING);
+    for option in of_node.get_arguments().filter(|it| it.get_help_heading() == Some(place::HEADING)) {
+        generated += &format!("- `{}`: {}\n", written(option), prose(option.get_help()));
     }
-    generated += &format!(
-        "\n## Choosing a node\n\nCommands that talk to a running node share these options.\n{HEADER}{}",
-        shared.concat()
-    );
-    generated.extend(all.get_subcommands().map(|command| section(command, "##", &shared)));
+    for job in JOBS {
+        generated += &format!("\n## {}\n", job.title);
+        for command in job.commands.iter().map(|entry| all.find_subcommand(entry.name).unwrap()) {
+            let (name, purpose) = (command.get_name(), prose(command.get_about()));
+            generated += &format!("\n### waybill {name}\n\n{purpose}\n\n{}", items(command, ""));
+        }
+    }
 
     let page = std::fs::read_to_string(PAGE).unwrap();
-    let (introduction, recorded) = page.split_once(MARK).unwrap();
+    let wanted = [page.split_once(MARK).unwrap().0, MARK, &generated].concat();
     if std::env::var_os("WAYBILL_COMMANDS_RECORD").is_some() {
-        return std::fs::write(PAGE, [introduction, MARK, &generated].concat()).unwrap();
+        std::fs::write(PAGE, &wanted).unwrap();
+    } else {
+        assert!(
+            page == wanted,
+            "docs/reference/commands.md is out of date: run this test with WAYBILL_COMMANDS_RECORD=1"
+        );
     }
     assert!(
-        recorded == generated,
-        "docs/reference/commands.md is out of date: run this test with WAYBILL_COMMANDS_RECORD=1"
+        wanted.split_whitespace().count() <= WORDS_MAX,
+        "the page is too long: shorten the commands' first sentences"
     );
 }
 
-/// A command and its subcommands. Rows that are among `shared` become a link.
-fn section(command: &Command, level: &str, shared: &[String]) -> String {
-    let about = prose(command.get_long_about().or(command.get_about()));
-    let mut text = format!("\n{level} {}\n\n{about}\n", command.get_bin_name().unwrap());
+/// The synopsis of a command and of each subcommand. `purpose` follows the first.
+fn items(command: &Command, purpose: &str) -> String {
+    let mut text = String::new();
     if !command.is_subcommand_required_set() {
-        let usage = command.clone().render_usage().to_string();
-        let usage: Vec<_> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
-        text += &format!("\n```text\n{}\n```\n", usage.join("\n"));
-        let (common, own): (Vec<_>, Vec<_>) = arguments(command).partition(|argument| shared.contains(&row(argument)));
-        let mut rows: String = own.into_iter().map(row).collect();
-        if !common.is_empty() {
-            let names: Vec<_> = common.iter().map(|argument| format!("`--{}`", argument.get_long().unwrap())).collect();
-            rows += &format!("| {} | See [Choosing a node](#choosing-a-node). |\n", names.join(", "));
-        }
-        if !rows.is_empty() {
-            text += &format!("{HEADER}{rows}");
-        }
+        let is_own = |it: &&Arg| {
+            !it.is_hide_set()
+                && it.get_help_heading() != Some(place::HEADING)
+                && !["help", "json"].contains(&it.get_id().as_str())
+        };
+        let (arguments, options): (Vec<_>, Vec<_>) =
+            command.get_arguments().filter(is_own).partition(|it| it.is_positional());
+        let synopsis: String = arguments.into_iter().chain(options).map(in_synopsis).collect();
+        text += &format!("- `{}{synopsis}`{purpose}\n", command.get_bin_name().unwrap().trim_start_matches("waybill "));
     }
-    text.extend(command.get_subcommands().map(|command| section(command, "###", shared)));
+    for inner in command.get_subcommands().filter(|it| !it.is_hide_set()) {
+        text += &items(inner, &format!(": {}", prose(inner.get_about())));
+    }
     text
 }
 
-fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
-    command.get_arguments().filter(|argument| !argument.is_hide_set() && argument.get_id() != "help")
+fn in_synopsis(argument: &Arg) -> String {
+    assert!(argument.get_help().is_some(), "{argument} has no help");
+    let repeated = if matches!(argument.get_action(), ArgAction::Append) { "..." } else { "" };
+    let written = written(argument);
+    if argument.is_required_set() { format!(" {written}{repeated}") } else { format!(" [{written}]{repeated}") }
 }
 
-fn row(argument: &Arg) -> String {
-    assert!(argument.get_help().is_some(), "{argument} has no help");
-    let mut meaning = prose(argument.get_long_help().or(argument.get_help()));
-    if argument.get_action().takes_values() {
-        let values = argument.get_possible_values().into_iter().map(|value| match value.get_help() {
-            Some(help) => format!("`{}` ({help})", value.get_name()),
-            None => format!("`{}`", value.get_name()),
-        });
-        let defaults =
-            argument.get_default_values().iter().filter(|it| !it.is_empty()).map(|it| format!("`{}`", it.display()));
-        for (label, list) in [("Values", values.collect::<Vec<_>>()), ("Default", defaults.collect())] {
-            if !list.is_empty() {
-                meaning += &format!(" {label}: {}.", list.join(", "));
-            }
-        }
-    }
-    let short = argument.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
-    format!("| {short}`{argument}` | {} |\n", meaning.replace('|', "\\|"))
+/// `TOPIC`, `--wait`, `--until TIME` or `-o FILE`.
+fn written(argument: &Arg) -> String {
+    let name =
+        argument.get_short().map(|short| format!("-{short}")).or(argument.get_long().map(|long| format!("--{long}")));
+    let values = argument.get_value_names().filter(|_| argument.get_action().takes_values()).unwrap_or_default();
+    Vec::from_iter(name.into_iter().chain(values.iter().map(ToString::to_string))).join(" ")
 }
 
 /// On one line, with the full stop that clap removes.

@@ -19,6 +19,15 @@ fn a_sender_waits_for_a_reader_that_it_has_named_and_sees_it_decline() {
     assert_eq!(globex.says("access grant acme plans"), "acme may read globex.plans\n");
     assert!(globex.says("access grant initech plans").contains("initech has not accepted globex yet"));
     await_line(&globex, "access", &["initech", "unanswered", "globex.plans"]);
+    await_line(&initech, "access", &["globex.plans", "read", "unanswered"]);
+    let said = globex.run("access grant acme later-* --write --until 2999-12-31").expect_success("a grant").stderr;
+    assert!(said.contains("leaves that day out"), "{said}");
+    await_line(&acme, "access", &["globex.later-*", "write", "no topic yet", "2999-12-31T00:00"]);
+    let access: Value = serde_json::from_str(&acme.says("access --json")).unwrap();
+    assert_eq!(
+        access["granted"][1],
+        json!({"topic": "globex.plans", "access": "read", "until": null, "state": "accepted"})
+    );
 
     put(&globex, "out/first");
     put(&globex, "note");

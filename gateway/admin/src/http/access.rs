@@ -2,7 +2,7 @@
 //! `/v1/permissions/TOPIC?at=TIME&format=json` for `waybill audit --permissions`.
 
 use super::call::Call;
-use super::query::{is_json, pairs, time};
+use super::query::{asks_for_json, is_json, pairs, time};
 use crate::commands::{describe, verb};
 use crate::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
 use serde::Serialize;
@@ -45,6 +45,8 @@ struct Request {
 #[derive(Serialize)]
 struct Listed {
     organisation: String,
+    /// What partners have granted this organisation.
+    granted: Vec<Granted>,
     /// This organisation's rules for partners, in words.
     rules: Vec<String>,
     /// The partners that do not accept topics which this organisation owns or writes to.
@@ -62,6 +64,49 @@ struct Listed {
 
 /// How many topics a line of the table names.
 const TOPICS_SHOWN: usize = 5;
+
+#[derive(Serialize)]
+struct Granted {
+    /// Its full name, or a pattern while the owner has no such topic.
+    topic: String,
+    access: &'static str,
+    until: Option<String>,
+    /// `accepted`, `unanswered`, `declined` or `no topic yet`.
+    state: String,
+}
+
+fn granted(ledgers: &Ledgers) -> Vec<Granted> {
+    let (system, now_ms, us) = (ledgers.system(), ledgers.now_ms(), &ledgers.org);
+    let mut all = Vec::new();
+    for topic in system.topics().filter(|topic| topic.owner != *us) {
+        let operations = [PartnerOperation::Read, PartnerOperation::Write];
+        for operation in operations.into_iter().filter(|operation| topic.grants(us, *operation, now_ms)) {
+            let unaccepted = system.unaccepted_grants(topic, operation, now_ms).find(|(org, _)| *org == us);
+            all.push(Granted {
+                topic: format!("{}.{}", topic.owner, topic.name),
+                access: verb(operation),
+                until: topic.end(us, operation).map(utc),
+                state: unaccepted.map_or("accepted".into(), |(_, state)| state.to_string()),
+            });
+        }
+    }
+    for owner in system.roster().organisations().filter(|owner| *owner != us) {
+        for rule in system.grants_of(owner) {
+            let is_ours =
+                rule.allow && rule.partner.as_ref() == Some(us) && rule.until_ms.is_none_or(|end_ms| now_ms < end_ms);
+            if is_ours && system.topics_matching(owner, &rule.topics).next().is_none() {
+                all.push(Granted {
+                    topic: format!("{owner}.{}", rule.topics),
+                    access: verb(rule.operation),
+                    until: rule.until_ms.map(utc),
+                    state: "no topic yet".into(),
+                });
+            }
+        }
+    }
+    all.sort_by(|one, other| (&one.topic, one.access).cmp(&(&other.topic, other.access)));
+    all
+}
 
 #[derive(Serialize)]
 struct UnacceptedGrants {
@@ -145,6 +190,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
     let names = others.into_iter().filter_map(|(name, target)| Some(Name { name, topic: target.topic()?.to_string() }));
     Listed {
         organisation: ledgers.org.to_string(),
+        granted: Vec::new(),
         rules: Vec::new(),
         unaccepted: Vec::new(),
         offers: offers.collect(),
@@ -155,11 +201,12 @@ fn listed(ledgers: &Ledgers) -> Listed {
     }
 }
 
-/// Lists offers and requests.
+/// Lists grants in both directions, offers and requests.
 pub(super) async fn tell(call: Call) -> Reply {
     let mut listed = listed(call.ledgers());
     if call.is_insider() {
         listed.rules = call.ledgers().system().grants_of(&call.ledgers().org).iter().map(describe).collect();
+        listed.granted = granted(call.ledgers());
         listed.unaccepted = unaccepted(call.ledgers());
         listed.pending = pending(call.ledgers()).await;
     } else {
@@ -167,12 +214,19 @@ pub(super) async fn tell(call: Call) -> Reply {
         listed.names.clear();
         listed.reserved.clear();
     }
-    if call.query().split('&').any(|part| part == "format=json") { json(&listed) } else { text(table(&listed)) }
+    if asks_for_json(call.query()) { json(&listed) } else { text(table(&listed)) }
 }
 
 fn table(listed: &Listed) -> String {
-    let Listed { organisation, rules, unaccepted, offers, requests, names, reserved, pending } = listed;
+    let Listed { organisation, granted, rules, unaccepted, offers, requests, names, reserved, pending } = listed;
     let mut out = String::new();
+    if !granted.is_empty() {
+        let _ = writeln!(out, "{:<32} {:<6} {:<12} UNTIL (UTC)", "GRANTED TO US", "TO", "STATE");
+        for Granted { topic, access, until, state } in granted {
+            let _ = writeln!(out, "{topic:<32} {access:<6} {state:<12} {}", until.as_deref().unwrap_or("-"));
+        }
+        out += "\n";
+    }
     if offers.is_empty() {
         out += "nobody offers topics\n";
     } else {

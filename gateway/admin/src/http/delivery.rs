@@ -1,11 +1,13 @@
 //! Non-delivery, for `waybill delivery`: `POST /v1/delivery` answers a claim or chooses to skip, `GET /v1/delivery/TOPIC` shows both sides.
 
 use super::call::Call;
+use super::query::asks_for_json;
 use crate::commands::{
     AdminCommand, Applying, Authorised, InvalidOrganisation, UnknownTopic, find_topic, parse_organisation, with_fields,
 };
-use crate::reply::{Refused, Reply, text};
+use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::fmt::Write;
 use std::sync::Arc;
 use waybill_broker::access::Session;
@@ -122,7 +124,23 @@ async fn apply(broker: Arc<Broker>, command: DeliveryCommand) -> Result<String, 
 pub(super) async fn tell(call: Call) -> Reply {
     let naming = &call.port.broker.naming;
     let topic = find_topic(naming, call.parameter(0).unwrap_or_default()).map_err(Refused::not_found)?;
-    text(status(naming, &topic))
+    if asks_for_json(call.query()) { json(&status_fields(naming, &topic)) } else { text(status(naming, &topic)) }
+}
+
+fn status_fields(naming: &Naming, topic: &Topic) -> Value {
+    let ledgers = &naming.ledgers;
+    let mut claims = Vec::new();
+    for replica in topic.ledgers().filter_map(|ledger| ledgers.consensus.replica(ledger)) {
+        for (reader, (first, last)) in replica.reader.demands().claimed() {
+            let partition = replica.ledger.partition;
+            claims.push(json!({ "partition": partition, "reader": reader.as_str(), "first": first, "last": last }));
+        }
+    }
+    json!({
+        "deadline_ms": conditions(&topic.policy.settings, ledgers.system().rules()).delivery_deadline_ms,
+        "skips": skip::is_chosen(ledgers, topic.id),
+        "claims": claims,
+    })
 }
 
 fn status(naming: &Naming, topic: &Topic) -> String {

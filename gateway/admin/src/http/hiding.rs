@@ -1,9 +1,11 @@
 //! `/v1/hidden-members`, for `waybill network hide-members`: `GET` says what the decision would mean, and `POST` votes.
 
 use super::call::Call;
+use super::query::asks_for_json;
 use crate::commands::{AdminCommand, Applying, Authorised, with_fields};
-use crate::reply::{Reply, text};
+use crate::reply::{Reply, json, text};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::fmt::Write;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -109,7 +111,20 @@ async fn vote(ledgers: &Ledgers, is_given: bool) -> Result<(), HidingError> {
 }
 
 pub(super) async fn tell(call: Call) -> Reply {
-    text(describe(call.ledgers().system().on_ledger()))
+    let system = call.ledgers().system();
+    let system = system.on_ledger();
+    if !asks_for_json(call.query()) {
+        return text(describe(system));
+    }
+    let shared = system.topics_with_several_members().map(
+        |(topic, members)| json!({ "topic": format!("{}.{}", topic.owner, topic.name), "members": listed(members) }),
+    );
+    json(&json!({
+        "hidden": system.hides_members(),
+        "votes": listed(system.votes_to_hide()),
+        "votes_needed": system.roster().approvals_needed(),
+        "shared_topics": Vec::from_iter(shared),
+    }))
 }
 
 fn describe(system: &SystemState) -> String {
@@ -138,5 +153,9 @@ fn describe(system: &SystemState) -> String {
 }
 
 fn names<'a>(orgs: impl IntoIterator<Item = &'a OrgId>) -> String {
-    Vec::from_iter(orgs.into_iter().map(OrgId::as_str)).join(", ")
+    listed(orgs).join(", ")
+}
+
+fn listed<'a>(orgs: impl IntoIterator<Item = &'a OrgId>) -> Vec<&'a str> {
+    orgs.into_iter().map(OrgId::as_str).collect()
 }

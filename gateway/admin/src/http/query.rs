@@ -25,6 +25,11 @@ pub(super) fn only_format(query: &str) -> Result<bool, String> {
     })
 }
 
+/// The same for a route that has always ignored other parameters.
+pub(super) fn asks_for_json(query: &str) -> bool {
+    pairs(query).any(|(name, value)| name == "format" && value == "json")
+}
+
 pub(super) fn is_json(value: &str) -> Result<bool, String> {
     match value {
         "json" => Ok(true),

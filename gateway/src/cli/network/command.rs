@@ -40,6 +40,9 @@ pub(in crate::cli) enum NetworkCommand {
         role: Option<Role>,
     },
     /// Propose that an organisation enters or leaves the core, or that a member votes on its partners' topics.
+    ///
+    /// `waybill role` does the same without a file.
+    #[command(hide = true)]
     Role {
         /// The genesis.
         genesis: PathBuf,
@@ -49,6 +52,9 @@ pub(in crate::cli) enum NetworkCommand {
         role: Role,
     },
     /// Propose that an organisation leaves.
+    ///
+    /// `waybill remove` does the same without a file.
+    #[command(hide = true)]
     Leave {
         /// The genesis.
         genesis: PathBuf,
@@ -71,7 +77,7 @@ pub(in crate::cli) enum NetworkCommand {
     Limit(member_limits::Arguments),
     /// Vote, in the core, that members no longer see each other. Lists the topics in which they still do.
     HideMembers(HideArguments),
-    /// Continue the partitions that lost nodes of this organisation ordered. Dismiss those nodes first.
+    /// Continue the partitions that lost nodes of this organisation sequenced. Dismiss those nodes first.
     TakeOver(take_over::Arguments),
     /// Re-create the system ledger on one node of the core, after its quorum is permanently lost.
     #[command(alias = "found-anew")]

@@ -1,0 +1,31 @@
+//! A date without a time means 00:00 UTC, which surprises as the end of a period.
+
+use super::output::remark;
+use waybill_types::calendar::parse_utc;
+
+/// Says so if `--until` is such a date.
+pub(super) fn remark_on_until(until: Option<&str>) {
+    until.and_then(left_out).iter().for_each(|text| remark(text));
+}
+
+fn left_out(until: &str) -> Option<String> {
+    let is_date = !until.contains(':') && parse_utc(until).is_some();
+    is_date.then(|| {
+        format!(
+            "--until {until} means 00:00 UTC, so it leaves that day out. To include it, write {until}T23:59:59.999Z."
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_valid_date_is_remarked_on_and_the_advice_is_its_last_millisecond() {
+        let said = left_out("2026-12-31").unwrap();
+        let advised = said.rsplit(' ').next().unwrap().trim_end_matches('.');
+        assert_eq!(parse_utc(advised).map(|time_ms| time_ms + 1), parse_utc("2027-01-01"));
+        assert_eq!(["2026-12-31T00:00Z", "2026-02-30", "soon"].map(left_out), [None, None, None]);
+    }
+}
