@@ -144,7 +144,7 @@ impl fmt::Display for Conditions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Conditions { build, against, rounds, seconds } = self;
         let others = Vec::from_iter(against.iter().map(Against::name)).join(" and ");
-        write!(f, "build {build} against {others}, {rounds} round(s) of {seconds} s")
+        write!(f, "build {build} against {others}, rounds: {rounds} of {seconds} s")
     }
 }
 

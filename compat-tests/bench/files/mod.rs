@@ -83,7 +83,7 @@ fn compare(internet: &Internet, options: &Options, count: usize, size_bytes: u64
         }
     }
     rows.iter_mut().for_each(|(_, seconds)| seconds.sort_by(f64::total_cmp));
-    println!("\n{count} file(s) of {size_bytes} bytes, round trip {:?}", options.distance.unwrap_or_default());
+    println!("\nfiles: {count} of {size_bytes} bytes, round trip {:?}", options.distance.unwrap_or_default());
     println!("| | seconds | fastest to slowest | times as fast as sftp |\n|---|---|---|---|");
     let median = |seconds: &[f64]| seconds[seconds.len() / 2];
     for (system, seconds) in rows.iter().filter(|(_, seconds)| !seconds.is_empty()) {

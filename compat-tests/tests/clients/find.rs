@@ -130,7 +130,7 @@ fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
         ("receipt export --topic orders --key 4711 --max-bytes 1 -o found.receipt", "incomplete"),
         ("receipt export --topic orders --key 9 -o found.receipt", "no record"),
         ("receipt export --topic orders --since 2001-01-01 -o found.receipt", "add --key"),
-        ("receipt export --topic orders --key 4711 --with-content -o found.receipt", "2 record(s) with other keys"),
+        ("receipt export --topic orders --key 4711 --with-content -o found.receipt", "2 records with other keys"),
     ] {
         globex.refuses(words, reason);
     }
@@ -147,7 +147,7 @@ fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
     // A certificate of a receipt that exists already marks a key too.
     globex.says("receipt export --topic orders --partition 2 --with-content -o earlier.receipt");
     globex.refuses("receipt certificate earlier.receipt --key 9 -o 4711.html", "no record with this key");
-    globex.refuses("receipt certificate earlier.receipt --key 4711 -o 4711.html", "2 record(s) with other keys");
+    globex.refuses("receipt certificate earlier.receipt --key 4711 -o 4711.html", "2 records with other keys");
     globex.says("receipt certificate earlier.receipt --key 4711 --whole-batches -o 4711.html");
     let page = fs::read_to_string(globex.path("4711.html")).unwrap();
     assert!(page.contains("shipped") && page.contains("billed"), "{page}");
@@ -190,7 +190,7 @@ fn erasing_by_key_shows_what_would_go_and_needs_a_complete_search() {
     assert!(!shown.status.success() && shown.stderr.contains("--yes"), "{shown:?}");
     let plan = shown.text();
     assert!(plan.lines().any(|line| line.starts_with("NEIGHBOUR") && line.contains("\"ann\"")), "{plan}");
-    assert!(plan.contains("1 record(s) with OTHER keys") && !plan.contains("bob"), "{plan}");
+    assert!(plan.contains("1 record with ANOTHER key") && !plan.contains("bob"), "{plan}");
     acme.refuses(&format!("{erase} --yes --max-bytes 1"), "incomplete, so nothing is erased");
     assert!(acme.says("payload erase --topic people --status").contains("nothing is erased"));
 
@@ -201,10 +201,7 @@ fn erasing_by_key_shows_what_would_go_and_needs_a_complete_search() {
 
     // A partner erases what it has sent, and is told of the rest.
     send(&globex, "people", 1, &["bob=sent by globex", "kim=stays"]);
-    globex.refuses(
-        "payload erase --topic people --key bob --reason request-8 --yes",
-        "1 record(s) with this key are not",
-    );
+    globex.refuses("payload erase --topic people --key bob --reason request-8 --yes", "1 record with this key is not");
     finds(&acme, "people --since 2001-01-01", &["ours", "also ours", "apart", "stays"]);
 
     share(&acme, &globex, ("lazy", 1), BOTH, &[("waybill.pull", "lazy")]);

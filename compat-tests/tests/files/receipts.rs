@@ -176,7 +176,7 @@ impl Story {
             try_produce(&acme, "judged", &[], value).expect("an offset");
         }
         eventually("a hold hides what follows", LIMIT, || {
-            self.export("globex", "judged").stderr.find("3 offset(s) have")
+            self.export("globex", "judged").stderr.find("3 offsets have")
         });
         assert_eq!(values(&self.stories()), ["free"]);
         self.operate("contract reject --topic judged --partition 0 --offsets 1 --reason no");
@@ -243,7 +243,7 @@ impl Story {
     }
 
     fn await_records(&self, org: &str, what: &str, count: usize) {
-        let wanted = format!("with {count} record(s)");
+        let wanted = format!("with {count} record{}:", if count == 1 { "" } else { "s" });
         eventually(&format!("{what} {wanted} at {org}"), LIMIT, || {
             let exported = self.export(org, what);
             print!("{}", exported.stderr);

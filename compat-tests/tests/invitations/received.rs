@@ -31,7 +31,7 @@ fn a_removed_suppliers_invoices_survive_a_restore_and_reach_a_new_node() {
     fs::rename(acme.path("node/root"), acme.path("root")).unwrap();
     fs::remove_dir_all(acme.path("node")).unwrap();
     let said = acme.says("restore backup --root root --dir node");
-    assert!(said.contains("were received from partners") && !said.contains("LOST"), "{said}");
+    assert!(said.contains("received from partners") && !said.contains("LOST"), "{said}");
     // So that it admits a further node by itself.
     let config = fs::read_to_string(acme.path("node/node.toml")).unwrap();
     let others: String = config.split_inclusive('\n').filter(|line| !line.starts_with("root.dir")).collect();

@@ -12,6 +12,7 @@
 //! | [`profile`] | all about one partner |
 //! | [`feeds`] | what we expect of topics |
 //! | [`declaration`] | the file of `waybill apply`, and the steps that make it true |
+//! | [`plural`] | numbers with their nouns |
 //! | [`telemetry`] | the metrics of the process |
 //! | `content` | the receipt of a file, for `remote` and `web` |
 //! | `server` | what `http` and `web` share in setting up [`waybill_http`]'s server |
@@ -29,6 +30,7 @@ pub mod declaration;
 pub mod feeds;
 pub mod http;
 pub mod partners;
+pub mod plural;
 pub mod profile;
 pub mod remote;
 mod reply;

@@ -2,6 +2,7 @@
 
 use crate::feeds::Feed;
 use crate::partners::Partner;
+use crate::plural::count;
 use crate::status;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -203,7 +204,7 @@ impl Relation<'_> {
         let is_theirs = |id| system.topic(id).is_some_and(|it| it.owner == *them || it.policy.writers.contains(them));
         for backlog in broker.lag.snapshot().backlogs.iter().filter(|it| it.records > 0 && (self.is_visible)(it.topic))
         {
-            let what = format!("{} record(s) of {}", backlog.records, backlog.topic_name);
+            let what = format!("{} of {}", count(backlog.records, "record"), backlog.topic_name);
             match &backlog.reader {
                 Reader::Partner(org) if org == them => for_it.push(format!("{what}, which it has not pulled")),
                 Reader::Group(_) if is_theirs(backlog.topic) => {

@@ -77,7 +77,7 @@ impl Search {
         match failures.into_inner() {
             0 => ExitCode::SUCCESS,
             failures => {
-                println!("{failures} seed(s) have failed. `just sim SEED` replays one.");
+                println!("Failed seeds: {failures}. `just sim SEED` replays one.");
                 ExitCode::FAILURE
             }
         }

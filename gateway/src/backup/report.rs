@@ -5,6 +5,7 @@ use super::Say;
 use super::payloads::{Imported, Missing};
 use super::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
+use waybill_admin::plural::{agreeing, count};
 use waybill_consensus::node::{Node, Obstacle};
 use waybill_node::backup::{describe, takeovers_since};
 use waybill_node::received::Origin;
@@ -43,16 +44,27 @@ impl Report<'_> {
         let (users, acls, groups) = (own.users().len(), own.acls().len(), own.groups().len());
         let (batches, place) = match source.has_own_disk {
             true => (format!("the batches on this disk and {added} from the backup"), "here"),
-            false => (format!("{stored} batch(es)"), "in the backup"),
+            false => (count(stored, "batch"), "in the backup"),
         };
         say(format!(
-            "Restored: {batches}, {private} private topic(s), {users} user(s), {acls} ACL(s), {groups} group(s)."
+            "Restored: {batches}, {}, {}, {}, {}.",
+            count(private, "private topic"),
+            count(users, "user"),
+            count(acls, "ACL"),
+            count(groups, "group")
         ));
         if received > 0 {
-            say(format!("{received} of the backup's batches were received from partners."));
+            say(format!(
+                "{received} of the backup's batches {} received from partners.",
+                agreeing(received, "was", "were")
+            ));
         }
         if gone > 0 {
-            say(format!("Left out: {gone} batch(es) that were erased or deleted after the backup."));
+            say(format!(
+                "Left out: {} that {} erased or deleted after the backup.",
+                count(gone, "batch"),
+                agreeing(gone, "was", "were")
+            ));
         }
         let mut lines = BTreeSet::new();
         for replica in node.replicas() {
@@ -66,25 +78,28 @@ impl Report<'_> {
                 let (newest, next) = (utc(last.time_ms), last.next_offset);
                 lines.insert(match replica.ledger {
                     LedgerId::SYSTEM => {
-                        format!("The system ledger is founded anew, from its block {} of {newest}.", last.height)
+                        format!("The system ledger is re-created, from its block {} of {newest}.", last.height)
                     }
                     _ => format!(
                         "{name}: taken over from its block of {newest}. If there were records from offset {next} on, they are lost."
                     ),
                 });
             }
-            for (origin, batches) in [(Origin::Sent, "batch(es)"), (Origin::Received, "received batch(es)")] {
+            for (origin, batch) in [(Origin::Sent, "batch"), (Origin::Received, "received batch")] {
                 let Some(Missing { at_partners, lost, offsets }) = missing.get(&(replica.ledger, origin)) else {
                     continue;
                 };
                 if *at_partners > 0 {
                     lines.insert(format!(
-                        "{name}: {at_partners} {batches} are not {place}, and come back from partners."
+                        "{name}: {} {} not {place}, and {} back from partners.",
+                        count(*at_partners, batch),
+                        agreeing(*at_partners, "is", "are"),
+                        agreeing(*at_partners, "comes", "come")
                     ));
                 }
                 if let Some((first, last)) = offsets.clone().map(|offsets| offsets.into_inner()) {
                     lines.insert(format!(
-                        "{name}: {lost} {batches} within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers skip them."
+                        "{name}: {} within offsets {first} to {last} {} LOST. `waybill payload lost` lets consumers skip {}.", count(*lost, batch), agreeing(*lost, "is", "are"), agreeing(*lost, "it", "them")
                     ));
                 }
             }
@@ -112,8 +127,9 @@ impl Report<'_> {
 
         if withheld > 0 {
             say(format!(
-                "Partners get nothing from {withheld} partition(s), and clients may get no partner's batches there, until the node has \
-                 caught up: see /readyz. If a partner is gone for good, run `waybill restore --confirm` once the node runs."
+                "Partners get nothing from {}, and clients may get no partner's batches there, until the node has \
+                 caught up: see /readyz. If a partner is gone for good, run `waybill restore --confirm` once the node runs.",
+                count(withheld, "partition")
             ));
         }
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! keys and ledgers, on this machine -> ask the others -> the root signs the successor in, and the lost nodes out
-//!     -> the system ledger has that change, or is founded anew with it -> the organisation ledger -> takeovers -> payloads
+//!     -> the system ledger has that change, or is re-created with it -> the organisation ledger -> takeovers -> payloads
 //! ```
 //! The successor's consensus runs inside the command, with the root at hand. No connector and no Kafka listener does, so nothing is
 //! served meanwhile. Every step can be repeated, so a restore that has failed goes on when it is run again.
@@ -26,6 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+use waybill_admin::plural::{agreeing, count};
 use waybill_consensus::node::Node;
 use waybill_consensus::node::Seeding;
 use waybill_consensus::wall_ms;
@@ -102,7 +103,10 @@ impl Restore {
         self.allowing_for_later_nodes(&source, None)?.check_gap(seed.rules, say)?;
         let ledgers = source.index.ledgers.values().filter(|kept| kept.chain.is_some()).count();
         say(format!(
-            "It can be read with this root: {batches} batch(es), and {ledgers} ledger(s) that execute to what was certified."
+            "It can be read with this root: {}, and {} that {} to what was certified.",
+            count(batches, "batch"),
+            count(ledgers, "ledger"),
+            agreeing(ledgers, "executes", "execute")
         ));
 
         let rejoin = self.client(&source, seed.system)?;
@@ -119,8 +123,9 @@ impl Restore {
             &rejoin.root,
         )?;
         say(format!(
-            "{} other organisation(s) have answered. Those without an address are not called.{failures}",
-            rejoin.heard().len()
+            "{} {} answered. Those without an address are not called.{failures}",
+            count(rejoin.heard().len(), "other organisation"),
+            agreeing(rejoin.heard().len(), "has", "have")
         ));
         loss_to_system_ledger(&rejoin).into_iter().for_each(say);
         say(format!(
@@ -130,10 +135,11 @@ impl Restore {
         let kept = source.index.ledgers.values().chain(source.index.received.values());
         match kept.flat_map(|kept| &kept.batches).map(|batches| batches.lacking).sum::<u64>() {
             0 => Ok(()),
-            lacking => {
-                Err(format!("the backup lacks {lacking} batch(es) that the node could not read when it was taken")
-                    .into())
-            }
+            lacking => Err(format!(
+                "the backup lacks {} that the node could not read when it was taken",
+                count(lacking, "batch")
+            )
+            .into()),
         }
     }
 
@@ -183,7 +189,7 @@ impl Restore {
         rejoin.learn(&Vec::from_iter(earlier.into_iter().take_while(|change| !admits(change, &successor))));
         self.ask_around(&rejoin, &successor, &port, tasks).await?;
         self.check_dismissal(&rejoin.agreement(), source, Some(successor.id))?;
-        if !self.without.is_empty() && rejoin.must_found_anew(&successor) {
+        if !self.without.is_empty() && rejoin.must_recreate(&successor) {
             // Those that are left out may know an earlier successor, and would refuse a change that does not follow its admission.
             let noted = source.noted_changes();
             let admission = noted.iter().position(|change| admits(change, &successor));
@@ -191,10 +197,10 @@ impl Restore {
         }
         if !has_run
             && !rejoin.is_alone()
-            && !rejoin.must_found_anew(&successor)
+            && !rejoin.must_recreate(&successor)
             && rejoin.agreement().roster().count_among(&seed.system.replicas) < seed.system.replicas.quorum()
         {
-            // The system ledger may have been founded anew without the end of our copy, so all of it is fetched.
+            // The system ledger may have been re-created without the end of our copy, so all of it is fetched.
             let seeding = Seeding::open(data, source.index.network).await?;
             seeding.rewind(LedgerId::SYSTEM, 0)?;
             seeding.finish()?;
@@ -280,10 +286,10 @@ impl Restore {
         {
             return Err(format!("--without: {unknown} is not another organisation of the network").into());
         }
-        if rejoin.must_found_anew(successor) && !rejoin.system().has_quorum(|member| member.org == successor.org) {
+        if rejoin.must_recreate(successor) && !rejoin.system().has_quorum(|member| member.org == successor.org) {
             return Err(NEEDS_OTHER_ROOTS.into());
         }
-        match loss_to_system_ledger(rejoin).filter(|_| rejoin.must_found_anew(successor) && !self.loses_changes) {
+        match loss_to_system_ledger(rejoin).filter(|_| rejoin.must_recreate(successor) && !self.loses_changes) {
             Some(loss) => Err(format!(
                 "{loss} Nothing was changed. Use a later backup if there is one. Otherwise add --lose-changes, and repeat afterwards \
                  every grant, revocation, hold and removal since the backup"
@@ -424,8 +430,9 @@ fn loss_to_system_ledger(rejoin: &RejoinClient) -> Option<String> {
         false => "",
     };
     Some(format!(
-        "{members} can prove that the system ledger had {missing} more change(s) than this copy. Hidden members have no copy from \
-         which to get them back.{decision}"
+        "{members} can prove that the system ledger had {} than this copy. Hidden members have no copy from \
+         which to get them back.{decision}",
+        count(*missing, "more change")
     ))
 }
 

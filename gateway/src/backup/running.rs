@@ -24,8 +24,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// A member that has not connected by then counts as off.
 const MEMBERS_AWAITED: Duration = Duration::from_secs(10);
-pub(super) const NEEDS_OTHER_ROOTS: &str = "the system ledger has lost its quorum, and other organisations ordered it too. One of them must run \
-     `waybill network found-anew` at its node, and get this root's signature. Then run this again";
+pub(super) const NEEDS_OTHER_ROOTS: &str = "the system ledger has lost its quorum, and other organisations sequenced it too. One of them must run \
+     `waybill network recreate` at its node, and get this root's signature. Then run this again";
 
 #[derive(Clone, Copy)]
 pub(super) struct Running<'a> {
@@ -63,9 +63,9 @@ impl Running<'_> {
                 let mut failures = rejoin.call_others(successor, port.route(false)).await;
                 let agreement = rejoin.sign_in(successor)?;
                 node.adopt_roster(agreement.roster().clone());
-                if rejoin.must_found_anew(successor) {
+                if rejoin.must_recreate(successor) {
                     failures =
-                        self.found_anew(&agreement).await?.map(|reason| format!("\n  {reason}")).unwrap_or_default()
+                        self.recreate(&agreement).await?.map(|reason| format!("\n  {reason}")).unwrap_or_default()
                             + &failures;
                 }
                 // Nothing is wrong while the system ledger is only being fetched.
@@ -74,7 +74,7 @@ impl Running<'_> {
                 sleep(ASK_EVERY).await;
                 if Instant::now() >= deadline && height() == before {
                     let remedy = "Run this again when the others are back. If the system ledger's quorum is lost for good, \
-                                  `waybill network found-anew` at a node of the core comes first";
+                                  `waybill network recreate` at a node of the core comes first";
                     return Err::<(), Failure>(
                         format!("the network has not admitted the successor yet.{failures}\n{remedy}").into(),
                     );
@@ -110,7 +110,7 @@ impl Running<'_> {
     }
 
     /// One attempt. Returns what has prevented it.
-    async fn found_anew(&self, agreement: &Agreement) -> Result<Option<Obstacle>, Failure> {
+    async fn recreate(&self, agreement: &Agreement) -> Result<Option<Obstacle>, Failure> {
         let mut without = self.without();
         if self.hides_members_again() {
             // Our copy still lists hidden members as learners, but they have no blocks to report.

@@ -9,10 +9,11 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use waybill_admin::declaration::{Current, Declaration, Plan, Step, Wanted};
 use waybill_admin::http::InvitationCommand;
+use waybill_admin::plural::{agreeing, count};
 use waybill_storage::text_file;
 use waybill_types::network::Role;
 
-/// The node orders steps that come together in one block.
+/// The node sequences steps that come together in one block.
 const STEPS_AT_ONCE: usize = 8;
 
 #[derive(Debug, clap::Args)]
@@ -67,16 +68,21 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: 
     plan.refused.iter().for_each(|line| complain(&format!("NOT DONE, {line}")));
     plan.waiting.iter().for_each(|line| remark(line));
     if plan.unpruned > 0 {
-        remark(&format!("{} thing(s) are not in the file, and stay: --prune --dry-run lists them.", plan.unpruned));
+        remark(&format!(
+            "The file lacks {}, which only --prune takes away: see --prune --dry-run.",
+            count(plan.unpruned, "thing")
+        ));
     }
     let failed = failed + plan.refused.len();
     match (plan.count() + plan.refused.len(), failed) {
         (0, _) => remark("Nothing needs to change now."),
-        (count, 0) if dry_run => remark(&format!("{count} change(s) would be made. Nothing was changed.")),
-        (count, 0) => remark(&format!("{count} change(s) were made.")),
-        (count, _) => {
+        (all, 0) if dry_run => remark(&format!("{} would be made. Nothing was changed.", count(all, "change"))),
+        (all, 0) => remark(&format!("{} {} made.", count(all, "change"), agreeing(all, "was", "were"))),
+        (all, _) => {
             return Err(CliError::Incomplete(format!(
-                "{failed} of {count} change(s) were not made: run this again when that is mended"
+                "{failed} of {} {} not made: run this again when that is mended",
+                count(all, "change"),
+                agreeing(failed, "was", "were")
             )));
         }
     }

@@ -14,6 +14,7 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_admin::http::{BACKUP_PATH, BackedUp, Confirming, WITHOUT_RECEIVED};
+use waybill_admin::plural::{agreeing, count};
 use waybill_node::backup::Frame;
 use waybill_types::calendar::utc;
 use waybill_types::{Codec, NodeId};
@@ -67,7 +68,7 @@ pub(super) struct TakeoverArguments {
     /// The organisation's other nodes are lost too: dismiss them all.
     #[arg(long)]
     dismiss_all: bool,
-    /// Do not wait for these organisations. If they have later blocks of what the lost node ordered alone, they keep those as a branch.
+    /// Do not wait for these organisations. If they have later blocks of what the lost node sequenced alone, they keep those as a branch.
     #[arg(long, value_name = "ORG,ORG", value_delimiter = ',')]
     without: Vec<String>,
     /// Skip damaged files in the backup, and lose their content.
@@ -115,7 +116,9 @@ pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), C
         let damaged = checked.request.unusable.len();
         if damaged > 0 {
             complain(&format!(
-                "warning: {damaged} file(s) in {backup_files} are missing or damaged, and are written again"
+                "warning: {} in {backup_files} {is} missing or damaged, and {is} written again",
+                count(damaged, "file"),
+                is = agreeing(damaged, "is", "are")
             ));
         }
         let (mut received, mut written_bytes) = (BytesMut::new(), 0);
@@ -154,8 +157,9 @@ pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), C
         lacking.iter().for_each(|lacking| complain(&lacking.to_string()));
         match lacking.len() {
             0 => Ok(()),
-            count => Err(CliError::Incomplete(format!(
-                "the backup can be restored, but is incomplete for {count} partition(s)"
+            partitions => Err(CliError::Incomplete(format!(
+                "the backup can be restored, but is incomplete for {}",
+                count(partitions, "partition")
             ))),
         }
     })

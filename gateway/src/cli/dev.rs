@@ -29,7 +29,7 @@ pub(super) struct Arguments {
     /// The default number of partitions, for example for a topic that a client creates by writing to it.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=10_000))]
     num_partitions: i32,
-    /// Who orders topics that are created without waybill.ordering: network, owner or auto.
+    /// Who sequences topics that are created without waybill.ordering: network, owner or auto.
     #[arg(long, default_value = "network", value_name = "ORDERING")]
     default_ordering: waybill_ledger::state_machine::Ordering,
     /// Do not create a topic when a client asks for its metadata, as with Kafka's auto.create.topics.enable=false.

@@ -48,8 +48,8 @@ fn create(arguments: CreateArguments, out: &Output) -> Result<(), CliError> {
     if let [only] = &system.members[..] {
         say!(
             out,
-            "Node {} of {} alone orders the network's topics, permissions and members. While it is off nothing new can be shared, and if \
-             its disk is lost the system ledger must be founded anew. Two nodes at each organisation avoid that. With `default.ordering = \"auto\"` \
+            "Node {} of {} alone sequences the network's topics, permissions and members. While it is off nothing new can be shared, and if \
+             its disk is lost the system ledger must be re-created. Two nodes at each organisation avoid that. With `default.ordering = \"auto\"` \
              in node.toml, private topics do not need it.",
             only.node,
             only.org

@@ -8,6 +8,7 @@ use crate::setup::NodeDir;
 use crate::setup::service::Service;
 use serde_json::json;
 use waybill_admin::partners::Unanswered;
+use waybill_admin::plural::count;
 use waybill_admin::status::{Approval, Invited, Link, OutgoingName, PendingGrant, Request, Status};
 use waybill_consensus::node::Superseded;
 use waybill_node::data_dir;
@@ -85,6 +86,7 @@ struct Report(String);
 impl Report {
     fn of(status: &Status, address: &Target, flags: &str) -> Self {
         let Status { organisation: we, node, network, organisations, .. } = status;
+        let organisations = count(*organisations, "organisation");
         let place = match status.role.as_deref() {
             Some("core") => "in the core",
             Some("voter") => "a voting member",
@@ -101,9 +103,9 @@ impl Report {
                 format!("It is {place} of the network {network}, which hides its members from each other.")
             }
             false if status.hides_members => format!(
-                "It is {place} of the network {network}, which has {organisations} organisation(s) and hides its members from each other."
+                "It is {place} of the network {network}, which has {organisations} and hides its members from each other."
             ),
-            false => format!("It is {place} of the network {network}, which has {organisations} organisation(s)."),
+            false => format!("It is {place} of the network {network}, which has {organisations}."),
         };
         let mut report = Report(format!(
             "{we}, node {node}: {ready}. {standing}\nKafka clients: {}.{page}\n",
@@ -168,7 +170,7 @@ fn safety(status: &Status, flags: &str) -> Vec<String> {
 
 fn age(seconds: u64) -> String {
     match seconds / 60 {
-        minutes @ ..120 => format!("{minutes} minute(s)"),
+        minutes @ ..120 => count(minutes, "minute"),
         minutes @ ..2880 => format!("{} hours", minutes / 60),
         minutes => format!("{} days", minutes / 1440),
     }

@@ -8,6 +8,7 @@ use crate::credentials::Root;
 use serde_json::json;
 use std::path::PathBuf;
 use waybill_admin::http::Planned;
+use waybill_admin::plural::count;
 use waybill_types::takeover::GAP;
 use waybill_types::{Codec, Takeover, hex};
 
@@ -77,7 +78,7 @@ pub(super) fn run(
     }
     match planned.iter().filter(|planned| planned.step.is_err()).count() {
         0 => Ok(()),
-        left => Err(CliError::Incomplete(format!("{left} partition(s) cannot be taken over yet"))),
+        left => Err(CliError::Incomplete(format!("{} cannot be taken over yet", count(left, "partition")))),
     }
 }
 

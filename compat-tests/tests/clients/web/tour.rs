@@ -167,7 +167,7 @@ fn the_keyboard_is_enough(browser: &Browser) {
     browser.wait_for("payments");
     tab_to("Skip to content");
     tab_to("payments");
-    browser.wait_for("Ordered by");
+    browser.wait_for("Sequenced by");
 }
 
 fn it_fits_a_phone_in_light_and_dark(web: &str, browser: &Browser) {

@@ -77,7 +77,7 @@ fn a_folder_follows_its_node_and_survives_interruptions_and_damage() {
     story.is_refused(story.restore("acme", ""), "is damaged: continue with another copy");
     fs::write(&damaged, intact).expect("a file of ours");
     let said = story.restore("acme", "").expect_success("the restore").text();
-    assert!(said.contains("Restored: 20 batch(es), 1 private topic(s)") && !said.contains("Left out"), "{said}");
+    assert!(said.contains("Restored: 20 batches, 1 private topic") && !said.contains("Left out"), "{said}");
     story.is_refused(story.restore("acme", ""), "is restored already");
     story.resume("acme");
     let read = read_all(&kafka, "scans", &[0], 20);
@@ -135,7 +135,7 @@ fn two_nodes_with_a_bucket_come_back_as_one_at_another_address_without_a_damaged
     let options = format!("--dismiss-all --skip-damaged --address 127.0.0.1:{}", free_port());
     let restored = story.run_with(&format!("restore acme.backup --root acme.root --dir acme {options}"), &variables);
     let said = restored.expect_success("the restore").text();
-    assert!(said.contains("scans, partition 0: 2 batch(es) within offsets 0 to 1 are LOST"), "{said}");
+    assert!(said.contains("scans, partition 0: 2 batches within offsets 0 to 1 are LOST"), "{said}");
     story.nodes.push(organisations.spawn_with("acme", &environment));
     story.nodes.iter().for_each(Process::wait_until_open);
     story.at("acme", "access grant globex orders").expect_success("the grant");
@@ -154,7 +154,7 @@ fn damage_is_repaired(story: &Story<'_>) {
     flip(all.pop().expect("a piece").1);
     fs::remove_file(&all[0].1).expect("a piece");
     let repaired = story.at("acme", "backup acme.backup --verify").expect_success("the repair");
-    assert!(repaired.stderr.contains("2 file(s) in acme.backup are missing or damaged"));
+    assert!(repaired.stderr.contains("2 files in acme.backup are missing or damaged"));
     assert_eq!(story.at("acme", "backup acme.backup --verify").expect_success("the check").stderr, "");
     flip(backup.join("waybill-backup"));
     story.is_refused(story.at("acme", "backup acme.backup"), "waybill-backup is damaged");

@@ -75,10 +75,10 @@ fn the_founder_of_two_companies_comes_back() {
     story.resume(partner);
     let said = story.restore(lost, "").expect_success("the restore").text();
     for line in [
-        "The system ledger is founded anew",
-        "3 private topic(s), 1 user(s), 1 ACL(s), 1 group(s)",
-        "Left out: 1 batch(es)",
-        "orders, partition 0: 1 batch(es) are not in the backup, and come back from partners",
+        "The system ledger is re-created",
+        "3 private topics, 1 user, 1 ACL, 1 group",
+        "Left out: 1 batch",
+        "orders, partition 0: 1 batch is not in the backup, and comes back from partners",
         "records from offset 2 on, they are lost",
     ] {
         assert!(said.contains(line), "{line}: {said}");

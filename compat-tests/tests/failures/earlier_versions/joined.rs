@@ -64,7 +64,7 @@ fn the_backups_of_release_0_3_restore() {
     // The founder comes back under the rules of its backup, and the member under newer ones.
     companies.globex.launch();
     companies.initech.launch();
-    for (name, restored) in [("acme", "2 private topic(s), 1 user(s), 1 ACL(s)"), ("globex", "1 private topic(s)")] {
+    for (name, restored) in [("acme", "2 private topics, 1 user, 1 ACL"), ("globex", "1 private topic")] {
         let said = companies.restore(name);
         assert!(said.contains(restored) && !said.contains("LOST") && !said.contains("NOT taken"), "{said}");
         follow_newest_rules(&companies);

@@ -53,7 +53,7 @@ fn one_file(acme: &User, globex: &User) {
 
     globex.fails("rm drop piped", "does not let globex write");
     acme.fails("rm drop missing piped", "missing: there is no such file");
-    acme.succeeds("rm drop prüfung.pdf --erase --reason request-17", "Erased 3 version(s)");
+    acme.succeeds("rm drop prüfung.pdf --erase --reason request-17", "Erased 3 versions");
     assert!(acme.list("drop").is_empty());
 }
 

@@ -34,7 +34,7 @@ fn position(batch: &Batch) -> String {
 
 fn witnesses(story: &Story) -> String {
     let ordered: Vec<_> = story.orderers.iter().map(ToString::to_string).collect();
-    let ordered = format!("Put in order by {}", ordered.join(", then by "));
+    let ordered = format!("Sequenced by {}", ordered.join(", then by "));
     if story.lacks_countersignature() {
         return format!("{ordered}, and NOT WITNESSED by another organisation: order and times are its word.");
     }

@@ -14,6 +14,7 @@ enum Statement {
     Good(String),
     Caution(String),
 }
+use crate::plural::count;
 use Statement::{Caution, Good};
 
 pub(super) fn part(batches: &[Batch]) -> Markup {
@@ -152,7 +153,7 @@ fn receiver_statement(batch: &Batch, org: &OrgId, has_read: bool) -> Statement {
             Caution(format!("{org} signed for another version of the batch, from which records had been removed."))
         }
         (SignedFor::Offsets, _) => Caution(format!(
-            "{org} signed {} only for offsets, which are positions in the topic. What these held rests on those who ordered and \
+            "{org} signed {} only for offsets, which are positions in the topic. What these held rests on those who sequenced and \
              witnessed it.",
             if has_read { "for a whole file, but under older rules" } else { "under older rules, and" }
         )),
@@ -177,7 +178,7 @@ fn records(batch: &Batch) -> Markup {
                 thead { tr { th { "Record" } th { "Key" } th { "Content" } } }
                 tbody { @for each in &batch.rows { (row(each)) } }
             }
-            @if batch.left_out > 0 { p.note.more { "The batch has " (batch.left_out) " more record(s)." } }
+            @if batch.left_out > 0 { p.note.more { "The batch has " (count(batch.left_out, "more record")) "." } }
         }
     }
 }
@@ -190,7 +191,7 @@ fn row(Row { is_marked, key, value, headers, headers_left_out }: &Row) -> Markup
             td {
                 p { (excerpt(value)) }
                 @for (name, value) in headers { p { span.note { "Header " } (excerpt(name)) ": " (excerpt(value)) } }
-                @if *headers_left_out > 0 { p.note.more { (headers_left_out) " more header(s)" } }
+                @if *headers_left_out > 0 { p.note.more { (count(*headers_left_out, "more header")) } }
             }
         }
     }

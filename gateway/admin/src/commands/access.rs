@@ -432,9 +432,9 @@ fn consent(ledgers: &Ledgers, topic: PartnerTopic, given: bool) -> Result<Propos
     let others = system.without_consent(known, ledgers.now_ms()).into_iter().filter(|other| **other != org);
     let others: Vec<_> = others.map(OrgId::as_str).collect();
     let done = match given {
-        true if others.is_empty() => format!("{owner} may now order {name} alone"),
-        true => format!("{owner} may order {name} alone, once these agree too: {}", others.join(", ")),
-        false => format!("{owner} no longer has our consent to order {name} alone"),
+        true if others.is_empty() => format!("{owner} may now sequence {name} alone"),
+        true => format!("{owner} may sequence {name} alone, once these agree too: {}", others.join(", ")),
+        false => format!("{owner} no longer has our consent to sequence {name} alone"),
     };
     let rejected = if given { AccessError::ConsentGiven(topic) } else { AccessError::NoConsent(topic) };
     Ok(Proposal { change: SystemChange::Consent(Consent { topic: known.id, given }), done, rejected })

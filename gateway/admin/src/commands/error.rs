@@ -88,7 +88,7 @@ pub enum AccessError {
     #[error("the system ledger refused it, because the topic name is invalid, or there are too many grants")]
     RuleRejected,
     /// The consent would change nothing.
-    #[error("{} has our consent to order {} alone already", .0.owner, .0.name)]
+    #[error("{} has our consent to sequence {} alone already", .0.owner, .0.name)]
     ConsentGiven(PartnerTopic),
     /// There is no consent to withdraw.
     #[error("{} does not have our consent for {}. If it has used one, only it can change the ordering back", .0.owner, .0.name)]
@@ -135,7 +135,7 @@ pub enum AccessError {
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
     /// This node is behind.
-    #[error("the change is ordered, but not yet visible on this node")]
+    #[error("the change is sequenced, but not yet visible on this node")]
     NotVisibleYet,
     /// Too few of our own nodes are running.
     #[error("the organisation's ledger does not answer")]

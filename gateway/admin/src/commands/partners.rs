@@ -1,6 +1,7 @@
 //! Accepting and declining what others grant us, and their budgets.
 
 use super::{AdminCommand, Applying, Authorised, with_fields};
+use crate::plural::count;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use waybill_node::budgets::{self, ChangeError};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
 use waybill_protocol::error::Failure;
-use waybill_protocol::text::{grouped, size};
+use waybill_protocol::text::size;
 use waybill_types::acceptance::{Respond, Response};
 use waybill_types::entry::SystemChange;
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};
@@ -142,11 +143,8 @@ async fn limit(ledgers: &Ledgers, partner: OrgId, limit: Limit, reset: bool) -> 
     };
     change(ledgers, new).await?;
     let partners = ledgers.organisation().partners();
-    let partitions = grouped(partners.partitions_max(&partner).into());
-    Ok(format!(
-        "{partner}'s budget is {} and {partitions} partition(s) at each node",
-        size(partners.bytes_max(&partner))
-    ))
+    let partitions = count(partners.partitions_max(&partner), "partition");
+    Ok(format!("{partner}'s budget is {} and {partitions} at each node", size(partners.bytes_max(&partner))))
 }
 
 async fn change(ledgers: &Ledgers, change: PartnerChange) -> Result<(), PartnerError> {

@@ -5,6 +5,7 @@ use super::state::Current;
 use super::wanted::{DEFAULT_ENTITY, DeclarationError, Wanted};
 use crate::commands::{PartnerCommand, describe};
 use crate::feeds::FeedCommand;
+use crate::plural::count;
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -293,7 +294,7 @@ impl fmt::Display for Step {
             Step::Grant(Hex(grant)) => format!("grant: {}", describe(grant)),
             Step::Revoke(Hex(grant)) => format!("revoke: {}", describe(grant)),
             Step::Budget(PartnerCommand::Limit { partner, bytes, partitions, reset: false }) => {
-                let parts = bytes.map(size).into_iter().chain(partitions.map(|count| format!("{count} partitions")));
+                let parts = bytes.map(size).into_iter().chain(partitions.map(|limit| count(limit, "partition")));
                 format!("set the budget of {partner} to {}", Vec::from_iter(parts).join(" and "))
             }
             Step::Budget(command) => format!("reset the budget of {}", command.action_and_partner().1),

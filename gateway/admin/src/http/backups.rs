@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use crate::commands::{AdminCommand, Applying, Authorised};
+use crate::plural;
 use crate::reply::text;
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
@@ -122,5 +123,8 @@ async fn confirm(broker: Arc<Broker>) -> Result<String, ConfirmingError> {
         partitions = count,
         "an operator has confirmed that partners are served before this node has caught up"
     );
-    Ok(format!("partners are served from {count} more partition(s), and so are the batches received there"))
+    Ok(format!(
+        "partners are served from {}, and so are the batches received there",
+        plural::count(count, "more partition")
+    ))
 }

@@ -70,7 +70,7 @@ pub enum PublishingError {
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
     /// This node is behind.
-    #[error("the card is ordered, but not yet visible on this node")]
+    #[error("the card is sequenced, but not yet visible on this node")]
     NotVisibleYet,
 }
 

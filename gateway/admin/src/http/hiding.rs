@@ -58,7 +58,7 @@ pub enum HidingError {
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
     /// This node is behind.
-    #[error("the vote is ordered, but not yet visible on this node")]
+    #[error("the vote is sequenced, but not yet visible on this node")]
     NotVisibleYet,
 }
 

@@ -3,6 +3,7 @@
 use super::call::Call;
 use super::query::only_format;
 use crate::commands::{AdminCommand, Applying, Authorised, UnknownTopic};
+use crate::plural::{agreeing, count};
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -97,20 +98,24 @@ async fn apply(
         0 => format!(
             "nothing is given up: no batch that this organisation has sent to {name}, or received there, is known to be lost"
         ),
-        _ => format!("{batches} lost batch(es) of {name} are given up: consumers skip them"),
+        _ => format!(
+            "{} of {name} {}",
+            count(batches, "lost batch"),
+            agreeing(batches, "is given up: consumers skip it", "are given up: consumers skip them")
+        ),
     };
     let losses = reconciler.losses();
     for (lack, advice) in [
         (Lack::AtPartners, "may come back from a partner: --without-partners gives those up too"),
         (
             Lack::Unavailable,
-            "wait for a store or another of our nodes: bring it back, or dismiss a node that is gone for good",
+            "must wait for a store or another of our nodes: bring it back, or dismiss a node that is gone for good",
         ),
     ] {
         let left: u64 =
             losses.iter().filter(|it| it.ledger.topic == topic && it.lack == lack).map(|it| it.batches).sum();
         if left > 0 && !(without_partners && lack == Lack::AtPartners) {
-            let _ = write!(said, "\n{left} batch(es) {advice}");
+            let _ = write!(said, "\n{} {advice}", count(left, "batch"));
         }
     }
     Ok(said)

@@ -64,7 +64,7 @@ pub enum LimitingError {
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
     /// This node is behind.
-    #[error("the change is ordered, but not yet visible on this node")]
+    #[error("the change is sequenced, but not yet visible on this node")]
     NotVisibleYet,
 }
 

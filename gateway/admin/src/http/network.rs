@@ -2,6 +2,7 @@
 //! authentication, since the organisations' roots have signed the changes.
 
 use super::call::Call;
+use crate::plural;
 use crate::reply::{JSON, Refused, Reply, text, typed};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
@@ -101,9 +102,9 @@ fn describe_loss(Dismissal { leaving, silent, count }: &Dismissal) -> String {
         format!(" (node {} did not answer, and may have some)", named(silent))
     };
     format!(
-        "it dismisses node {}, and no node that stays is known to have {at_least}{} batch(es) of the organisation{silent}: let another node \
+        "it dismisses node {}, and no node that stays is known to have {at_least}{} of the organisation{silent}: let another node \
          copy these first (a new node must join by an earlier change), or add --force if they are in a backup or may be lost",
         named(leaving),
-        count.batches
+        plural::count(count.batches, "batch")
     )
 }

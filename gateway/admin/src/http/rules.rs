@@ -107,7 +107,7 @@ fn table(status: &RulesStatus) -> String {
         (true, _) => writeln!(out, "\nrules {newest_known} come into force when all nodes know them"),
         (false, true) => writeln!(
             out,
-            "\nthis node votes for rules {newest_known} without those that are left out; a quorum of the nodes that order the system\n\
+            "\nthis node votes for rules {newest_known} without those that are left out; a quorum of the nodes that sequence the system\n\
              ledger has to: ask the operators of the others"
         ),
         (false, false) => writeln!(out, "\nrules {newest_known} are about to come into force"),

@@ -1,5 +1,5 @@
 //! The two halves of `waybill network take-over`: the steps for the root to sign, and the signed steps. Those of
-//! `waybill network found-anew` take the same way back.
+//! `waybill network recreate` take the same way back.
 
 use super::call::Call;
 use crate::reply::{Refused, Reply, json};
@@ -58,7 +58,7 @@ fn name_of(ledgers: &Ledgers, ledger: LedgerId) -> String {
     ledgers.system().topic(ledger.topic).map_or_else(|| ledger.topic.to_string(), |topic| topic.name.clone())
 }
 
-/// The step that founds the system ledger anew. It is also the file that goes from root to root.
+/// The step that re-creates the system ledger. It is also the file that goes from root to root.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Founding {
     /// The encoded [`Takeover`] in hexadecimal.

@@ -7,6 +7,7 @@ use super::secure::{SIGN_IN, SIGN_OUT};
 use super::sessions::Notice;
 use super::sign_in::TO_PROVIDER;
 use super::widgets::{Tone, badge, number, text};
+use crate::plural::count;
 use maud::{DOCTYPE, Markup, html};
 
 /// The script refreshes the elements `menu` and `content`, and after a change `notice` too.
@@ -45,7 +46,7 @@ pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
         main #content tabindex="-1" {
             @if unwritable > 0 {
                 p #unwritable .bad data-key="unwritable" {
-                    (number(unwritable)) " partition(s) cannot be written. " a href="/" { "See whom they wait for." }
+                    (count(unwritable, "partition")) " cannot be written. " a href="/" { "See whom they wait for." }
                 }
             }
             h1 { (text(&page.title)) }

@@ -8,6 +8,8 @@ use waybill_ledger::receipt::utc;
 pub(super) use waybill_protocol::text::size;
 use waybill_protocol::text::{grouped, plain};
 
+pub(super) use crate::plural::count;
+
 /// The colour of a badge. Its text always says the same in words.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tone {
@@ -141,12 +143,6 @@ pub(super) fn span(ms: u64) -> String {
 /// `1,234,567`.
 pub(super) fn number(value: impl TryInto<u64>) -> String {
     grouped(value.try_into().unwrap_or(0))
-}
-
-/// `1 topic`, `2 topics`.
-pub(super) fn count(value: impl TryInto<u64>, noun: &str) -> String {
-    let value = number(value);
-    format!("{value} {noun}{}", if value == "1" { "" } else { "s" })
 }
 
 pub(super) fn offsets(first: i64, last: i64) -> String {

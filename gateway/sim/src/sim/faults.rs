@@ -19,7 +19,7 @@ impl Sim {
         fs::remove_dir_all(machine.memory_dir())
             .and_then(|()| fs::create_dir(machine.memory_dir()))
             .expect("its memory");
-        self.note(format_args!("{name} loses its power, and {lost_blocks} unsynced block(s)"));
+        self.note(format_args!("{name} loses its power, and {lost_blocks} of its unsynced blocks"));
     }
 
     /// The node is killed, and its directory is gone. The organisation's root is kept elsewhere.

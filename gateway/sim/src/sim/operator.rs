@@ -78,7 +78,7 @@ impl Sim {
     /// Waits until a node says that this many nodes order the system ledger.
     #[track_caller]
     pub fn wait_for_system_replicas(&mut self, name: &str, count: usize) {
-        self.eventually(&format!("the system ledger has {count} replica(s)"), |sim| {
+        self.eventually(&format!("the system ledger's replicas number {count}"), |sim| {
             let rules = sim.get(name, "/v1/rules?format=json");
             let parsed: Value = serde_json::from_str(&rules).map_err(|_| rules.clone())?;
             let nodes = parsed["nodes"].as_array().into_iter().flatten();

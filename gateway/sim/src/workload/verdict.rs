@@ -186,7 +186,7 @@ async fn consume(flow: Arc<Flow>, machine: &'static Machine) -> Vec<Finding> {
     }
     let log = flow.log.lock();
     let acknowledged = log.writes.iter().filter(|write| write.outcome == Outcome::Kept).count();
-    trace::note(format_args!("{place}: {} record(s) are left of {acknowledged}", seen.len()));
+    trace::note(format_args!("{place}: records left: {} of {acknowledged}", seen.len()));
     log.findings(&seen, log_start, machine.name)
 }
 

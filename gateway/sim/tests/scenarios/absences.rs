@@ -81,7 +81,7 @@ fn a_partition_without_a_quorum_says_whom_it_waits_for() {
         let series: Vec<_> = metrics.lines().filter(|line| line.starts_with("waybill_partition_unwritable{")).collect();
         assert!(series.len() == 2 && series.iter().all(|line| line.contains(r#"topic="stuck""#)), "{series:?}");
         for page in ["/", "/ui/topic?name=stuck"].map(|path| sim.get("acme", path)) {
-            assert_has(&page, &["1 partition(s) cannot be written", &awaited]);
+            assert_has(&page, &["1 partition cannot be written", &awaited]);
             assert_lacks(&page, &[">writable<"]);
         }
         assert_eq!(sim.read("acme", "stuck").as_deref(), Ok("0:a=1"), "reading goes on");

@@ -190,11 +190,8 @@ fn a_drill_changes_nothing_and_a_group_that_has_read_everything_has_no_lag_for_t
         assert_has(&sim.waybill("acme", "status"), &["would cost all of", "knows of no backup"]);
         sim.refuses("acme", "backup s3:/bucket", "two slashes");
         sim.back_up("acme");
-        assert_has(&sim.waybill("acme", "status"), &["newer than the last backup", "is 0 minute(s) old"]);
-        assert_has(
-            &sim.offline("restore acme.backup --root acme.root --check"),
-            &["1 batch(es)", "Nothing was changed"],
-        );
+        assert_has(&sim.waybill("acme", "status"), &["newer than the last backup", "is 0 minutes old"]);
+        assert_has(&sim.offline("restore acme.backup --root acme.root --check"), &["1 batch", "Nothing was changed"]);
         sim.copy("acme.backup", "damaged");
         sim.flip_bit("damaged", "pieces", 100);
         sim.try_offline("restore damaged --root acme.root --check").expect_refusal("is damaged");

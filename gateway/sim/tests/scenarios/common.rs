@@ -62,7 +62,7 @@ pub fn kept_records(sim: &Sim, name: &str) -> String {
 /// Waits until these nodes give the same audit of a topic, with this many batches.
 #[track_caller]
 pub fn audits_agree(sim: &mut Sim, machines: &[&str], topic: &str, batches: usize) {
-    sim.eventually(&format!("{machines:?} agree on {batches} batch(es) of {topic}"), |sim| {
+    sim.eventually(&format!("{machines:?} agree on {topic}, with a batch count of {batches}"), |sim| {
         let audits =
             machines.iter().map(|name| sim.try_waybill(name, &format!("audit --topic {topic} --json")).result());
         let audits = audits.collect::<Result<Vec<_>, _>>()?;

@@ -42,7 +42,7 @@ fn a_single_copy_stops_a_producer_and_the_dismissal_of_its_node() {
         sim.propose_nodes("acme", "globex");
         let [second, third] = ["acme-2", "acme-3"].map(|name| sim.number(name));
         let silent = format!("node {} and {} did not answer", second.min(third), second.max(third));
-        sim.refuses("globex", "network sync change.json", &format!("5 batch(es) of the organisation ({silent}"));
+        sim.refuses("globex", "network sync change.json", &format!("5 batches of the organisation ({silent}"));
 
         ["acme-2", "acme-3"].iter().for_each(|name| sim.spawn(name));
         until_taken(sim, careful);

@@ -78,7 +78,7 @@ fn a_damaged_header_or_payload_costs_one_batch_which_the_backup_has_and_stops_no
         sim.shows("acme", "/readyz", "are lost");
 
         sim.stop("acme");
-        assert_has(&sim.recover("acme", ""), &["2 batch(es) that the backup has"]);
+        assert_has(&sim.recover("acme", ""), &["2 batches that the backup has"]);
         sim.reads("acme", "notes", "0:a=first-matter 3:d=fourth-matter");
     });
 }
@@ -117,7 +117,7 @@ fn a_successor_with_a_damaged_journal_does_not_go_back_to_the_backup_that_it_was
         sim.found("acme");
         sim.back_up("acme");
         sim.restore("acme");
-        assert_has(&sim.waybill("acme", "status"), &["is 0 minute(s) old"]);
+        assert_has(&sim.waybill("acme", "status"), &["is 0 minutes old"]);
         sim.create("acme", "notes", &[]);
         sim.send("acme", "notes", "a=1");
         sim.create("acme", "drafts", &[]);

@@ -41,8 +41,7 @@ fn a_loss_is_told_before_anybody_reads_and_one_command_lets_consumers_go_on() {
         );
 
         assert!(
-            sim.waybill("acme", "payload lost --skip --topic orders")
-                .starts_with("1 lost batch(es) of orders are given up")
+            sim.waybill("acme", "payload lost --skip --topic orders").starts_with("1 lost batch of orders is given up")
         );
         ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", "2:c=behind-the-hole"));
         sim.says("acme", "payload lost", "nothing is lost");

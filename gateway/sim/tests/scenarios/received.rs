@@ -150,7 +150,7 @@ fn a_first_backup_after_a_revocation_and_a_restart_has_what_was_received_and_sen
             sim.start(&["acme"]);
         }
         sim.back_up("acme");
-        assert_has(&sim.offline("restore acme.backup --root acme.root --check"), &["3 batch(es)"]);
+        assert_has(&sim.offline("restore acme.backup --root acme.root --check"), &["3 batches"]);
 
         sim.restore("acme");
         sim.waybill("acme", "restore --confirm");
@@ -162,7 +162,7 @@ fn a_first_backup_after_a_revocation_and_a_restart_has_what_was_received_and_sen
         sim.stop("acme");
         sim.start(&["acme"]);
         sim.waybill("acme", "backup second.backup");
-        assert_has(&sim.offline("restore second.backup --root acme.root --check"), &["3 batch(es)"]);
+        assert_has(&sim.offline("restore second.backup --root acme.root --check"), &["3 batches"]);
     });
 }
 
@@ -186,7 +186,7 @@ fn a_backup_has_a_batch_that_was_pulled_or_signed_for_a_moment_before() {
             }
             sim.back_up("acme");
             let checked = sim.offline("restore acme.backup --root acme.root --check");
-            assert_has(&checked, &[&format!("{} batch(es)", offset + 1)]);
+            assert_has(&checked, &[&format!("{} batch", offset + 1)]);
         }
     });
 }
@@ -207,7 +207,7 @@ fn revoked_topics_with_received_batches_are_backed_up_as_far_as_their_owners_bud
         sim.reads("acme", "globex.empty", "");
         revoke(sim, "empty");
         sim.back_up("acme");
-        assert_has(&sim.offline(check), &["1 batch(es)"]);
+        assert_has(&sim.offline(check), &["1 batch"]);
 
         supply(sim, "reminders", &[BY_OWNER], "b=overdue");
         revoke(sim, "reminders");
@@ -215,7 +215,7 @@ fn revoked_topics_with_received_batches_are_backed_up_as_far_as_their_owners_bud
         sim.waybill("acme", "partner limit globex --partitions 2");
         sim.sleep(A_WHILE);
         sim.back_up("acme");
-        assert_has(&sim.offline(check), &["2 batch(es)"]);
+        assert_has(&sim.offline(check), &["2 batches"]);
     });
 }
 
@@ -235,7 +235,7 @@ fn a_removed_organisations_backup_after_a_restart_loses_only_the_batch_that_it_e
         sim.start(&["globex"]);
         let check = "restore globex.backup --root globex.root --check";
         sim.back_up("globex");
-        assert_has(&sim.try_waybill("globex", check).result().unwrap_or_else(|said| said), &["2 batch(es), and"]);
+        assert_has(&sim.try_waybill("globex", check).result().unwrap_or_else(|said| said), &["2 batches, and"]);
 
         sim.erase("globex", "orders", 0);
         forgets(sim, "globex", "erased-later");
@@ -260,17 +260,14 @@ fn what_a_backup_leaves_out_is_reported_as_lost_and_can_be_given_up() {
         sim.back_up("acme");
         sim.waybill("acme", "backup acme.backup --without-received");
 
-        assert_has(
-            &sim.restore("acme"),
-            &["inbound, partition 0: 1 received batch(es) within offsets 0 to 0 are LOST"],
-        );
+        assert_has(&sim.restore("acme"), &["inbound, partition 0: 1 received batch within offsets 0 to 0 is LOST"]);
         assert!(!sim.is_on_disk("acme", "theirs"));
         sim.says("acme", "payload lost", "received, and lost");
         sim.shows("acme", "/readyz", "1 batch(es) that this organisation has sent or received are lost");
         assert_eq!(sim.alert("acme", "lost-payload")["topic"], "inbound");
         assert_eq!(sim.try_fetch("acme", "inbound", 0).unwrap_or_default(), 0, "a consumer skips it unasked");
 
-        assert_has(&sim.waybill("acme", "payload lost --skip --topic inbound"), &["1 lost batch(es)"]);
+        assert_has(&sim.waybill("acme", "payload lost --skip --topic inbound"), &["1 lost batch"]);
         sim.reads("acme", "inbound", "1:b=ours");
         sim.kill_and_restart(&["acme"]);
         sim.reads("acme", "inbound", "1:b=ours");
@@ -313,7 +310,7 @@ fn recover_takes_lost_batches_from_the_backup_and_aborted_ones_stay_hidden() {
         sim.says("acme", "payload lost", "received, and lost");
 
         sim.stop("acme");
-        assert_has(&sim.recover("acme", ""), &["batch(es) that the backup has"]);
+        assert_has(&sim.recover("acme", ""), &["that the backup has"]);
         sim.reads("acme", "globex.invoices", "2:b=committed");
         sim.says("acme", "payload lost", "nothing is lost");
     });
@@ -475,7 +472,7 @@ fn a_node_with_the_only_copy_of_a_received_batch_is_not_removed() {
         sim.add_node("acme-2");
         sim.stop("acme-2");
         supply(sim, "invoices", &[], "a=amount-due");
-        sim.refuses("acme", "remove acme 1", "1 batch(es) of the organisation");
+        sim.refuses("acme", "remove acme 1", "1 batch of the organisation");
     });
 }
 
@@ -494,7 +491,7 @@ fn a_separate_connector_serves_and_backs_up_what_was_received() {
         // A restored connector's directory has only `connector.toml`.
         std::fs::remove_file("acme/node.toml").expect("the node's former configuration");
         sim.back_up("acme");
-        assert_has(&sim.offline("restore acme.backup --root acme.root --check"), &["1 batch(es)"]);
+        assert_has(&sim.offline("restore acme.backup --root acme.root --check"), &["1 batch"]);
     });
 }
 

@@ -13,13 +13,13 @@ fn a_member_comes_back_and_then_finds_its_founders_successor() {
         trade(sim, "acme", "globex", "orders");
         trade(sim, "globex", "acme", "invoices");
         sim.back_up("globex");
-        assert_lacks(&sim.restore("globex"), &["founded anew"]);
+        assert_lacks(&sim.restore("globex"), &["re-created"]);
         let both = format!("0:a=first {}:b=second", GAP + 1);
         sim.send("globex", "invoices", "b=second");
         sim.reads("acme", "invoices", &both);
         sim.reads("globex", "orders", "0:a=first");
 
-        assert_has(&sim.restore("acme"), &["founded anew", "orders, partition 0: 1 batch(es) are not in the backup"]);
+        assert_has(&sim.restore("acme"), &["re-created", "orders, partition 0: 1 batch is not in the backup"]);
         sim.send("acme", "orders", "b=second");
         ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", &both));
         trade(sim, "globex", "acme", "returns");
@@ -41,7 +41,7 @@ fn the_founder_of_a_grown_network_comes_back_and_names_what_is_lost() {
         sim.create("acme", "unread", &[BY_NETWORK]);
         sim.send("acme", "unread", "a=1");
 
-        assert_has(&sim.restore("acme"), &["unread, partition 0: 1 batch(es) within offsets 0 to 0 are LOST"]);
+        assert_has(&sim.restore("acme"), &["unread, partition 0: 1 batch within offsets 0 to 0 is LOST"]);
         ["orders", "offers"].iter().for_each(|topic| sim.send("acme", topic, "b=2"));
         sim.reads("initech", "orders", "0:a=1 1:b=2");
         sim.reads("umbrella", "offers", &format!("0:a=1 {}:b=2", GAP + 1));
@@ -66,7 +66,7 @@ fn a_successor_that_has_not_heard_a_reader_serves_partners_once_its_operator_con
         sim.delete("acme", "data/inbox");
         sim.start(&["acme"]);
         let said = sim.try_restore("globex", "--without initech --wait 5").result().expect("the restore");
-        assert_has(&said, &["Partners get nothing from 1 partition(s)"]);
+        assert_has(&said, &["Partners get nothing from 1 partition"]);
         sim.start(&["globex"]);
         sim.shows("globex", "/readyz", "(offers, partition 0): bring back their replicas");
         sim.reads("acme", "orders", "0:a=1");
@@ -81,15 +81,15 @@ fn a_successor_that_has_not_heard_a_reader_serves_partners_once_its_operator_con
 }
 
 #[test]
-fn three_roots_of_four_found_the_system_ledger_anew_and_two_lost_nodes_come_back() {
+fn three_roots_of_four_recreate_the_system_ledger_and_two_lost_nodes_come_back() {
     scenario(|sim| {
         sim.core_of_four();
         ["globex", "observer"].iter().for_each(|name| drop(sim.back_up(name)));
         sim.refuses("acme", "network found-anew step.json --root acme.root", "does not need to be founded anew");
         ["globex", "observer"].iter().for_each(|name| sim.lose_disk(name));
-        sim.refuses("globex", "restore globex.backup --root globex.root --wait 1", "`waybill network found-anew`");
+        sim.refuses("globex", "restore globex.backup --root globex.root --wait 1", "`waybill network recreate`");
 
-        let sign = |root: &str| format!("network found-anew step.json --root {root}.root --without globex,observer");
+        let sign = |root: &str| format!("network recreate step.json --root {root}.root --without globex,observer");
         let first = sim.eventually("acme misses the others", |sim| sim.try_waybill("acme", &sign("acme")).result());
         assert_has(&first, &["More roots must sign step.json, of: globex, notary, observer"]);
         assert_has(&sim.waybill("acme", &sign("notary")), &["More roots must sign step.json, of: globex, observer"]);
@@ -121,7 +121,7 @@ fn a_restore_waits_for_the_old_node_to_end_and_for_its_partner() {
         sim.refuses("globex", "restore globex.backup --root globex.root --wait 1", "Run this again");
         sim.fails_to_start("globex", "its restore is not finished");
         sim.start(&["acme"]);
-        assert_lacks(&sim.try_restore("globex", "").result().expect("the restore"), &["founded anew"]);
+        assert_lacks(&sim.try_restore("globex", "").result().expect("the restore"), &["re-created"]);
         sim.start(&["globex"]);
         sim.reads("globex", "orders", "0:a=first");
     });
@@ -145,11 +145,8 @@ fn a_successor_gets_from_its_partner_what_happened_after_the_backup() {
 
         sim.lose_disk("globex");
         let said = sim.try_restore("globex", "").result().expect("the restore");
-        assert_has(
-            &said,
-            &["Left out: 1 batch(es)", "orders, partition 0: 1 batch(es) are not in the backup, and come back"],
-        );
-        assert_lacks(&said, &["LOST", "NOT taken", "founded anew"]);
+        assert_has(&said, &["Left out: 1 batch", "orders, partition 0: 1 batch is not in the backup, and comes back"]);
+        assert_lacks(&said, &["LOST", "NOT taken", "re-created"]);
         assert!(!sim.is_on_disk("globex", "erased-later"));
         sim.start(&["globex"]);
         sim.reads("globex", "invoices", "0:a=first");
@@ -208,7 +205,7 @@ fn a_successor_has_the_private_topics_of_its_backup() {
         assert!(["rye", "notes", "listener"].iter().all(|text| !sim.is_on_disk("globex.backup", text)));
         sim.send("globex", "notes", "c=gone-for-good");
 
-        assert_has(&sim.restore("globex"), &["2 private topic(s)", "records from offset 2 on, they are lost"]);
+        assert_has(&sim.restore("globex"), &["2 private topics", "records from offset 2 on, they are lost"]);
         sim.reads("globex", "notes", "0:a=hush-hush-1");
         sim.reads("globex", "prices", "1:rye=2 2:tea=3");
         assert!(!sim.is_on_disk("globex", "hush-hush"));
@@ -229,7 +226,7 @@ fn a_successor_keeps_groups_aborts_open_transactions_and_gives_out_new_producer_
         assert!(!sim.is_on_disk("globex.backup", "clerks"));
         let last_id = (0..150).map(|_| sim.producer("globex", None).id()).max().expect("some");
 
-        assert_has(&sim.restore("globex"), &["1 group(s)"]);
+        assert_has(&sim.restore("globex"), &["1 group"]);
         assert_eq!(sim.committed("globex", "clerks", "books"), Some(1));
         assert!(sim.producer("globex", None).id() > last_id);
         let producer = sim.producer("globex", Some("till"));

@@ -15,6 +15,7 @@ use super::Plan;
 use super::examination::{NodeCopy, incomplete};
 use crate::backup::Failure;
 use crate::backup::source::Source;
+use waybill_admin::plural::count;
 
 /// A peer answers only 16 of our calls at a time.
 const LEDGERS_AT_ONCE: usize = 8;
@@ -66,7 +67,8 @@ pub(super) async fn compare(
             _ => (backed_up, "the backup"),
         };
         plan.steps.extend(
-            (longest > ours).then(|| format!("{name}: gets {} later block(s) back from {keeper}.", longest - ours)),
+            (longest > ours)
+                .then(|| format!("{name}: gets {} back from {keeper}.", count(longest - ours, "later block"))),
         );
     }
     if let Some(backup) = backup.filter(|_| takes_backups_state) {

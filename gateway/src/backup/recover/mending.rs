@@ -19,6 +19,7 @@ use crate::backup::running::Running;
 use crate::backup::source::Source;
 use crate::backup::{Failure, payloads};
 use crate::credentials::Root;
+use waybill_admin::plural::{agreeing, count};
 
 /// The network as a node knows it that takes over from lost ones.
 struct Survivor {
@@ -47,7 +48,11 @@ pub(super) async fn mend(
             payloads::with_stores(directory, node, &copy.identity, async |importer| {
                 let missing = payloads::import(backup, node, importer, false).await?.added;
                 plan.found.extend((missing > 0).then(|| {
-                    format!("{missing} batch(es) that the backup has are missing from the stores, or damaged.")
+                    format!(
+                        "{} that the backup has {} missing from the stores, or damaged.",
+                        count(missing, "batch"),
+                        agreeing(missing, "is", "are")
+                    )
                 }));
                 plan.steps.extend((missing > 0).then(|| "Takes those batches from the backup.".to_owned()));
                 let is_confirmed = asked.present(&plan, say);
@@ -107,7 +112,11 @@ fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Op
     if orphans == 0 && dismissed.is_empty() {
         return Ok(None);
     }
-    plan.found.push(format!("{orphans} ledger(s) have lost the nodes that ordered them."));
+    plan.found.push(format!(
+        "{} {}.",
+        count(orphans, "ledger"),
+        agreeing(orphans, "has lost the nodes that sequenced it", "have lost the nodes that sequenced them")
+    ));
     plan.steps.push(format!("Takes them over. Their offsets jump by {}.", restore.gap.unwrap_or(GAP)));
     plan.lost.push("Writes that only the lost nodes had.".into());
     restore.check_gap(Some(node.global().system().rules()), case.say)?;
@@ -139,7 +148,7 @@ async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor,
         if obstacles.is_empty() {
             Ok(())
         } else {
-            Err(format!("{} partition(s) cannot be taken over yet", obstacles.len()).into())
+            Err(format!("{} cannot be taken over yet", count(obstacles.len(), "partition")).into())
         }
     };
     let taken = taken.await;

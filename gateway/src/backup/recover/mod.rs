@@ -154,7 +154,7 @@ impl Recover {
         let plan = Plan {
             found: vec![format!("{dir} has no node.")],
             steps: vec![format!(
-                "Makes a successor from {backup}, dismisses the lost node, and takes over what that ordered."
+                "Makes a successor from {backup}, dismisses the lost node, and takes over what that sequenced."
             )],
             lost: vec!["What only the lost node knew after its backup.".into()],
         };

@@ -75,7 +75,7 @@ pub(super) async fn replace(
         "Replaces node {} by a successor with new keys in this directory, which keeps what this disk has.",
         handover.predecessor
     ));
-    plan.steps.push(format!("Takes over the partitions that the node ordered alone. Their offsets jump by {gap}."));
+    plan.steps.push(format!("Takes over the partitions that the node sequenced alone. Their offsets jump by {gap}."));
     plan.steps.extend(handover.backup.iter().map(|address| format!("Takes what this disk lacks from {address}.")));
     plan.steps.extend(asked.restore.dismisses_all.then(|| "Dismisses the organisation's other nodes.".to_owned()));
     if handover.kept.is_empty() {

@@ -162,7 +162,7 @@ impl RejoinClient {
     }
 
     /// Whether the system ledger has no quorum without our organisation's nodes, apart from the successor.
-    pub fn must_found_anew(&self, successor: &NodeEntry) -> bool {
+    pub fn must_recreate(&self, successor: &NodeEntry) -> bool {
         if self.is_alone() {
             return false;
         }
@@ -235,8 +235,8 @@ impl RejoinClient {
         self.call_lost_nodes(successor, route).await;
         loop {
             let failures = self.call_others(successor, route).await;
-            let (founds_anew, unheard, is_heard) = {
-                let (founds_anew, known) = (self.must_found_anew(successor), self.known());
+            let (recreates, unheard, is_heard) = {
+                let (recreates, known) = (self.must_recreate(successor), self.known());
                 let roster = known.agreement.roster();
                 if let Some(node) = known.responding.iter().find(|node| !self.stays(**node, successor)) {
                     let remedy = "If this is a clone of it, delete the clone. Otherwise stop it first, or add another node in the usual way";
@@ -252,9 +252,9 @@ impl RejoinClient {
                 let is_heard = roster.is_alone()
                     || known.heard.iter().any(|org| roster.is_core(org))
                     || roster.node(successor.id).is_some();
-                (founds_anew, unheard.map(OrgId::to_string).collect::<Vec<_>>(), is_heard)
+                (recreates, unheard.map(OrgId::to_string).collect::<Vec<_>>(), is_heard)
             };
-            match founds_anew {
+            match recreates {
                 false if is_heard => return Ok(()),
                 true if unheard.is_empty() && (is_heard || Instant::now() >= listens_until) => return Ok(()),
                 true if unheard.is_empty() => {}
@@ -285,8 +285,7 @@ impl RejoinClient {
 
     /// Calls the core or, if the system ledger is lost, everybody. Returns a line for each failure.
     pub async fn call_others(&self, successor: &NodeEntry, route: Route) -> String {
-        let (calls_all, roster): (_, Roster) =
-            (self.must_found_anew(successor), self.known().agreement.roster().clone());
+        let (calls_all, roster): (_, Roster) = (self.must_recreate(successor), self.known().agreement.roster().clone());
         let parts = roster.parts().filter(|part| calls_all || roster.is_alone() || roster.is_core(&part.org.id));
         let mut calls = Vec::new();
         for entry @ NodeEntry { id, org, .. } in parts.flat_map(|part| &part.nodes) {

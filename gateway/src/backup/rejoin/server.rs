@@ -1,7 +1,7 @@
 //! A running node's side of the [protocol](super::protocol): it lets successors in, and looks for that of the system ledger's lost replicas.
 //!
 //! A successor's change goes on the system ledger like any other. If it dismisses that ledger's quorum it cannot, so the node only
-//! opens its links to the successor, which then founds the ledger anew with that change as its first.
+//! opens its links to the successor, which then re-creates the ledger with that change as its first.
 
 use super::protocol::{self, NetworkView, Side, holder};
 use super::removal::Removal;

@@ -6,6 +6,7 @@ use crate::cli::{CliError, Output};
 use serde_json::json;
 use std::fmt::Debug;
 use std::path::PathBuf;
+use waybill_admin::plural::count;
 use waybill_sandbox::{Batch, Call, Decision, Delivery, Hook, Module, Permission, Run, State, Verdict};
 use waybill_storage::text_file;
 
@@ -43,9 +44,9 @@ pub fn run(TestArguments { path, cases }: TestArguments, out: &Output) -> Result
         report(case, &run, &mismatches, out);
     }
     if failed > 0 {
-        return Err(CliError::CheckFailed(format!("{failed} of {} cases failed", cases.len())));
+        return Err(CliError::CheckFailed(format!("{failed} of {} failed", count(cases.len(), "case"))));
     }
-    say!(out, "\n{0} of {0} cases passed", cases.len());
+    say!(out, "\n{} of {} passed", cases.len(), count(cases.len(), "case"));
     Ok(())
 }
 

@@ -21,7 +21,7 @@ use super::{CliError, NodeArguments, Output, runtime};
 use std::fs::File;
 use std::io::{self, Read};
 use std::time::Duration;
-use waybill_protocol::text::grouped;
+use waybill_admin::plural::count;
 use waybill_types::digest::Hasher;
 
 #[derive(Debug, clap::Args)]
@@ -85,14 +85,14 @@ async fn hash(file: &File, bytes: u64) -> io::Result<Hasher> {
     let mut file = file.try_clone()?.take(bytes);
     waybill_tasks::blocking(move || {
         let (mut hasher, mut buffer) = (Hasher::untagged(), vec![0; bytes.min(1 << 20) as usize]);
-        while let count @ 1.. = file.read(&mut buffer)? {
-            hasher.update(&buffer[..count]);
+        while let read @ 1.. = file.read(&mut buffer)? {
+            hasher.update(&buffer[..read]);
         }
         Ok(hasher)
     })
     .await
 }
 
-fn files(count: usize) -> String {
-    format!("{} file{}", grouped(count as u64), if count == 1 { "" } else { "s" })
+fn files(number: usize) -> String {
+    count(number, "file")
 }

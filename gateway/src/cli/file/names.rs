@@ -8,6 +8,7 @@ use crate::cli::remote::Remote;
 use crate::cli::{CliError, Output};
 use serde_json::json;
 use std::io;
+use waybill_admin::plural::count;
 use waybill_admin::remote::files::{List, ListVersions, Remove, Removed, Row, VersionRow};
 use waybill_protocol::text::{grouped, plain};
 
@@ -66,9 +67,9 @@ async fn list_versions(remote: &mut Remote, topic: &str, prefix: &str, out: &Out
     Ok(())
 }
 
-pub(super) fn remark_on_unknown(count: usize) {
-    if count > 0 {
-        remark(&format!("{} cannot be shown now, being quarantined or at a sender that is offline.", files(count)));
+pub(super) fn remark_on_unknown(unknown: usize) {
+    if unknown > 0 {
+        remark(&format!("{} cannot be shown now, being quarantined or at a sender that is offline.", files(unknown)));
     }
 }
 
@@ -119,7 +120,7 @@ pub(super) async fn remove(
             None => progress.fail(&name, "there is no such file, and folders are not removed whole"),
             Some(_) if !erase => say!(out, "Deleted {}.", plain(&name)),
             Some(Removed { versions, unknown }) => {
-                say!(out, "Erased {versions} version(s) of {}.", plain(&name));
+                say!(out, "Erased {} of {}.", count(versions, "version"), plain(&name));
                 if unknown > 0 {
                     let advice = "cannot be read now, being quarantined or at a sender that is offline, and may have this name: erase it again later";
                     progress.fail(&name, &format!("{} {advice}", files(unknown)));

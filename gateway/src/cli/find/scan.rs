@@ -7,6 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
+use waybill_admin::plural::count;
 use waybill_admin::remote::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
 use waybill_protocol::text::plain;
 
@@ -195,7 +196,7 @@ impl Scan {
         Some(match progress.is_finished() {
             true if progress.is_complete() => return None,
             false if progress.matches >= self.matches_max => {
-                format!("it has stopped after {} match(es); {for_more_matches}", self.matches_max)
+                format!("it has stopped after {}; {for_more_matches}", count(self.matches_max, "match"))
             }
             false => "it has stopped at its limit; raise --max-bytes, or narrow it with --since and --until".into(),
             true if progress.has_omitted(Omission::NotPulled) => {

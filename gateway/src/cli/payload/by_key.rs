@@ -7,6 +7,7 @@ use crate::cli::remote::{Purpose, RemoteError, to_json};
 use crate::cli::{CliError, NodeArguments, Output};
 use serde_json::json;
 use waybill_admin::http::Erasing;
+use waybill_admin::plural::{agreeing, count};
 use waybill_admin::remote::search::{Matched, Reach};
 use waybill_node::deletion::erase::check_reason;
 use waybill_protocol::text::plain;
@@ -52,14 +53,18 @@ pub(super) async fn erase(
     if done < ranges.len() {
         let all = ranges.len();
         return Err(CliError::Incomplete(format!(
-            "{done} of {all} erasure(s) are confirmed. The same command finds the rest"
+            "{done} of {} {} confirmed. The same command finds the rest",
+            count(all, "erasure"),
+            agreeing(done, "is", "are")
         )));
     }
     let beyond_reach = batches.iter().filter(|batch| reach(batch) == Reach::Nothing);
     match beyond_reach.map(|batch| batch.records.len()).sum() {
         0_usize => Ok(()),
         left => Err(CliError::Incomplete(plain(&format!(
-            "{left} record(s) with this key are not erased: ask their sender, or the topic's owner, {owner}"
+            "{} with this key {} not erased: ask the sender, or the topic's owner, {owner}",
+            count(left, "record"),
+            agreeing(left, "is", "are")
         )))),
     }
 }
@@ -110,7 +115,9 @@ fn show(batches: &[Matched], out: &Output) -> Result<(), CliError> {
     match batches.iter().filter(|batch| goes_whole(batch)).map(|batch| batch.others).sum() {
         0_u64 => Ok(()),
         neighbours => out.say(format_args!(
-            "{neighbours} record(s) with OTHER keys go too, since these batches can only be erased whole."
+            "{} with {} too, since these batches can only be erased whole.",
+            count(neighbours, "record"),
+            agreeing(neighbours, "ANOTHER key goes", "OTHER keys go")
         )),
     }
 }

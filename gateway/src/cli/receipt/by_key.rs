@@ -10,6 +10,7 @@ use std::fs::File;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use waybill_admin::certificate::Mark;
+use waybill_admin::plural::{agreeing, count};
 use waybill_admin::remote::receipts::Listed;
 use waybill_admin::remote::search::{Data, Matched};
 use waybill_ledger::genesis::Genesis;
@@ -68,8 +69,9 @@ impl Keyed {
             return Ok(());
         }
         Err(CliError::Incomplete(format!(
-            "the search saw {seen} record(s) in these batches, and the receipt would show {shown}, so {UNDONE}. An erasure or a \
-             compaction may be under way: try again"
+            "the search saw {} in these batches, and the receipt would show {shown}, so {UNDONE}. An erasure or a \
+             compaction may be under way: try again",
+            count(seen, "record")
         )))
     }
 }
@@ -126,7 +128,9 @@ pub(super) fn part_of(
 fn check_neighbours(others: u64, whole_batches: bool) -> Result<(), CliError> {
     if others > 0 && !whole_batches {
         return Err(CliError::usage(format!(
-            "their batches have {others} record(s) with other keys, and can only be proved whole: add --whole-batches to include those"
+            "their batches have {} with {}, and can only be proved whole: add --whole-batches to include those",
+            count(others, "record"),
+            agreeing(others, "another key", "other keys")
         )));
     }
     Ok(())

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tempfile::NamedTempFile;
 use waybill_admin::certificate::{CertificateError, Mark, RECEIPT_BYTES_MAX};
+use waybill_admin::plural::{agreeing, count};
 use waybill_admin::remote::receipts::{Ending, OfFile, OfRecords, OwnCopy};
 use waybill_ledger::receipt::Exported;
 use waybill_protocol::text::plain;
@@ -102,7 +103,7 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
     if let Some(keyed) = &keyed {
         keyed.check(records)?;
         if !keyed.with_content {
-            save(spool, output, &format!("receipt for {} offset(s) of {topic}", keyed.offsets().count()), out)?;
+            save(spool, output, &format!("receipt for {} of {topic}", count(keyed.offsets().count(), "offset")), out)?;
             remark("It shows neither keys nor values. --with-content adds those.");
             return Ok(());
         }
@@ -115,11 +116,13 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
         };
         certificate::wrap(&mut remote, topic, &spool, &marks).await?;
     }
-    save(spool, output, &format!("receipt for {}, with {records} record(s)", arguments.request().1), out)?;
+    save(spool, output, &format!("receipt for {}, with {}", arguments.request().1, count(records, "record")), out)?;
     out.fields(json!({ "records": records, "without_content": without_content }));
     if without_content > 0 {
         remark(&format!(
-            "{without_content} offset(s) have evidence only: consumers do not get them either, or an erasure in their batch is under way."
+            "{} {} evidence only: consumers do not get that content either, or an erasure in its batch is under way.",
+            count(without_content, "offset"),
+            agreeing(without_content, "has", "have")
         ));
     }
     remark(&format!(

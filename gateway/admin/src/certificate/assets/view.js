@@ -144,7 +144,7 @@ function receiverStatement(batch, org, hasRead) {
       return [
         "caution",
         `${org} signed ${hasRead ? "for a whole file, but under older rules" : "under older rules, and"} only for offsets, which are ` +
-          "positions in the topic. What these held rests on those who ordered and witnessed it.",
+          "positions in the topic. What these held rests on those who sequenced and witnessed it.",
       ];
   }
 }
@@ -180,7 +180,7 @@ function recordsPart(records, isMarked, rooms) {
   return element(
     "div",
     element("table.records", element("thead", head), element("tbody", rows)),
-    rows.length < records.length && element("p.note.more", `The batch has ${records.length - rows.length} more record(s).`),
+    rows.length < records.length && element("p.note.more", `The batch has ${more(records.length - rows.length, "record")}.`),
   );
 }
 
@@ -197,7 +197,7 @@ function recordRow({ key, value, headers }, kind, room) {
       "td",
       element("p", bytesPart(value, room)),
       headers.slice(0, room.headers).map(header),
-      headers.length > room.headers && element("p.note.more", `${headers.length - room.headers} more header(s)`),
+      headers.length > room.headers && element("p.note.more", more(headers.length - room.headers, "header")),
     ),
   );
 }
@@ -243,4 +243,13 @@ export function ledgerPart({ batches }) {
       ),
     ),
   ]);
+}
+
+/**
+ * `1 more record`, `1,204 more records`.
+ * @param {number} count
+ * @param {string} noun
+ */
+function more(count, noun) {
+  return `${count.toLocaleString("en-GB")} more ${noun}${count === 1 ? "" : "s"}`;
 }

@@ -53,7 +53,7 @@ pub(super) fn inviting(visit: &Visit) -> Markup {
         label { "Organisation" input name="partner" autocapitalize="none" required; }
         (choice("Joins as", "joins-as", &[("member", "a member"), ("core", "part of the core")]))
         button.primary { "Create a code" }
-        p.quiet { "The core orders the network's ledgers and approves who joins. A member keeps only its own topics and those shared with it." }
+        p.quiet { "The core sequences the network's ledgers and approves who joins. A member keeps only its own topics and those shared with it." }
     };
     html! { @if visit.viewer.may_decide_for_partners().is_ok() { (panel("Invite", form(visit, INVITE, &[], controls))) } }
 }

@@ -65,7 +65,7 @@ pub(super) fn list(visit: &Visit, named: &NamedTopic) -> Markup {
         .text("State", |(ledger, (_, state, why))| format!("{state} {why} {:>9}", ledger.partition))
         .number("Stored", |(ledger, _)| Usage::of(visit, [*ledger]).stored_bytes)
         .number("Throughput", |(ledger, _)| Usage::of(visit, [*ledger]).recent_bytes);
-    let columns = ["Partition", "State", "First offset", "Next offset", "Stored", "Throughput", "Ordered by"];
+    let columns = ["Partition", "State", "First offset", "Next offset", "Stored", "Throughput", "Sequenced by"];
     list.table(columns, "There are no partitions.", |(ledger, (tone, state, why))| {
         let (index, usage) = (ledger.partition.to_string(), Usage::of(visit, [*ledger]));
         let mut cells: [Markup; 7] = Default::default();

@@ -106,7 +106,7 @@ fn list(topic: &str, Browsed { partition, log, offsets: shown, found }: Browsed)
             Found::Records(all) => (table(["Offset", "Time", "Key", "Value", "Headers", ""], all.into_iter().map(row), empty)),
             Found::Unpulled(batches, consent) => {
                 p.warning {
-                    "This topic is lazy. Showing these records pulls " (batches) (if batches == 1 { " batch" } else { " batches" })
+                    "This topic is lazy. Showing these records pulls " (count(batches, "batch"))
                     " from a partner, and your organisation signs for the delivery. The sender sees that, and it cannot be undone."
                 }
                 a.button.primary href=(consent) { "Pull and show" }

@@ -68,17 +68,17 @@ fn ordering(visit: &Visit, topic: &Topic) -> String {
             let agreed = topic.parties().filter(|org| visit.system.has_consented(topic.id, org));
             let agreed: BTreeSet<_> =
                 agreed.map(|org| format!("; {org} has agreed that its owner may do so alone")).collect();
-            format!("{setting}: several organisations order it{}", String::from_iter(agreed))
+            format!("{setting}: several organisations sequence it{}", String::from_iter(agreed))
         }
         Some(_) if alone < replicas.len() => {
-            format!("{setting}: one organisation alone orders {alone} of its partitions")
+            format!("{setting}: one organisation alone sequences {alone} of its partitions")
         }
         Some(member) if topic.is_at_home() => {
-            format!("{setting}: {} orders it, and nobody else knows of it", member.org)
+            format!("{setting}: {} sequences it, and nobody else knows of it", member.org)
         }
         Some(member) if setting != Ordering::Owner && visit.system.orderers(topic).nth(3).is_none() => {
-            format!("{setting}: {} orders it alone, since fewer than four organisations can order it", member.org)
+            format!("{setting}: {} sequences it alone, since fewer than four organisations can sequence it", member.org)
         }
-        Some(member) => format!("{setting}: {} orders it alone", member.org),
+        Some(member) => format!("{setting}: {} sequences it alone", member.org),
     }
 }

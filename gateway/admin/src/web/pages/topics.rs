@@ -74,7 +74,7 @@ fn creating(visit: &Visit) -> Markup {
         (choice("Batch metadata goes to", "waybill.visibility", &[("", "the whole network"), ("parties", "the parties only")]))
         label { "Other settings, one a line" textarea name="settings" placeholder="retention.ms=604800000" autocapitalize="none" {} }
         p.quiet {
-            "Several organisations order a network topic, and only ours an owner topic. An auto topic is ours until it is shared. \
+            "Several organisations sequence a network topic, and only ours an owner topic. An auto topic is ours until it is shared. \
              Sealing encrypts the stored batches."
         }
         @if !readers.is_empty() { p.quiet { "By this node's default.readers, " (text(readers.join(", "))) " may read it." } }

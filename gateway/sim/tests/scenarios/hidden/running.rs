@@ -49,7 +49,7 @@ fn a_file_is_applied_repeated_exported_and_pruned() {
         assert_has(&apply(sim, "exported.toml --prune"), &["Nothing needs to change now"]);
 
         write_file("fewer.toml", &["globex"]);
-        assert_has(&apply(sim, "fewer.toml"), &["Nothing needs to change now", "are not in the file, and stay"]);
+        assert_has(&apply(sim, "fewer.toml"), &["Nothing needs to change now", "which only --prune takes away"]);
         sim.reads("initech", "acme.to-initech", "0:a=1");
         assert_has(&apply(sim, "fewer.toml --prune"), &["initech", "withdraw the invitation of umbrella"]);
         sim.eventually("initech has lost its topic", |sim| {
@@ -91,7 +91,7 @@ fn a_partner_is_shown_with_what_waits_for_whom() {
         sim.send("acme", "bolt-orders", "b=2");
         sim.kill_and_restart(&["acme"]);
 
-        let shown = sim.says("acme", "partner show globex", "1 record(s) of bolt-orders, which it has not pulled");
+        let shown = sim.says("acme", "partner show globex", "1 record of bolt-orders, which it has not pulled");
         let facts =
             ["last seen at", "Globex-GmbH", "globex.invoices: last batch", "waybill statement --partner globex"];
         assert_has(&shown, &facts);

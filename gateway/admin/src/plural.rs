@@ -1,0 +1,26 @@
+//! Numbers with their nouns, for messages.
+
+use waybill_protocol::text::grouped;
+
+/// `1 record`, `2 lost batches`, `1,204 matches`. The noun must have a regular plural.
+pub fn count(value: impl TryInto<u64>, noun: &str) -> String {
+    let value = value.try_into().unwrap_or(0);
+    let ending = if ["ch", "sh", "s", "x"].iter().any(|end| noun.ends_with(end)) { "es" } else { "s" };
+    format!("{} {noun}{}", grouped(value), agreeing(value, "", ending))
+}
+
+/// The words that follow a [`count`] of this value, such as `is` or `are`.
+pub fn agreeing<'a>(value: impl TryInto<u64>, singular: &'a str, plural: &'a str) -> &'a str {
+    if matches!(value.try_into(), Ok(1)) { singular } else { plural }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_one_is_singular() {
+        assert_eq!([0, 1, 1204].map(|value| count(value, "record")), ["0 records", "1 record", "1,204 records"]);
+        assert_eq!([1, 2].map(|value| count(value, "lost batch")), ["1 lost batch", "2 lost batches"]);
+    }
+}
