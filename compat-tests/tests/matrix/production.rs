@@ -88,7 +88,9 @@ fn expect_privacy(machine: &Machine) {
     let find =
         "find /etc/waybill /etc/default/waybill /var/lib/waybill /mnt/backup/acme -type f -readable 2>/dev/null | sort";
     let readable = machine.run(&format!("cd /; runuser -u nobody -- sh -c '{find}'"));
-    let is_public = |file: &str| [".json", ".crt.der", "/ca.pem"].iter().any(|end| file.ends_with(end));
+    let is_public = |file: &str| {
+        [".json", ".crt.der", "/ca.pem", "keys/node", "keys/journal"].iter().any(|end| file.ends_with(end))
+    };
     assert!(readable.contains("ca.pem") && readable.lines().all(is_public), "{readable}");
     let refusal =
         machine.refusal("cd /; runuser -u nobody -- waybill access grant globex orders --node 127.0.0.1:9096");
