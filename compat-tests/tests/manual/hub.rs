@@ -7,6 +7,7 @@ use std::{env, fs};
 use waybill_compat_tests::companies::{Machine, at_home};
 use waybill_compat_tests::librdkafka::topics;
 use waybill_compat_tests::{binary, disk, turn};
+use waybill_test_servers::free_port;
 
 use super::read;
 use super::transcript::Terminals;
@@ -52,12 +53,14 @@ fn a_buyer_takes_on_three_suppliers_and_lets_one_go() {
 impl Hub {
     fn new() -> Self {
         let names = ["acme", "hooli", "second"].into_iter().chain(SUPPLIERS);
-        // The test of the package runs the template under systemd. Here its command stands for it.
+        // `matrix::production` runs that command under systemd. Here its two parts stand for it.
         let unit = read("docs/examples/waybill-node@.service").replace("%i", "hooli");
         let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
-        let guide = read("docs/guides/hub.md")
-            .replace("globex$ systemctl enable --now waybill-node@hooli", &format!("second$ {start} &"))
-            .replace("chown -R waybill", "ls");
+        let ports = format!("--host localhost --port {} --web-port {}", free_port(), free_port());
+        let guide = read("docs/guides/hub.md").replace(
+            &format!("globex$ waybill install --dir {SECOND_NODE} --backup /mnt/backup/hooli"),
+            &format!("globex$ waybill secure --dir {SECOND_NODE} {ports}\nsecond$ {start} &"),
+        );
         Hub {
             terminals: Terminals::default(),
             machines: names.map(|name| (name, Machine::default())).collect(),
@@ -80,12 +83,12 @@ impl Hub {
             let (machine, second) = (&machines[name], &machines["second"]);
             let home = if name == "second" { &machines["globex"] } else { machine };
             let is_buyer = ["acme", "hooli"].contains(&name);
-            let line = line
+            let is_second = line.starts_with("waybill join") && line.contains(SECOND_NODE);
+            let own_ports = if is_second { second.flags(false).replace("--dir node", "") } else { String::new() };
+            let line = format!("{line}{own_ports}")
                 .replace(&format!(" --address waybill.{name}.example:9094"), "")
                 .replace("--dir node", &machine.flags(is_buyer))
                 .replace("127.0.0.1:9092", &machine.kafka())
-                .replace("127.0.0.1:9192", &second.kafka())
-                .replace(" --kafka-port 9192 --http-port 9196", &second.flags(false).replace("--dir node", ""))
                 .replace(SECOND_NODE, "waybill-hooli");
             let mut shell = Command::new("sh");
             at_home(shell.args(["-c", &line]).env("PATH", &path), home.harness().path());

@@ -5,15 +5,15 @@
 set -eu
 partner=${1:?name the sending organisation}
 : "${TOPICS:?name the topics, as in orders,prices}" "${MIRROR_PASSWORD:?choose a password for the user mirror}"
-# A listener at which you are a super user, as after `waybill join`.
-admin=${GATEWAY_ADMIN:-127.0.0.1:9092}
+# shellcheck source=docs/examples/beside-kafka/gateway.sh
+. "$(dirname "$0")/gateway.sh"
 
 printf 'SCRAM-SHA-512=password=%s\n' "$MIRROR_PASSWORD" |
-    kafka-configs.sh --bootstrap-server "$admin" --alter --user mirror --add-config-file /dev/stdin
+    kafka kafka-configs.sh --alter --user mirror --add-config-file /dev/stdin
 
 for topic in $(echo "$TOPICS" | tr , ' '); do
     # The name means this partner's topic, whoever else shares one of that name.
-    waybill access name "$partner.$topic" "$topic"
-    kafka-acls.sh --bootstrap-server "$admin" --add --allow-principal User:mirror --topic "$topic" \
+    waybill access name "$partner.$topic" "$topic" ${login:+--dir "$dir"}
+    kafka kafka-acls.sh --add --allow-principal User:mirror --topic "$topic" \
         --operation Read --operation DescribeConfigs
 done

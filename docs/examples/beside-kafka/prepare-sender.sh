@@ -4,13 +4,13 @@
 set -eu
 own=${1:?name your organisation, and then the partner} partner=${2:?name the partner too}
 : "${TOPICS:?name the topics, as in orders,prices}" "${MIRROR_PASSWORD:?choose a password for the user mirror}"
-# A listener at which you are a super user, as after `waybill init`.
-admin=${GATEWAY_ADMIN:-127.0.0.1:9092}
+# shellcheck source=docs/examples/beside-kafka/gateway.sh
+. "$(dirname "$0")/gateway.sh"
 
 printf 'SCRAM-SHA-512=password=%s\n' "$MIRROR_PASSWORD" |
-    kafka-configs.sh --bootstrap-server "$admin" --alter --user mirror --add-config-file /dev/stdin
+    kafka kafka-configs.sh --alter --user mirror --add-config-file /dev/stdin
 allow() {
-    kafka-acls.sh --bootstrap-server "$admin" --add --allow-principal User:mirror --operation All "$@"
+    kafka kafka-acls.sh --add --allow-principal User:mirror --operation All "$@"
 }
 # MirrorMaker's own state. It is never shared.
 allow --resource-pattern-type prefixed --topic mm2- --topic kafka.checkpoints.internal --topic heartbeats \
@@ -18,11 +18,11 @@ allow --resource-pattern-type prefixed --topic mm2- --topic kafka.checkpoints.in
 
 for topic in $(echo "$TOPICS" | tr , ' '); do
     # MirrorMaker adds the other partitions.
-    kafka-topics.sh --bootstrap-server "$admin" --create --if-not-exists --topic "$topic" --partitions 1
+    kafka kafka-topics.sh --create --if-not-exists --topic "$topic" --partitions 1
     case ",${WITH_SCHEMAS:-}," in *",$topic,"*)
-        kafka-configs.sh --bootstrap-server "$admin" --alter --topic "$topic" --add-config "waybill.schemas=$own"
+        kafka kafka-configs.sh --alter --topic "$topic" --add-config "waybill.schemas=$own"
         ;;
     esac
     allow --topic "$topic"
-    waybill access grant "$partner" "$topic"
+    waybill access grant "$partner" "$topic" ${login:+--dir "$dir"}
 done

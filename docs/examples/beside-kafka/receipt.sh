@@ -4,15 +4,15 @@
 set -eu
 : "${5:?give TOPIC PARTITION TIMESTAMP_MS KEY FILE}"
 topic=$1 partition=$2 timestamp=$3 key=$4 file=$5
-admin=${GATEWAY_ADMIN:-127.0.0.1:9092}
+# shellcheck source=docs/examples/beside-kafka/gateway.sh
+. "$(dirname "$0")/gateway.sh"
 
 # Offsets differ at each station, but partition, timestamp and key do not. kcat skips the copies that were aborted.
-offset=$(kcat -b "$admin" -C -t "$topic" -p "$partition" -o "s@$timestamp" -e -q -X isolation.level=read_committed -f '%o %T %k\n' |
+offset=$(kcat_at_gateway -C -t "$topic" -p "$partition" -o "s@$timestamp" -e -q -X isolation.level=read_committed -f '%o %T %k\n' |
     WANTED="$timestamp $key" awk 'substr($0, length($1) + 2) == ENVIRON["WANTED"] { print $1; exit }')
 if [ -z "$offset" ]; then
     echo "partition $partition of $topic has no committed record with that timestamp and key" >&2
     exit 1
 fi
 echo "offset $offset"
-waybill receipt export --topic "$topic" --partition "$partition" --offset "$offset" --with-content --whole-batches \
-    --bootstrap-server "$admin" -o "$file"
+gateway receipt export "$topic" --partition "$partition" --offset "$offset" --with-content --whole-batches -o "$file"

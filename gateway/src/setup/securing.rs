@@ -55,10 +55,13 @@ pub struct Securing {
     /// The certificate of the CA that has issued --keystore, unless clients trust it anyway.
     #[arg(long, value_name = "FILE", requires = "keystore")]
     pub ca: Option<PathBuf>,
-    /// For a further node that joined before the first was secured: a copy of the first node's tls/issuer.pem. The administrator
-    /// keeps their password.
+    /// Take the CA of another node of yours, from a copy of its tls/issuer.pem. The administrator keeps their password. A node
+    /// that has joined a secured one has that CA already.
     #[arg(long, value_name = "FILE", conflicts_with = "keystore")]
     pub issuer: Option<PathBuf>,
+    /// Replace the CA that Waybill has made, because its key is known to others. Clients then need the new tls/ca.pem.
+    #[arg(long, conflicts_with_all = ["keystore", "issuer"])]
+    pub new_ca: bool,
     /// The administrator, who becomes a super user. By default `admin`, unless the node has a super user with a name.
     #[arg(long, value_name = "USER", value_parser = user_name)]
     pub admin: Option<String>,
@@ -105,10 +108,10 @@ impl Securing {
         let known = dir.administrator().filter(|known| known.user == user);
         let needs_one = self.new_password || is_new && self.issuer.is_none();
         let new_password = (given.is_none() && needs_one).then(generate_secret).transpose()?;
-        let has_no_certificate = before.tls.is_none() && self.keystore.is_none();
+        let makes_ca = self.new_ca || before.tls.is_none() && self.keystore.is_none() && self.issuer.is_none();
         let authority = match &self.issuer {
             Some(file) => Some(ListenerAuthority::load(file).map_err(refused(file))?),
-            None => has_no_certificate.then(ListenerAuthority::make).transpose()?,
+            None => makes_ca.then(ListenerAuthority::make).transpose()?,
         };
         let ca = self.ca.as_deref().map(read_ca).transpose()?;
         self.certificate(&before, &server.host, authority.is_some(), &mut wanted)?;
@@ -139,7 +142,7 @@ impl Securing {
         }
         config::rewrite(&file, &text, PRIVATE).map_err(failed(&file))?;
         dir.hide_secrets(&after);
-        let others_lack_ca = has_no_certificate && self.issuer.is_none() && agreement.roster().nodes_of(&org).len() > 1;
+        let others_lack_ca = makes_ca && agreement.roster().nodes_of(&org).len() > 1;
         Ok(Secured { server, page, user, new_password, closed, others_lack_ca })
     }
 

@@ -5,6 +5,7 @@
 
 use super::{NodeDir, SetupError, failed};
 use crate::config::{NamedPath, Purpose};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::fs::{PermissionsExt, lchown};
 use std::os::unix::process::CommandExt;
@@ -163,18 +164,19 @@ impl Service {
             );
             write(&environment, &text, Readers::Owner)?;
         }
-        let written = outside.iter().filter(|named| matches!(named.purpose, Purpose::Folder | Purpose::State));
-        let mut folders: String =
-            written.map(|named| format!("ReadWritePaths={}\n", word(&format!("-{}", named.path.display())))).collect();
+        let writable = writable(outside).into_iter().map(|folder| word(&format!("-{}", folder.display())));
+        let mut lines: String = writable.map(|folder| format!("ReadWritePaths={folder}\n")).collect();
+        // With it, a source sees whether another user's file is still open.
+        if outside.iter().any(|named| named.setting.starts_with("source.") && named.purpose == Purpose::Folder) {
+            lines += "AmbientCapabilities=CAP_LEASE\n";
+        }
         if data != self.data_dir() {
             let (variable, path) =
                 (word(&format!("WAYBILL_DATA_DIR={}", data.display())), word(&data.to_string_lossy()));
-            folders += &format!("Environment={variable}\nReadWritePaths={path}\n\n[Unit]\nRequiresMountsFor={path}\n");
+            lines += &format!("Environment={variable}\nReadWritePaths={path}\n\n[Unit]\nRequiresMountsFor={path}\n");
         }
-        let text = format!(
-            "{HEADER}[Service]\nEnvironmentFile=-{}\nStateDirectoryMode=0700\n{folders}",
-            environment.display()
-        );
+        let text =
+            format!("{HEADER}[Service]\nEnvironmentFile=-{}\nStateDirectoryMode=0700\n{lines}", environment.display());
         write(&self.drop_in(), &text, Readers::All)?;
 
         let is_usable = |named: &&NamedPath| match named.purpose {
@@ -298,6 +300,24 @@ impl Account {
     }
 }
 
+/// The folders in which the service may write. Each becomes a mount, and no file can be renamed from one mount to another, so
+/// the folders of one source or sink are reached through the folder that they have in common.
+fn writable(outside: &[NamedPath]) -> BTreeSet<&Path> {
+    let mut of_tables = BTreeMap::<_, Vec<&Path>>::new();
+    for named in outside.iter().filter(|named| matches!(named.purpose, Purpose::Folder | Purpose::State)) {
+        of_tables.entry(named.setting.split('.').take(2).collect::<Vec<_>>()).or_default().push(&named.path);
+    }
+    let mut folders = BTreeSet::new();
+    for paths in of_tables.into_values() {
+        let common = paths[0].ancestors().find(|above| paths.iter().all(|path| path.starts_with(above)));
+        match common.filter(|common| common.parent().is_some()) {
+            Some(common) => folders.extend([common]),
+            None => folders.extend(paths),
+        }
+    }
+    folders
+}
+
 /// The folder that keeps a service from seeing a path, if there is one.
 pub(super) fn hidden_above(path: &Path) -> Option<&'static str> {
     let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -342,6 +362,20 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_folders_of_one_source_share_a_mount_unless_that_would_be_the_whole_machine() {
+        let outside = [
+            ("source.1.path", "/srv/erp/out"),
+            ("source.1.move.to", "/srv/erp/sent"),
+            ("source.1.mount", "/srv"),
+            ("source.2.path", "/data/out"),
+            ("source.2.move.to", "/sent"),
+            ("ssl.crl.location", "/etc/pki/crl"),
+        ];
+        let outside = outside.map(|(setting, path)| NamedPath::of(setting, path).unwrap());
+        assert_eq!(writable(&outside), ["/data/out", "/sent", "/srv/erp"].map(Path::new).into());
+    }
 
     #[test]
     fn a_directory_has_the_service_whose_unit_looks_there() {

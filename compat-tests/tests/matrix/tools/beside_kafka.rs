@@ -124,7 +124,7 @@ pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network) {
     wire::set_read_acl(&globex.machine.kafka(), "User:anna", "orders", true);
     let as_anna = json!({
         "url": format!("https://{schema_listener}"),
-        "ssl.ca.location": globex.machine.path("ca.pem"),
+        "ssl.ca.location": globex.machine.path("node/tls/ca.pem"),
         "basic.auth.user.info": "anna:wonderland",
     });
     let copied = read(&globex.kafka, "orders", &[]);
@@ -174,20 +174,20 @@ impl<'a> Site<'a> {
     fn start_node(&mut self, making: &str, schemas: &str) {
         let machine = &mut self.machine;
         machine.says(making);
-        let made = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
-        fs::write(machine.path("ca.pem"), made.cert.pem()).unwrap();
-        fs::write(machine.path("node/keystore.pem"), made.signing_key.serialize_pem() + &made.cert.pem()).unwrap();
-        let (file, plain) = (machine.path("node/node.toml"), format!("PLAINTEXT://{}", machine.kafka()));
-        let text = fs::read_to_string(&file).unwrap().replace(&plain, &format!("{plain},SASL_SSL://{}", self.gateway));
-        let more = "ssl.keystore.location = 'keystore.pem'\nallow.everyone.if.no.acl.found = false\n";
-        fs::write(file, text + more + schemas).unwrap();
+        let port = self.gateway.rsplit_once(':').expect("a port").1;
+        machine.says(&format!("secure --host localhost --port {port} --web-port {}", free_port()));
+        // The test's own client has no TLS.
+        let (file, secure) = (machine.path("node/node.toml"), "listeners = \"SASL_SSL");
+        let text = fs::read_to_string(&file).unwrap().replace("User:admin", "User:admin;User:ANONYMOUS");
+        let text = text.replace(secure, &format!("listeners = \"PLAINTEXT://{},SASL_SSL", machine.kafka()));
+        fs::write(file, text + schemas).unwrap();
         machine.start();
     }
 
     fn environment(&self, command: &mut Command) {
         at_home(command, &self.machine.path(""));
-        command.env("KAFKA", &self.kafka).env("GATEWAY", &self.gateway).env("GATEWAY_ADMIN", self.machine.kafka());
-        command.env("GATEWAY_CA", self.machine.path("ca.pem")).env("MIRROR_PASSWORD", PASSWORD);
+        command.env("KAFKA", &self.kafka).env("GATEWAY", &self.gateway).env("GATEWAY_DIR", self.machine.path("node"));
+        command.env("GATEWAY_CA", self.machine.path("node/tls/ca.pem")).env("MIRROR_PASSWORD", PASSWORD);
         command.env("PATH", format!("{}:{}", self.machine.path("bin").display(), env::var("PATH").unwrap()));
         command.env("TOPICS", "orders,prices").env("WITH_SCHEMAS", "orders").env_remove("LD_LIBRARY_PATH");
     }
