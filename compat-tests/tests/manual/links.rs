@@ -10,7 +10,9 @@ fn every_link_leads_to_a_file_and_a_heading() {
         "README.md",
         "SECURITY.md",
         ".github/CONTRIBUTING.md",
+        ".github/command-routes.md",
         ".github/design-decisions.md",
+        ".github/partner-effects.md",
         "consensus/pbft/README.md",
         "gateway/sim/README.md",
         "compat-tests/README.md",
@@ -36,6 +38,13 @@ fn the_index_has_every_page() {
     let mut missing = pages(&docs);
     missing.retain(|page| !index.contains(&format!("]({})", page.strip_prefix(&docs).unwrap().display())));
     assert_eq!(missing, [docs.join("README.md")]);
+}
+
+#[test]
+fn the_manual_stays_as_short_as_that_of_release_0_3() {
+    let all = pages(&repository().join("docs")).into_iter().chain([repository().join("README.md")]);
+    let words: usize = all.map(|page| read(page).split_whitespace().count()).sum();
+    assert!(words <= 82_000, "{words} words: say each thing once, and move what only developers need to CONTRIBUTING");
 }
 
 fn pages(path: &Path) -> Vec<PathBuf> {

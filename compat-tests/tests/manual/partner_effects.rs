@@ -4,7 +4,7 @@ use super::read;
 
 #[test]
 fn every_ledger_entry_and_every_call_has_a_row() {
-    let page = read("docs/reference/partner-effects.md");
+    let page = read(".github/partner-effects.md");
     for (heading, file, name) in [
         ("Entries of a partition", "ledger/types/src/entry.rs", "LedgerEntry"),
         ("Entries of the system ledger", "ledger/types/src/system.rs", "SystemChange"),
