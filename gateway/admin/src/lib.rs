@@ -14,6 +14,7 @@
 //! | [`declaration`] | the file of `waybill apply`, and the steps that make it true |
 //! | [`plural`] | numbers with their nouns |
 //! | [`telemetry`] | the metrics of the process |
+//! | `topics`, `groups` | what `remote` and `web` show of them |
 //! | `content` | the receipt of a file, for `remote` and `web` |
 //! | `server` | what `http` and `web` share in setting up [`waybill_http`]'s server |
 //! | `reply`, `wire` | responses, and values in JSON, for `http` and `remote` |
@@ -28,6 +29,7 @@ pub mod commands;
 mod content;
 pub mod declaration;
 pub mod feeds;
+mod groups;
 pub mod http;
 pub mod partners;
 pub mod plural;
@@ -37,5 +39,6 @@ mod reply;
 mod server;
 pub mod status;
 pub mod telemetry;
+mod topics;
 pub mod web;
 mod wire;

@@ -175,7 +175,7 @@ pub(crate) async fn take(
             ..NewTopic::named(&name)
         }),
         Step::AddPartitions(topic, count) => AdminChange::AddPartitions(topic, count.into()),
-        Step::Configure(topic, setting, value) => AdminChange::ConfigureTopic(topic, setting, Some(value)),
+        Step::Configure(topic, setting, value) => AdminChange::ConfigureTopic(topic, vec![(setting, Some(value))]),
         Step::AddAcl(Hex(acl)) => AdminChange::CreateAcl(acl),
         Step::RemoveAcl(Hex(acl)) => return Ok(alter(Some(Rule::User(acl)), None).await?),
         Step::Grant(Hex(grant)) => return Ok(alter(None, Some(Rule::Partner(grant))).await?),

@@ -13,10 +13,13 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tokio::time::timeout;
 use waybill_broker::access::Session;
+use waybill_broker::api::direct::ChangeError;
+use waybill_broker::api::direct::records::is_transient;
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{FileError, FileTopic, Writer};
+use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::frame::{Place, Share};
-use waybill_tasks::BoxFuture;
+use waybill_tasks::{BoxFuture, Tasks};
 
 /// The most JSON in a request. As with Kafka's requests, so much needs no share of the node's memory.
 const JSON_BYTES_MAX: usize = 64 << 10;
@@ -24,6 +27,8 @@ const JSON_BYTES_MAX: usize = 64 << 10;
 /// What the requests of one connection share.
 pub(super) struct Connection {
     pub share: Share,
+    /// Stops when the node does.
+    pub stop: Tasks,
     /// The file that it is sending.
     pub upload: Mutex<Option<Writer>>,
     /// The files that it has sent, and not yet submitted.
@@ -99,6 +104,28 @@ impl Call {
 
 pub(super) fn compact(answer: &impl Serialize) -> Reply {
     typed(JSON, serde_json::to_vec(answer).map_err(Refused::internal)?)
+}
+
+/// A refusal as it is told to a command: in its own words, or else as Kafka's error.
+pub(super) fn refused(Failure { refusal, reason }: Failure) -> Refused {
+    let status = match refusal {
+        Refusal::TopicDenied | Refusal::GroupDenied | Refusal::ClusterDenied => StatusCode::FORBIDDEN,
+        Refusal::UnknownTopicOrPartition | Refusal::UnknownGroup => StatusCode::NOT_FOUND,
+        _ if is_transient(refusal) => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::CONFLICT,
+    };
+    let usual = || match refusal {
+        Refusal::GatewayBehind | Refusal::NotLeader => "this node is still catching up".into(),
+        Refusal::StoreUnavailable => "the node's store has failed: its log says why".into(),
+        _ => format!("the node answers with Kafka's error {}", refusal.kafka()),
+    };
+    Refused(status, reason.unwrap_or_else(usual))
+}
+
+impl From<ChangeError> for Refused {
+    fn from(error: ChangeError) -> Self {
+        refused(Failure::new(error.refusal, &error))
+    }
 }
 
 impl From<FileError> for Refused {

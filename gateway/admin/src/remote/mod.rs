@@ -8,10 +8,13 @@
 
 mod call;
 pub mod files;
+pub mod groups;
 pub mod keys;
 pub mod passwords;
 pub mod receipts;
+pub mod records;
 pub mod search;
+pub mod topics;
 
 use crate::http::UserRoutes;
 use crate::reply::{Refused, Reply};
@@ -75,6 +78,21 @@ fn route(head: Parts, call: Call, operators: &UserRoutes) -> BoxFuture<'static, 
         receipts::OfFile::PATH | receipts::OfFile::VERSION_PATH => Box::pin(receipts::of_file(call)),
         receipts::OwnCopy::PATH => Box::pin(receipts::own_copy(call)),
         search::Search::PATH => call.answer(search::step),
+        topics::List::PATH => call.answer(topics::list),
+        topics::Describe::PATH => call.answer(topics::describe),
+        topics::Create::PATH => call.answer(topics::create),
+        topics::Configure::PATH => call.answer(topics::configure),
+        topics::AddPartitions::PATH => call.answer(topics::add_partitions),
+        topics::Delete::PATH => call.answer(topics::delete),
+        records::OpenToWrite::PATH => call.answer(records::open_to_write),
+        records::Write::PATH => Box::pin(records::write(call)),
+        records::OpenToRead::PATH => call.answer(records::open_to_read),
+        records::Read::PATH => Box::pin(records::read(call)),
+        groups::List::PATH => call.answer(groups::list),
+        groups::Describe::PATH => call.answer(groups::describe),
+        groups::FindCoordinator::PATH => call.answer(groups::find_coordinator),
+        groups::Reset::PATH => call.answer(groups::reset),
+        groups::Delete::PATH => call.answer(groups::delete),
         _ => operate(head, call, operators),
     }
 }
@@ -90,7 +108,8 @@ fn operate(head: Parts, mut call: Call, operators: &UserRoutes) -> BoxFuture<'st
 
 async fn serve(broker: Arc<Broker>, operators: UserRoutes, Handover { socket, context, share, stop }: Handover) {
     let (idle_max, address) = (broker.settings.connection_idle_max, context.address);
-    let connection = Arc::new(Connection { share, upload: Default::default(), staged: Default::default() });
+    let connection =
+        Arc::new(Connection { share, stop: stop.clone(), upload: Default::default(), staged: Default::default() });
     let answer = move |request: Request<Incoming>| {
         let (head, body) = request.into_parts();
         let request = format!("{} {}", head.method, head.uri.path());

@@ -52,7 +52,7 @@ use crate::server;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use decisions::Decisions;
-use pages::{Loaded, Visit, file_log, files, find, groups, records};
+use pages::{Loaded, Visit, file_log, files, find, records};
 use parking_lot::Mutex;
 use request::Fields;
 use sessions::Notice;
@@ -160,7 +160,7 @@ impl Site {
         }
         let loaded = match uri.path() {
             "/ui/topic" => Loaded::Files(Box::pin(files::load(&self.broker, &viewer, &query)).await),
-            "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(groups::load(&self.broker)).await),
+            "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(crate::groups::states(&self.broker)).await),
             records::PATH => Loaded::Records(Box::pin(records::load(self, &viewer, &query)).await),
             find::PATH => Loaded::Found(Box::pin(find::load(self, &viewer, &query)).await),
             file_log::PATH => Loaded::FileLog(Box::pin(file_log::load(&self.broker, &viewer, &query)).await),

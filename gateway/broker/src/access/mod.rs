@@ -129,6 +129,11 @@ impl Session {
         self.trail.door == Door::Http && self.context.principal == Principal::Anonymous
     }
 
+    /// Whether the client goes to a partition's new leader when it is told to. Commands stay with their node.
+    pub fn follows_leaders(&self) -> bool {
+        self.trail.door == Door::Kafka
+    }
+
     /// A snapshot of what topic names mean to this organisation's clients.
     pub fn names(&self) -> Names<'_> {
         self.gate.naming.names()

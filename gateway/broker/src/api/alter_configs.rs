@@ -87,15 +87,18 @@ pub async fn change(
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
-/// Sets one setting of a topic, or without a value restores its default.
+/// Sets some of a topic's settings together. One without a value gets its default.
 pub(super) async fn set(
     session: &Session,
     topics: &Topics,
     topic: &str,
-    (name, value): (&str, Option<&str>),
+    settings: &[(String, Option<String>)],
 ) -> Result<(), Failure> {
-    let change = [(name, if value.is_some() { SET } else { DELETE }, value)];
-    alter_topic(session, topics, topic, |now| changed(now, &change), false).await
+    let changes = settings
+        .iter()
+        .map(|(name, value)| (name.as_str(), if value.is_some() { SET } else { DELETE }, value.as_deref()));
+    let changes = Vec::from_iter(changes);
+    alter_topic(session, topics, topic, |now| changed(now, &changes), false).await
 }
 
 fn parts(altered: Result<(), Failure>) -> (i16, Option<String>) {

@@ -1,14 +1,19 @@
 //! What Kafka's admin tools do, for the web page and commands. Each change runs the code of its Kafka request, and so has the same
-//! permissions, checks and line in the audit log.
+//! permissions, checks and line in the audit log. [`records`] does the same for producers and consumers.
+
+mod positions;
+pub mod records;
+
+pub use positions::{InvalidPosition, Located, Position};
 
 use super::create_acls::TIMEOUT;
 use super::{alter_configs, alter_user_scram_credentials, create_partitions, create_topics};
-use super::{delete_groups, list_offsets, offsets};
+use super::{delete_groups, find_coordinator, offsets};
 use crate::access::Session;
 use crate::access::rules::Rule;
 use crate::audit::Change;
 use crate::broker::Broker;
-use crate::exchange::deliver::internal;
+use crate::exchange::deliver::Isolation;
 use crate::observe::detector::Signal;
 use crate::security::salt_anew;
 use kafka_protocol::ResponseError;
@@ -17,25 +22,25 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 };
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{
-    AlterUserScramCredentialsRequest, DeleteGroupsRequest, GroupId, ListOffsetsRequest, OffsetCommitRequest, TopicName,
+    AlterUserScramCredentialsRequest, DeleteGroupsRequest, GroupId, OffsetCommitRequest, TopicName,
 };
 use tokio::time::Instant;
 use waybill_ledger::organisation::{Acl, AclOperation, SCRAM_ITERATIONS_MIN, ScramMechanism};
 use waybill_node::coordination::CoordinatorState;
+use waybill_node::listener::Address;
 use waybill_node::policy::NewTopic;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::{BoxFuture, blocking};
-use waybill_types::{LedgerId, Offset};
+use waybill_types::LedgerId;
 
 /// A change that one of Kafka's tools would ask for. The first field names what is changed.
 pub enum AdminChange {
     /// Its replicas are placed as usual, whatever is assigned.
     CreateTopic(NewTopic),
-    /// A setting and its value, or none for the default.
-    ConfigureTopic(String, String, Option<String>),
+    /// Settings that change together, each with its value, or none for the default.
+    ConfigureTopic(String, Vec<(String, Option<String>)>),
     /// With the number of partitions afterwards.
     AddPartitions(String, i32),
     /// A topic with all its records.
@@ -50,16 +55,6 @@ pub enum AdminChange {
     CreateAcl(Acl),
     /// Exactly this one.
     DeleteAcl(Acl),
-}
-
-/// Where a group goes on.
-#[derive(Clone, Copy, Debug)]
-pub enum Position {
-    /// At this offset, or the nearest that exists.
-    Offset(Offset),
-    /// At the first record of this time or later, in milliseconds since 1970; otherwise at the end. On a lazy topic, at
-    /// the start of its batch.
-    Time(i64),
 }
 
 /// Why a change was not made.
@@ -78,11 +73,35 @@ pub fn apply<'a>(
     session: &'a Session,
     change: AdminChange,
 ) -> BoxFuture<'a, Result<(), ChangeError>> {
-    let explained = |Failure { refusal, reason }| ChangeError {
-        refusal,
-        reason: reason.unwrap_or_else(|| meaning(broker, refusal.kafka())),
-    };
-    Box::pin(async move { dispatch(broker, session, change).await.map_err(explained) })
+    Box::pin(async move { dispatch(broker, session, change).await.map_err(|failure| explained(broker, failure)) })
+}
+
+/// Where [`AdminChange::ResetOffsets`] would put a group in each partition. With `is_applied`, it does so.
+pub fn reset<'a>(
+    broker: &'a Broker,
+    session: &'a Session,
+    (group, place, to): (String, (String, Option<i32>), Position),
+    is_applied: bool,
+) -> BoxFuture<'a, Result<Vec<Located>, ChangeError>> {
+    let resetting = reset_offsets(broker, session, (group, place, to), is_applied);
+    Box::pin(async move { resetting.await.map_err(|failure| explained(broker, failure)) })
+}
+
+/// The address, for the session's listener, of the node at which groups are changed. `None` if that is this node.
+pub fn coordinator<'a>(
+    broker: &'a Broker,
+    session: &'a Session,
+) -> BoxFuture<'a, Result<Option<Address>, ChangeError>> {
+    Box::pin(async move {
+        let elected = find_coordinator::elected(&broker.ledgers, &broker.groups, &session.context.listener);
+        let elected = tokio::time::timeout(find_coordinator::ELECTION_TIMEOUT, elected).await.ok().flatten();
+        let (node, address) = elected.ok_or_else(|| explained(broker, Refusal::CoordinatorUnavailable.into()))?;
+        Ok((node != broker.ledgers.node).then_some(address))
+    })
+}
+
+fn explained(broker: &Broker, Failure { refusal, reason }: Failure) -> ChangeError {
+    ChangeError { refusal, reason: reason.unwrap_or_else(|| meaning(broker, refusal.kafka())) }
 }
 
 async fn dispatch(broker: &Broker, session: &Session, change: AdminChange) -> Result<(), Failure> {
@@ -96,9 +115,7 @@ async fn dispatch(broker: &Broker, session: &Session, change: AdminChange) -> Re
             let topic = topic.with_num_partitions(partitions).with_replication_factor(replication_factor);
             create_topics::create(session, topics, &topic, false, TIMEOUT).await.map(drop)
         }
-        AdminChange::ConfigureTopic(topic, name, value) => {
-            alter_configs::set(session, topics, &topic, (&name, value.as_deref())).await
-        }
+        AdminChange::ConfigureTopic(topic, settings) => alter_configs::set(session, topics, &topic, &settings).await,
         AdminChange::AddPartitions(topic, count) => {
             let wanted = CreatePartitionsTopic::default().with_name(TopicName(topic.into())).with_count(count);
             create_partitions::add_partitions(session, topics, &wanted.with_assignments(None), false, TIMEOUT).await
@@ -106,7 +123,9 @@ async fn dispatch(broker: &Broker, session: &Session, change: AdminChange) -> Re
         AdminChange::DeleteTopic(name) => {
             topics.delete(session, &session.topic(&name, AclOperation::Delete)?, TIMEOUT).await
         }
-        AdminChange::ResetOffsets(group, place, to) => reset_offsets(broker, session, group, place, to).await,
+        AdminChange::ResetOffsets(group, place, to) => {
+            reset_offsets(broker, session, (group, place, to), true).await.map(drop)
+        }
         AdminChange::DeleteGroup(name) => {
             session.known_group(&name, AclOperation::Delete)?;
             let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(name.into())]);
@@ -134,66 +153,32 @@ async fn alter_acls(session: &Session, removed: Vec<Rule>, added: Vec<Rule>) -> 
 async fn reset_offsets(
     broker: &Broker,
     session: &Session,
-    group: String,
-    (topic, only): (String, Option<i32>),
-    to: Position,
-) -> Result<(), Failure> {
+    (group, (topic, only), to): (String, (String, Option<i32>), Position),
+    is_applied: bool,
+) -> Result<Vec<Located>, Failure> {
     session.known_group(&group, AclOperation::Read)?;
     let named = session.topic(&topic, AclOperation::Read)?;
-    let count = named.topic.partitions.len() as i32;
-    let (indices, name) = (only.map_or(0..=count - 1, |only| only..=only), TopicName(topic.clone().into()));
-    let list = |timestamp| list(broker, session, &name, indices.clone(), timestamp);
-    let ends = list(list_offsets::LATEST).await?;
-    let targets: Vec<_> = match to {
-        Position::Offset(offset) => {
-            let starts = list(list_offsets::EARLIEST).await?.into_iter();
-            starts.zip(ends).map(|(start, end)| offset.min(end).max(start)).collect()
-        }
-        // Finding the record would pull its batch, and sign for it.
-        Position::Time(ms) if named.topic.is_lazy() => {
-            let batch_start = |(index, end): (i32, Offset)| {
-                let reader = broker.exchange.partition(&named, index)?.replica.reader.clone();
-                let found = reader.entry_for_timestamp(ms).map_err(internal)?;
-                Ok(found.map_or(end, |entry| entry.base_offset.max(reader.log_start_offset()).min(end)))
-            };
-            indices.clone().zip(ends).map(batch_start).collect::<Result<_, Refusal>>()?
-        }
-        Position::Time(ms) => {
-            list(ms).await?.into_iter().zip(ends).map(|(found, end)| if found < 0 { end } else { found }).collect()
-        }
-    };
-    let change = Change::new("group", "reset-offsets", &group).with("topic", topic).with("partition", only);
-    let begun = session.begin(change.with("offsets", targets.clone()));
+    let located = positions::locate(broker, session, (&named, only.as_slice()), to, Isolation::ReadUncommitted).await?;
+    if !is_applied {
+        return Ok(located);
+    }
+    let change = Change::new("group", "reset-offsets", &group).with("topic", topic.clone()).with("partition", only);
+    let begun = session.begin(change.with("offsets", Vec::from_iter(located.iter().map(|it| it.offset))));
     if broker.groups.is_share_group(&group) {
         let group = session.group(&GroupId(group.into()), AclOperation::Read)?;
-        let starts = indices.map(|index| LedgerId::new(named.topic.id, index as u32)).zip(targets).collect();
-        let reset = broker.groups.reset_shares(&group, starts).await;
-        return begun.end(reset.or_else(|refusal| check(broker, refusal.code())));
+        let starts = located.iter().map(|it| (LedgerId::new(named.topic.id, it.partition as u32), it.offset));
+        let reset = broker.groups.reset_shares(&group, starts.collect()).await;
+        return begun.end(reset.or_else(|refusal| check(broker, refusal.code()))).map(|()| located);
     }
-    let partitions = indices.zip(targets).map(|(index, offset)| {
-        OffsetCommitRequestPartition::default().with_partition_index(index).with_committed_offset(offset)
+    let partitions = located.iter().map(|it| {
+        OffsetCommitRequestPartition::default().with_partition_index(it.partition).with_committed_offset(it.offset)
     });
-    let topic = OffsetCommitRequestTopic::default().with_name(name).with_partitions(partitions.collect());
+    let topic =
+        OffsetCommitRequestTopic::default().with_name(TopicName(topic.into())).with_partitions(partitions.collect());
     let request = OffsetCommitRequest::default().with_group_id(GroupId(group.into())).with_topics(vec![topic]);
     let answers = offsets::commit(session, &broker.groups, &broker.commits, request).await.topics;
-    begun.end(answers.iter().flat_map(|topic| &topic.partitions).try_for_each(|it| check(broker, it.error_code)))
-}
-
-/// What ListOffsets answers for each partition.
-async fn list(
-    broker: &Broker,
-    session: &Session,
-    topic: &TopicName,
-    indices: impl Iterator<Item = i32>,
-    timestamp: i64,
-) -> Result<Vec<Offset>, Failure> {
-    let each =
-        indices.map(|index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(timestamp));
-    let topic = ListOffsetsTopic::default().with_name(topic.clone()).with_partitions(each.collect());
-    let request = ListOffsetsRequest::default().with_topics(vec![topic]);
-    let answers = list_offsets::handle(session, &broker.events, &broker.exchange, request).await.topics;
-    let partitions = answers.iter().flat_map(|topic| &topic.partitions);
-    partitions.map(|found| check(broker, found.error_code).map(|()| found.offset)).collect()
+    let committed = answers.iter().flat_map(|topic| &topic.partitions).try_for_each(|it| check(broker, it.error_code));
+    begun.end(committed).map(|()| located)
 }
 
 async fn set_password(
@@ -243,7 +228,7 @@ fn meaning(broker: &Broker, error: ResponseError) -> String {
     use ResponseError::{RebalanceInProgress, UnknownMemberId, UnknownTopicOrPartition};
     match (error, *broker.groups.state().borrow()) {
         (NotCoordinator, CoordinatorState::Elsewhere(node)) => {
-            format!("node {node} coordinates the groups: make this change on its page")
+            format!("node {node} coordinates the groups: make this change there")
         }
         (NonEmptyGroup | UnknownMemberId | RebalanceInProgress, _) => {
             "the group has members: stop its consumers first".into()

@@ -29,7 +29,7 @@ const SHARE_SINCE: i16 = 6;
 const SEVERAL_SINCE: i16 = 4;
 /// How long a request waits during an election. After three errors in a row, librdkafka's `send_offsets_to_transaction`
 /// asks again only when one of its connections opens or closes.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// After this long without a coordinator, nobody waits for one. A waiting request holds up those behind it, and
 /// librdkafka keeps asking on the connection that it fetches with.
 const OUTAGE_AFTER: Duration = Duration::from_secs(24);
@@ -107,7 +107,7 @@ pub async fn handle(
 }
 
 /// Waits until a node that serves clients is the coordinator. `None` if this node stops.
-async fn elected(
+pub(super) async fn elected(
     ledgers: &Ledgers,
     groups: &coordinator::Coordinator,
     listener: &Listener,

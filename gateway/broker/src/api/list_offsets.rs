@@ -2,7 +2,7 @@
 //! first *record* at or after a time. The ledger finds the batch by its largest timestamp, and the batch's records are
 //! then read.
 
-use crate::access::Session;
+use crate::access::{Authorised, Session};
 use crate::api::together::repeated;
 use crate::exchange::deliver::Isolation;
 use crate::exchange::{Exchange, deliver};
@@ -38,7 +38,7 @@ const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// How long one request waits for the payloads in which it searches for timestamps, unless it says (KIP-1075).
-const PAYLOAD_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PAYLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The first version whose response has a leader epoch. `kafka-protocol` refuses to encode one earlier.
 const LEADER_EPOCH_SINCE: i16 = 4;
@@ -66,12 +66,7 @@ pub async fn handle(
                 Ok(_) if repeated.contains(&(topic.name.clone(), wanted.partition_index)) => {
                     Err(Refusal::InvalidRequest)
                 }
-                Ok(topic) if topic.is_awaited() => of_awaited(topic, wanted),
-                Ok(topic) if topic.is_events() => of_events(events, wanted, context.version).await,
-                Ok(topic) => match exchange.partition(topic, wanted.partition_index) {
-                    Ok(partition) => find(exchange, context, &partition, wanted, isolation, deadline).await,
-                    Err(refusal) => Err(refusal),
-                },
+                Ok(topic) => of_partition(context, (events, exchange), topic, wanted, isolation, deadline).await,
                 Err(failure) => Err(failure.refusal),
             };
             let response = ListOffsetsPartitionResponse::default().with_partition_index(wanted.partition_index);
@@ -89,6 +84,25 @@ pub async fn handle(
         answers.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
     }
     ListOffsetsResponse::default().with_topics(answers)
+}
+
+/// Offset, timestamp and leader epoch in one partition of any kind of topic.
+pub(super) async fn of_partition(
+    context: &Context,
+    (events, exchange): (&Events, &Exchange),
+    topic: &Authorised<NamedTopic>,
+    wanted: &ListOffsetsPartition,
+    isolation: Isolation,
+    deadline: Instant,
+) -> Result<(i64, i64, i32), Refusal> {
+    if topic.is_awaited() {
+        of_awaited(topic, wanted)
+    } else if topic.is_events() {
+        of_events(events, wanted, context.version).await
+    } else {
+        let partition = exchange.partition(topic, wanted.partition_index)?;
+        find(exchange, context, &partition, wanted, isolation, deadline).await
+    }
 }
 
 /// An awaited topic is empty, so it begins and ends at 0.

@@ -3,7 +3,7 @@
 use crate::commands::InvitationError;
 use crate::web::request::NotANumber;
 use std::error::Error;
-use waybill_broker::api::direct::ChangeError;
+use waybill_broker::api::direct::{ChangeError, InvalidPosition};
 use waybill_broker::files::FileError;
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
 use waybill_types::{DecodeError, OrgId};
@@ -27,8 +27,8 @@ pub(in crate::web) enum ActionError {
     /// With the setting that may have been meant.
     #[error("{0}")]
     UnknownSetting(String),
-    #[error("“{0}” is not earliest, latest, an offset, or a time such as 2027-01-31T12:00Z.")]
-    InvalidPosition(String),
+    #[error("{0}.")]
+    InvalidPosition(#[from] InvalidPosition),
     #[error("Give a name, a prefix such as lab-*, or * for all.")]
     NoResource,
     #[error("“{0}” is not an IP address.")]

@@ -8,13 +8,11 @@ use crate::web::request::{Fields, link};
 use crate::web::viewer::Viewer;
 use std::fmt::Debug;
 use waybill_broker::access::CLUSTER;
-use waybill_broker::api::direct::{AdminChange, Position, apply};
+use waybill_broker::api::direct::{AdminChange, apply};
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
 use waybill_node::policy::NewTopic;
 use waybill_node::policy::settings::known_setting;
-use waybill_types::Offset;
-use waybill_types::calendar::parse_utc;
 
 pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, path: &str) -> Result<Done, ActionError> {
     let (change, mut sentence) = parse(form, path)?;
@@ -47,7 +45,7 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), ActionError
             // Kafka lets an unknown setting be deleted, and the page would report that as a change.
             known_setting(name).map_err(ActionError::UnknownSetting)?;
             let done = format!("{name} of {topic} is now {}.", value.unwrap_or("the default"));
-            (AdminChange::ConfigureTopic(topic.into(), name.into(), value.map(Into::into)), done)
+            (AdminChange::ConfigureTopic(topic.into(), vec![(name.into(), value.map(Into::into))]), done)
         }
         ADD_PARTITIONS => {
             let count = form.number("partitions")?;
@@ -58,7 +56,7 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), ActionError
         }
         DELETE_TOPIC => (AdminChange::DeleteTopic(topic.into()), format!("Deleted the topic {topic}.")),
         RESET_OFFSETS => {
-            let (place, to) = ((topic.into(), form.optional("partition")?), position(form.text("to").trim())?);
+            let (place, to) = ((topic.into(), form.optional("partition")?), form.text("to").trim().parse()?);
             (
                 AdminChange::ResetOffsets(group.into(), place, to),
                 format!("Reset the offsets of {group} in {topic}, to those shown below."),
@@ -94,16 +92,6 @@ fn new_topic(form: &Fields) -> Result<NewTopic, ActionError> {
         is_implicit: false,
         settings: settings.into_iter().map(|(name, value)| (name.trim().into(), value.trim().into())).collect(),
     })
-}
-
-fn position(typed: &str) -> Result<Position, ActionError> {
-    match (&*typed.to_lowercase(), typed.parse(), parse_utc(typed)) {
-        ("earliest", ..) => Ok(Position::Offset(0)),
-        ("latest", ..) => Ok(Position::Offset(Offset::MAX)),
-        (_, Ok(offset @ 0..), _) => Ok(Position::Offset(offset)),
-        (.., Some(time_ms)) => Ok(Position::Time(time_ms as i64)),
-        _ => Err(ActionError::InvalidPosition(typed.into())),
-    }
 }
 
 fn acl(form: &Fields) -> Result<Acl, ActionError> {

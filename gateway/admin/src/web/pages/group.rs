@@ -1,24 +1,15 @@
 //! One group: its members, and its lag in each partition.
 
-use super::groups::{Group, States};
+use super::groups::{kind, state};
 use super::{Page, Unavailable, Visit, backlogs};
+use crate::groups::{Group, States};
 use crate::web::actions::{DELETE_GROUP, RESET_OFFSETS};
 use crate::web::lists::List;
 use crate::web::widgets::{count, facts, folded, form, number, panel, section, span, text, topic_link};
 use maud::{Markup, html};
-use std::collections::BTreeMap;
 use waybill_broker::groups::coordinator::SavedMember;
-use waybill_broker::observe::lag::{PartitionBacklog, Reader};
+use waybill_broker::observe::lag::Reader;
 use waybill_ledger::organisation::AclOperation;
-use waybill_types::Offset;
-
-/// A partition for which the group has committed, or that one of its members has.
-#[derive(Default)]
-struct Place<'a> {
-    committed: Option<Offset>,
-    backlog: Option<PartitionBacklog>,
-    members: Vec<&'a str>,
-}
 
 pub(super) fn page(visit: &Visit, states: &States) -> Result<Page, Unavailable> {
     let name = visit.query.text("name");
@@ -26,21 +17,18 @@ pub(super) fn page(visit: &Visit, states: &States) -> Result<Page, Unavailable> 
     let live_state =
         *live_state.ok_or_else(|| Unavailable::NotFound(format!("There is no group “{name}” that you may see.")))?;
     let backlogs = backlogs::visible(visit, |it| matches!(&it.reader, Reader::Group(group) if group == name));
-    let (group, mut all) = (Group { name, live_state, backlogs }, visit.site.broker.groups.saved_members(name));
-    for member in &mut all {
-        // A member may use another of a topic's names than the backlogs do.
-        member.assigned.retain_mut(|(topic, _)| visit.viewer.usual_name(topic).map(|usual| *topic = usual).is_some());
-    }
+    let group = &Group { name, live_state, backlogs };
+    let all = group.members(&visit.site.broker, |topic| visit.viewer.usual_name(topic));
     let body = html! {
         (facts([
-            ("Type", text(group.kind(visit))),
-            ("State", group.badge(visit)),
+            ("Type", text(kind(visit, group))),
+            ("State", state(visit, group)),
             ("Lag", text(count(group.lag(), "record"))),
-            ("Behind by", text(span(group.age_ms(visit)))),
+            ("Behind by", text(span(group.age_ms(visit.now_ms)))),
         ]))
-        div.tools { (forms(visit, &group)) }
+        div.tools { (forms(visit, group)) }
         (section("Members", members(visit, &all)))
-        (section("Partitions", partitions(visit, &group, &all)))
+        (section("Partitions", partitions(visit, group, &all)))
     };
     Ok(Page::new(name, body))
 }
@@ -62,28 +50,14 @@ fn members(visit: &Visit, all: &[SavedMember]) -> Markup {
 }
 
 fn partitions(visit: &Visit, group: &Group, members: &[SavedMember]) -> Markup {
-    let committed = visit.ledgers().organisation().committed_all(group.name).into_iter();
-    let committed: BTreeMap<_, _> = committed.map(|(topic, index, it)| ((topic, index), it.offset)).collect();
-    let mut places = BTreeMap::<(&str, u32), Place>::new();
-    for (topic, it) in group.backlogs.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it))) {
-        let committed = committed.get(&(topic.topic, it.partition)).copied();
-        places.insert((&topic.topic_name, it.partition), Place { committed, backlog: Some(*it), members: Vec::new() });
-    }
-    for member in members {
-        for (topic, indices) in &member.assigned {
-            indices
-                .iter()
-                .for_each(|index| places.entry((topic, *index as u32)).or_default().members.push(&member.name));
-        }
-    }
-    let places = Vec::from_iter(places);
+    let places = Vec::from_iter(group.places(&visit.site.broker, members));
+    let is_shared = visit.site.broker.groups.is_share_group(group.name);
     let list = List::new(visit, "partitions", &places)
         .alone()
         .text("Topic", |((topic, _), _)| topic.to_string())
         .number("Lag", |(_, place)| place.backlog.map_or(0, |it| it.records))
         .text("Member", |(_, place)| place.members.join(" "));
-    let columns =
-        ["Topic", "Partition", if group.is_shared(visit) { "Start" } else { "Committed" }, "End", "Lag", "Member"];
+    let columns = ["Topic", "Partition", if is_shared { "Start" } else { "Committed" }, "End", "Lag", "Member"];
     list.table(columns, "The group has not committed an offset.", |((topic, index), place)| {
         let cells = [
             topic_link(topic),

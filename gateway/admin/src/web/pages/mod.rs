@@ -126,7 +126,7 @@ pub(super) enum Loaded {
     Files(Option<files::Files>),
     FileLog(Result<file_log::FileLog, String>),
     Found(Result<Option<find::Searched>, String>),
-    Groups(groups::States),
+    Groups(crate::groups::States),
     Records(Result<records::Browsed, String>),
 }
 

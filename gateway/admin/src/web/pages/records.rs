@@ -12,9 +12,10 @@ use maud::{Markup, html};
 use ring::hmac;
 use std::ops::Range;
 use subtle::ConstantTimeEq;
+use waybill_broker::api::direct::records::why_unread;
 use waybill_broker::exchange::browse::{Shown, Start, Window};
 use waybill_ledger::receipt::{Record, parse_utc, utc};
-use waybill_protocol::error::{Failure, Refusal};
+use waybill_protocol::error::Failure;
 use waybill_types::Offset;
 
 pub(in crate::web) const PATH: &str = "/ui/records";
@@ -161,15 +162,7 @@ fn content(bytes: Option<&[u8]>, bytes_max: usize) -> Markup {
 }
 
 fn in_words(Failure { refusal, reason }: Failure) -> String {
-    let usual = match refusal {
-        Refusal::UnknownTopicOrPartition => "there is no such partition",
-        Refusal::PayloadUnreachable => "their sender does not serve them now. It may be offline",
-        Refusal::PartnerHeld => "the topic's owner has put our pulls on hold",
-        Refusal::TopicDenied => "the topic's owner or its contract denies it",
-        Refusal::GatewayBehind | Refusal::NotLeader => "this node is still catching up. Try again",
-        _ => "a batch or its key cannot be read. The node's log says why",
-    };
-    format!("The records cannot be shown: {}.", reason.as_deref().unwrap_or(usual))
+    format!("The records cannot be shown: {}.", reason.as_deref().unwrap_or(why_unread(refusal)))
 }
 
 #[cfg(test)]

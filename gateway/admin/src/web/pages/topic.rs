@@ -1,13 +1,12 @@
 //! One topic.
 
 use super::files::{self, Files};
-use super::partitions::{self, Usage};
+use super::partitions;
 use super::{Page, Unavailable, Visit, backlogs, batches, deliveries, find, grants, holds, records, settings, topics};
+use crate::topics::{Usage, ordering};
 use crate::web::request::link;
 use crate::web::widgets::{date, facts, section, size, text};
 use maud::html;
-use std::collections::BTreeSet;
-use waybill_ledger::state_machine::{Ordering, Topic};
 use waybill_types::access::PartnerOperation;
 
 pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavailable> {
@@ -17,7 +16,7 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
     let shown = shown.map_err(|_| Unavailable::NotFound(format!("{} has no such partition.", named.name)))?;
     let quarantined = batches::quarantined(visit, Some(topic.id));
     let readers = backlogs::visible(visit, |backlog| backlog.topic == topic.id);
-    let (usage, is_ours) = (Usage::of(visit, topic.ledgers()), topic.owner == visit.ledgers().org);
+    let (usage, is_ours) = (Usage::of(visit.ledgers(), topic.ledgers()), topic.owner == visit.ledgers().org);
     let partners = |operation| topics::partners(visit, topic, operation).unwrap_or_else(|| text("only the owner"));
     let browse = link(records::PATH, &[("topic", &named.name), ("partition", &shown.partition.to_string())]);
     let body = html! {
@@ -25,11 +24,11 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
             ("Owner", text(&topic.owner)),
             ("Created", date(topic.created_ms)),
             ("Stored", text(size(usage.stored_bytes))),
-            ("Throughput in the last minute", text(usage.throughput())),
+            ("Throughput in the last minute", text(partitions::throughput(&usage))),
             ("Readers", partners(PartnerOperation::Read)),
             ("Writers", partners(PartnerOperation::Write)),
         ]))
-        (facts([("Ordering", text(ordering(visit, topic)))].into_iter().chain(settings::facts(visit, &named))))
+        (facts([("Ordering", text(ordering(visit.ledgers(), topic)))].into_iter().chain(settings::facts(visit, &named))))
         div.tools {
             @if files.is_none() && visit.viewer.may_read(&named).is_ok() { a.button.primary href=(browse) { "Browse records" } }
             @if files.is_none() && visit.viewer.may_see_file_log(&named).is_ok() {
@@ -54,31 +53,4 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
         div #settings { (settings::list(visit, &named)) }
     };
     Ok(Page::new(&named.name, body))
-}
-
-/// The setting, and who really orders.
-fn ordering(visit: &Visit, topic: &Topic) -> String {
-    let global = visit.ledgers().consensus.global();
-    let replicas: Vec<_> = topic.ledgers().filter_map(|ledger| global.membership_of(ledger)).collect();
-    let alone = replicas.iter().filter(|replicas| replicas.is_of_one_organisation()).count();
-    let setting = Ordering::of(&topic.policy.settings).unwrap_or_default();
-    match replicas.first().and_then(|replicas| replicas.members.first()) {
-        None => setting.to_string(),
-        Some(_) if alone == 0 => {
-            let agreed = topic.parties().filter(|org| visit.system.has_consented(topic.id, org));
-            let agreed: BTreeSet<_> =
-                agreed.map(|org| format!("; {org} has agreed that its owner may do so alone")).collect();
-            format!("{setting}: several organisations sequence it{}", String::from_iter(agreed))
-        }
-        Some(_) if alone < replicas.len() => {
-            format!("{setting}: one organisation alone sequences {alone} of its partitions")
-        }
-        Some(member) if topic.is_at_home() => {
-            format!("{setting}: {} sequences it, and nobody else knows of it", member.org)
-        }
-        Some(member) if setting != Ordering::Owner && visit.system.orderers(topic).nth(3).is_none() => {
-            format!("{setting}: {} sequences it alone, since fewer than four organisations can sequence it", member.org)
-        }
-        Some(member) => format!("{setting}: {} sequences it alone", member.org),
-    }
 }

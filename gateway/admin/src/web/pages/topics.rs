@@ -1,7 +1,8 @@
 //! The list of topics, and the form that creates one.
 
-use super::partitions::{Usage, rate};
+use super::partitions::rate;
 use super::{Page, Visit};
+use crate::topics::{self, Usage};
 use crate::web::actions::CREATE_TOPIC;
 use crate::web::lists::{List, search};
 use crate::web::widgets::{Tone, badge, choice, count, folded, form, number, panel, size, text, topic_link};
@@ -14,7 +15,7 @@ use waybill_types::access::PartnerOperation;
 pub(super) fn page(visit: &Visit) -> Page {
     let (search, mut topics) = (search(visit, "Topic or owner"), visit.viewer.topics());
     topics.sort_unstable_by(|left, right| left.name.cmp(&right.name));
-    let usage = |named: &NamedTopic| Usage::of(visit, named.topic.ledgers());
+    let usage = |named: &NamedTopic| Usage::of(visit.ledgers(), named.topic.ledgers());
     let list = List::new(visit, "page", &topics)
         .alone()
         .text("Topic", |named| named.name.clone())
@@ -44,9 +45,8 @@ pub(super) fn page(visit: &Visit) -> Page {
 
 /// The organisations besides the owner that are granted this now, if there are any.
 pub(super) fn partners(visit: &Visit, topic: &Topic, operation: PartnerOperation) -> Option<Markup> {
-    let others = visit.system.roster().organisations().filter(|org| **org != topic.owner);
-    let allowed: Vec<_> =
-        others.filter(|org| topic.grants(org, operation, visit.now_ms)).map(|org| partner(visit, topic, org)).collect();
+    let granted = topics::partners(&visit.system, topic, operation, visit.now_ms);
+    let allowed: Vec<_> = granted.map(|org| partner(visit, topic, org)).collect();
     let summary = count(allowed.len(), "partner");
     (!allowed.is_empty()).then(|| folded(allowed, summary))
 }

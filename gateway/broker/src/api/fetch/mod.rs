@@ -60,6 +60,21 @@ pub async fn handle(
     if let Err(refusal) = context.fetch_session.expand(&mut request, context.version) {
         return Ok(encode::refused(asked, refusal));
     }
+    let (mut topics, throttle_time) = gather(session, events, exchange, quotas, request, stop).await;
+    let session_id = context.fetch_session.reduce(&mut topics);
+    Ok(encode::response(asked, session_id, topics, throttle_time))
+}
+
+/// Waits for data. Returns it, and for how long the client's quota throttles it.
+pub(super) async fn gather(
+    session: &Session,
+    events: &Events,
+    exchange: &Exchange,
+    quotas: &Quotas,
+    mut request: FetchRequest,
+    stop: &Tasks,
+) -> (Vec<FetchedTopic>, Duration) {
+    let context = &session.context;
     if let Some(quota) = quotas.of(context, QuotaKey::ConsumerByteRate) {
         request.max_bytes = request.max_bytes.min(answer_bytes_max(&quota));
     }
@@ -100,8 +115,7 @@ pub async fn handle(
                 let throttle_time = quotas.charge(context, QuotaKey::ConsumerByteRate, answer.bytes);
                 answer.read.iter().for_each(|(topic, bytes)| session.count(Some(*topic), Signal::ReadBytes, *bytes));
                 context.idle.put_back(watched);
-                let session_id = context.fetch_session.reduce(&mut answer.topics);
-                return Ok(encode::response(asked, session_id, answer.topics, throttle_time));
+                return (answer.topics, throttle_time);
             }
         }
         tokio::select! {

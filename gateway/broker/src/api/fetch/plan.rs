@@ -110,11 +110,10 @@ impl Plan {
                         .and_then(|()| find_events(exchange, wanted, left, plan.bytes == 0)),
                     Ok(named) => exchange.partition(named, wanted.partition).and_then(|partition| {
                         watched.watch(topic, wanted, &partition.replica);
-                        exchange.redirects.check(
-                            partition.replica.ledger,
-                            &session.context.listener,
-                            Traffic::Fetch,
-                        )?;
+                        if session.follows_leaders() {
+                            let listener = &session.context.listener;
+                            exchange.redirects.check(partition.replica.ledger, listener, Traffic::Fetch)?;
+                        }
                         let found = find(session, exchange, partition, wanted, isolation, (left, plan.bytes == 0))?;
                         if !named.is_unbound() && found.stays_empty(exchange, wanted.fetch_offset) {
                             watched.note_idle(topic, wanted, found.ends);

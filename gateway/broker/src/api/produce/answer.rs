@@ -64,6 +64,12 @@ impl From<Failure> for Refused {
     }
 }
 
+impl From<Refused> for Failure {
+    fn from(Refused { refusal, reason, .. }: Refused) -> Self {
+        Failure { refusal, reason: reason.map(|reason| reason.to_string()) }
+    }
+}
+
 impl From<BatchError> for Refused {
     fn from(error: BatchError) -> Self {
         Refused::because(error.into(), error.to_string())
@@ -98,11 +104,8 @@ pub(super) async fn finish(
     let (mut failed, mut explained_bytes) = (None, 0);
     for (mut answered, partitions) in answers {
         for (index, taken) in partitions {
-            let mut response = match taken {
-                Ok(taken) => {
-                    let span = taken.partition.replica.span();
-                    acknowledged(context.version, index, *taken, &waiting).instrument(span).await
-                }
+            let mut response = match outcome(taken, &waiting).await {
+                Ok(appended) => appended.with_index(index),
                 Err(reason) => refused(context.version, index, reason),
             };
             if response.error_code != 0 {
@@ -128,22 +131,35 @@ pub(super) async fn finish(
     Ok(Some(context.answer(Api::Produce, &body)?))
 }
 
-/// Waits for one batch's outcome, and turns it into its partition's response.
-async fn acknowledged(version: i16, index: i32, taken: Taken, waiting: &Waiting) -> PartitionProduceResponse {
+/// Waits for one batch's outcome. The response lacks the partition's index.
+pub(super) async fn outcome(
+    taken: Result<Box<Taken>, Refused>,
+    waiting: &Waiting,
+) -> Result<PartitionProduceResponse, Refused> {
+    let outcome = match taken {
+        Ok(taken) => {
+            let span = taken.partition.replica.span();
+            acknowledged(*taken, waiting).instrument(span).await
+        }
+        Err(refused) => Err(refused),
+    };
+    outcome.inspect_err(|Refused { refusal, .. }| {
+        metrics::counter!("waybill_produce_refused_total", "reason" => format!("{refusal:?}")).increment(1);
+    })
+}
+
+async fn acknowledged(taken: Taken, waiting: &Waiting) -> Result<PartitionProduceResponse, Refused> {
     let Taken { publication, partition, after } = taken;
     let (node, ledger) = (waiting.quorums.node(), partition.replica.ledger);
     let executed = waiting.quorums.wait(&partition, (waiting.taken_at, waiting.deadline), publication.executed()).await;
     node.load().note_use(ledger, Some(waiting.taken_at.into_std()));
-    let (executed, commitment) = match executed {
-        Ok(Ok(executed)) => executed,
-        Ok(Err(refusal)) => return refused(version, index, refusal.into()),
-        Err(error) => return refused(version, index, Refused::because(Refusal::RequestTimedOut, error.to_string())),
-    };
+    let (executed, commitment) =
+        executed.map_err(|error| Refused::because(Refusal::RequestTimedOut, error.to_string()))??;
     // The topic's ordering may have changed since the batch was taken.
     if !ordering::is_in_force(node, &partition.replica)
         && let Err(reason) = Box::pin(ordering::await_in_force(node, &partition.replica, waiting.deadline)).await
     {
-        return refused(version, index, Refused::because(Refusal::RequestTimedOut, reason));
+        return Err(Refused::because(Refusal::RequestTimedOut, reason));
     }
     match acknowledge(executed.outcome) {
         Ok(base_offset) => {
@@ -153,28 +169,26 @@ async fn acknowledged(version: i16, index: i32, taken: Taken, waiting: &Waiting)
             } else {
                 -1
             };
-            PartitionProduceResponse::default()
-                .with_index(index)
+            Ok(PartitionProduceResponse::default()
                 .with_base_offset(base_offset)
                 .with_log_append_time_ms(append_time_ms)
-                .with_log_start_offset(reader.log_start_offset())
+                .with_log_start_offset(reader.log_start_offset()))
         }
         // The batch before it may still be under way at the old leader. If that is acknowledged first, this code would end a transaction.
         Err(Refusal::OutOfOrderSequence) if leaders::has_just_moved(node, ledger) => {
-            refused(version, index, Refused::because(Refusal::NotLeader, "the partition has just moved"))
+            Err(Refused::because(Refusal::NotLeader, "the partition has just moved"))
         }
         Err(refusal) if executed.outcome == Outcome::Rejected(Rejection::ContractDenied) => {
             // The outcome has no text, so look up the contract's reason.
             let reason = Box::pin(contracts::denial(&partition, after, commitment)).await;
-            refused(version, index, Refused::because(refusal, reason))
+            Err(Refused::because(refusal, reason))
         }
-        Err(refusal) => refused(version, index, refusal.into()),
+        Err(refusal) => Err(refusal.into()),
     }
 }
 
 fn refused(version: i16, index: i32, refused: Refused) -> PartitionProduceResponse {
     let Refused { refusal, reason, faults } = refused;
-    metrics::counter!("waybill_produce_refused_total", "reason" => format!("{refusal:?}")).increment(1);
     let faults = faults.into_iter().filter(|_| version >= RECORD_ERRORS_SINCE).map(|fault| {
         BatchIndexAndErrorMessage::default()
             .with_batch_index(fault.index)

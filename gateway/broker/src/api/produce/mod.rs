@@ -21,7 +21,7 @@ use crate::schemas::Schemas;
 use crate::session::{ConnectionError, Context};
 use crate::topics::Topics;
 use crate::txns::TxnCoordinator;
-use answer::{Answers, Refused, Taken, Waiting, finish};
+use answer::{Answers, Refused, Taken, Waiting, finish, outcome};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::TopicProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, TransactionalId};
@@ -46,7 +46,7 @@ use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_protocol::wire::request::PRODUCE_FIRST_SERVED;
 use waybill_protocol::wire::response::Response;
-use waybill_types::{LedgerId, OrgId};
+use waybill_types::{LedgerId, Offset, OrgId};
 
 /// The first version in which batches may be compressed with zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
@@ -68,10 +68,39 @@ type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionErr
 pub async fn begin(
     session: Session,
     topics: &Topics,
-    (exchange, schemas): (&Exchange, &Schemas),
+    paths: (&Exchange, &Schemas),
     txns: &Arc<TxnCoordinator>,
     request: ProduceRequest,
 ) -> Answer {
+    let acks = request.acks;
+    let (answers, waiting) = queue(&session, topics, paths, txns, request).await;
+    let context = Context { client_id: detached(&session.context.client_id), ..session.context };
+    Box::pin(finish(context, acks, answers, waiting))
+}
+
+/// The whole of a request for a caller that does not speak Kafka's protocol: each batch's offset, in the request's order.
+pub(super) async fn offsets(
+    session: &Session,
+    topics: &Topics,
+    paths: (&Exchange, &Schemas),
+    txns: &Arc<TxnCoordinator>,
+    request: ProduceRequest,
+) -> Vec<Result<Offset, Failure>> {
+    let (answers, waiting) = queue(session, topics, paths, txns, request).await;
+    let mut offsets = Vec::new();
+    for (_, taken) in answers.into_iter().flat_map(|(_, partitions)| partitions) {
+        offsets.push(outcome(taken, &waiting).await.map(|appended| appended.base_offset).map_err(Failure::from));
+    }
+    offsets
+}
+
+async fn queue(
+    session: &Session,
+    topics: &Topics,
+    (exchange, schemas): (&Exchange, &Schemas),
+    txns: &Arc<TxnCoordinator>,
+    request: ProduceRequest,
+) -> (Answers, Waiting) {
     let (refused, arrived_at) = (refusal_of_all(&session.context, &request), Instant::now());
     let deadline = arrived_at + answer_within(request.timeout_ms);
     let mut txn = RequestTxn { txns, id: request.transactional_id, partitions: Vec::new(), admitted: None };
@@ -79,7 +108,7 @@ pub async fn begin(
     for topic in request.topic_data {
         let known = match refused {
             Some(refusal) => Err(refusal.into()),
-            None => writable(&session, topics, &topic.name, topic.topic_id).await,
+            None => writable(session, topics, &topic.name, topic.topic_id).await,
         };
         if let (Ok(known), Some(_)) = (&known, &txn.id) {
             txn.partitions.extend(topic.partition_data.iter().filter_map(|data| known.ledger(data.index).ok()));
@@ -103,7 +132,7 @@ pub async fn begin(
                 Ok((topic, partition)) => {
                     let span = partition.replica.span();
                     let taking = take(
-                        &session,
+                        session,
                         (exchange, schemas),
                         &mut txn,
                         (topic, partition),
@@ -131,9 +160,7 @@ pub async fn begin(
             partitions,
         ));
     }
-    let waiting = Waiting { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline };
-    let context = Context { client_id: detached(&session.context.client_id), ..session.context };
-    Box::pin(finish(context, request.acks, answers, waiting))
+    (answers, Waiting { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline })
 }
 
 /// A slice of the request would keep all its records in memory until they are ordered.
@@ -240,7 +267,7 @@ async fn take(
         return Err(Refused::because(Refusal::TopicDenied, format!("{org} has no connector: it only witnesses")));
     }
     // A producer that wants no answer would not send the batch again.
-    if acks != 0 {
+    if acks != 0 && session.follows_leaders() {
         exchange.redirects.check(partition.replica.ledger, &context.listener, Traffic::Produce)?;
     }
     // Noted on arrival too, or a partition would look idle while this node is too slow to answer.

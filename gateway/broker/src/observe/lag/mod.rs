@@ -11,10 +11,12 @@
 mod position;
 mod tracker;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tracker::Tracker;
+use waybill_ledger::global::StoreError;
 use waybill_ledger::organisation::SharePosition;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::{Naming, events_topic};
@@ -120,6 +122,23 @@ pub fn of_group(ledgers: &Ledgers, ledger: LedgerId, position: &SharePosition) -
     }
     let backlog = position::of_group(&ledgers.consensus.replica(ledger)?.reader, position);
     Some(backlog.inspect_err(|error| tracing::error!(%ledger, %error, "the ledger cannot be read")).ok()?.records)
+}
+
+/// A group's backlogs as of now, and not of the last [`Snapshot`]. They have no history. Reads from the disk.
+pub fn measure_group(naming: &Naming, group: &str) -> Result<Vec<Arc<Backlog>>, StoreError> {
+    let (ledgers, mut backlogs) = (&naming.ledgers, BTreeMap::new());
+    for (ledger, position) in ledgers.organisation().positions(group).into_iter().filter(|(_, it)| it.next >= 0) {
+        let Some(replica) = ledgers.consensus.replica(ledger) else { continue };
+        let new = || Backlog::new(Reader::Group(group.to_owned()), ledger.topic);
+        let measured = position::of_group(&replica.reader, &position)?;
+        backlogs.entry(ledger.topic).or_insert_with(new).set_partition(ledger.partition, Some(measured));
+    }
+    let summed = backlogs.into_values().map(|mut backlog: Backlog| {
+        backlog.topic_name = naming.name_of(backlog.topic);
+        backlog.sum_up(ledgers.now_ms());
+        Arc::new(backlog)
+    });
+    Ok(summed.collect())
 }
 
 impl Lag {

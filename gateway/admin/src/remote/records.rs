@@ -1,0 +1,263 @@
+//! `waybill topic produce` and `consume`. Records travel as Kafka's batches, [packed](super::files::pack) behind the JSON.
+//!
+//! The node keeps nothing between requests, so a command can repeat one at any node. Producers are idempotent.
+
+use super::Question;
+use super::call::{Call, compact, refused};
+use super::files::{pack, unpack};
+use crate::reply::{Refused, Reply, typed};
+use crate::wire::Hex;
+use axum::http::StatusCode;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use waybill_broker::api::direct::records::{self, Outcomes, Readable, Writable, is_transient, why_unread};
+use waybill_broker::api::direct::{Located, Position};
+use waybill_broker::exchange::deliver::Isolation;
+use waybill_node::names::NamedTopic;
+use waybill_protocol::batch::Stamped;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_protocol::fetch::encode::FetchedPartition;
+use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
+use waybill_types::{Offset, TopicId};
+
+/// Enough for a [`Read`] of the largest topic.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// The most that one response has, besides a first batch that is larger.
+const RESPONSE_BYTES_MAX: i32 = 4 << 20;
+
+/// Prepares writing, and creates the topic if a producer would.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OpenToWrite {
+    /// Its name.
+    pub topic: String,
+}
+
+/// Finds where reading begins. The answer is none after a short wait if there is no such topic.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OpenToRead {
+    /// Its name.
+    pub topic: String,
+    /// Empty for all.
+    pub partitions: Vec<i32>,
+    /// In each of them.
+    pub from: Position,
+    /// Whether open and aborted transactions are left out.
+    pub is_read_committed: bool,
+}
+
+/// The topic that a name meant when it was opened. Requests fail once it means another.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Opened {
+    /// As the user gave it.
+    pub name: String,
+    id: Hex<TopicId>,
+}
+
+/// The answer to [`OpenToWrite`].
+#[derive(Serialize, Deserialize)]
+pub struct Writing {
+    /// For each [`Write`].
+    pub topic: Opened,
+    /// How many it has.
+    pub partition_count: usize,
+    /// For the batches, with epoch 0.
+    pub producer_id: i64,
+    /// `max.message.bytes`.
+    pub batch_bytes_limit: usize,
+}
+
+/// The answer to [`OpenToRead`].
+#[derive(Serialize, Deserialize)]
+pub struct Reading {
+    /// For each [`Read`].
+    pub topic: Opened,
+    /// Whether batches stay at their senders until they are fetched, and are signed for then.
+    pub is_lazy: bool,
+    /// In the order of their indices.
+    pub partitions: Vec<Located>,
+}
+
+/// Batches follow it. The answer is a [`Written`].
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Write {
+    /// Where they go.
+    pub topic: Opened,
+    /// The partition and the size of each. No partition has two.
+    pub batches: Vec<(i32, usize)>,
+}
+
+/// What has become of the batches.
+#[derive(Serialize, Deserialize)]
+pub struct Written {
+    /// The first offset of each, in the request's order.
+    pub offsets: Vec<Result<Offset, Obstacle>>,
+    /// How many the topic has now.
+    pub partition_count: usize,
+}
+
+/// Waits a moment if there are no records. The answer is a [`Fetched`].
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Read {
+    /// Where they come from.
+    pub topic: Opened,
+    /// Partitions, each with the next offset. The first ones are preferred.
+    pub offsets: Vec<(i32, Offset)>,
+    /// As in [`OpenToRead`].
+    pub is_read_committed: bool,
+    /// Whether to fetch no more than one batch.
+    pub is_one_batch: bool,
+}
+
+/// The batches follow it, without markers and those of aborted transactions that were not asked for.
+#[derive(Serialize, Deserialize)]
+pub struct Fetched {
+    /// In the request's order.
+    pub partitions: Vec<(i32, Result<Stretch, Obstacle>)>,
+    /// How many the topic has now.
+    pub partition_count: usize,
+}
+
+/// What was fetched of one partition.
+#[derive(Serialize, Deserialize)]
+pub struct Stretch {
+    /// The size of each batch. The first may begin before the offset that was asked for.
+    pub batches: Vec<usize>,
+    /// Where the next fetch begins.
+    pub next: Offset,
+}
+
+/// Why one partition was not written or read. The texts are for the user.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Obstacle {
+    /// Repeating the request may help. A batch may have been written.
+    Transient(String),
+    /// It will not.
+    Final(String),
+    /// The offset is before the start of the log, or after its end.
+    OutOfRange,
+}
+
+impl Question for OpenToWrite {
+    const PATH: &'static str = "/v1/records/open-to-write";
+    type Answer = Writing;
+}
+
+impl Question for OpenToRead {
+    const PATH: &'static str = "/v1/records/open-to-read";
+    type Answer = Option<Reading>;
+}
+
+impl Write {
+    /// Its route.
+    pub const PATH: &'static str = "/v1/records/write";
+}
+
+impl Read {
+    /// Its route.
+    pub const PATH: &'static str = "/v1/records/read";
+}
+
+impl Opened {
+    fn of(named: &NamedTopic) -> Self {
+        Opened { name: named.name.clone(), id: Hex(named.topic.id) }
+    }
+}
+
+pub(super) async fn open_to_write(call: Call, OpenToWrite { topic }: OpenToWrite) -> Result<Writing, Refused> {
+    let Writable { topic, producer_id, batch_bytes_limit } =
+        records::open_to_write(&call.broker, &call.session, &topic).await.map_err(refused)?;
+    Ok(Writing {
+        topic: Opened::of(&topic),
+        partition_count: topic.topic.partitions.len(),
+        producer_id,
+        batch_bytes_limit: (batch_bytes_limit as usize).min(REQUEST_BYTES_MAX),
+    })
+}
+
+pub(super) async fn write(mut call: Call) -> Reply {
+    let malformed = || Refused::bad_request("the request is not JSON followed by the batches that it lists");
+    let (Write { topic, batches }, mut rest) = unpack(&call.read(REQUEST_BYTES_MAX).await?).ok_or_else(malformed)?;
+    let batches =
+        batches.into_iter().map(|(index, bytes)| (bytes <= rest.len()).then(|| (index, rest.split_to(bytes))));
+    let batches = batches.collect::<Option<_>>().ok_or_else(malformed)?;
+    let written = records::write(&call.broker, &call.session, (&topic.name, topic.id.0), batches).await;
+    let Outcomes { partitions: offsets, partition_count } = written.map_err(refused)?;
+    let obstacle = |failure| match refused(failure) {
+        Refused(StatusCode::SERVICE_UNAVAILABLE, reason) => Obstacle::Transient(reason),
+        Refused(_, reason) => Obstacle::Final(reason),
+    };
+    compact(&Written { offsets: offsets.into_iter().map(|offset| offset.map_err(obstacle)).collect(), partition_count })
+}
+
+pub(super) async fn open_to_read(call: Call, asked: OpenToRead) -> Result<Option<Reading>, Refused> {
+    let (place, isolation) = ((&*asked.topic, &*asked.partitions), isolation(asked.is_read_committed));
+    let opened = records::open_to_read(&call.broker, &call.session, place, asked.from, isolation).await;
+    let explained = |Failure { refusal, reason }| {
+        let reason = reason.unwrap_or_else(|| format!("the records cannot be read: {}", why_unread(refusal)));
+        refused(Failure::new(refusal, reason))
+    };
+    Ok(opened.map_err(explained)?.map(|Readable { topic, partitions }| Reading {
+        topic: Opened::of(&topic),
+        is_lazy: topic.topic.is_lazy(),
+        partitions,
+    }))
+}
+
+pub(super) async fn read(mut call: Call) -> Reply {
+    let Read { topic, offsets, is_read_committed, is_one_batch } =
+        serde_json::from_slice(&call.read(READ_BYTES_MAX).await?).map_err(Refused::bad_request)?;
+    let isolation = isolation(is_read_committed);
+    let limits = (isolation, if is_one_batch { 1 } else { RESPONSE_BYTES_MAX });
+    let (node, topic) = ((&*call.broker, &call.connection.stop), (&*topic.name, topic.id.0));
+    let Outcomes { partitions: fetched, partition_count } =
+        records::read(node, &call.session, topic, &offsets, limits).await.map_err(refused)?;
+    // Otherwise a partition may be empty because the response is full.
+    let is_empty = fetched.iter().all(|partition| partition.batches.is_empty());
+    let mut contents = Vec::new();
+    let partitions = fetched.into_iter().zip(&offsets).map(|(mut fetched, (index, offset))| {
+        let end = if is_read_committed { fetched.ends.last_stable_offset } else { fetched.ends.high_watermark };
+        // Fetch keeps that from Kafka's clients, which wait without a word.
+        fetched.refusal = fetched.refusal.or((is_empty && *offset < end).then_some(Refusal::PayloadUnreachable));
+        (*index, stretch(fetched, *offset, is_read_committed, &mut contents))
+    });
+    let partitions = partitions.collect();
+    typed("application/octet-stream", pack(&Fetched { partitions, partition_count }, &contents))
+}
+
+/// Adds the bytes of the batches that are shown to `contents`.
+fn stretch(
+    FetchedPartition { refusal, mut batches, .. }: FetchedPartition,
+    offset: Offset,
+    is_read_committed: bool,
+    contents: &mut Vec<Bytes>,
+) -> Result<Stretch, Obstacle> {
+    match refusal {
+        None => {}
+        Some(Refusal::OffsetOutOfRange) => return Err(Obstacle::OutOfRange),
+        // The command has this partition from a node that may be further ahead.
+        Some(Refusal::UnknownTopicOrPartition) => {
+            return Err(Obstacle::Transient(why_unread(Refusal::GatewayBehind).into()));
+        }
+        Some(refusal) if is_transient(refusal) => return Err(Obstacle::Transient(why_unread(refusal).into())),
+        Some(refusal) => return Err(Obstacle::Final(why_unread(refusal).into())),
+    }
+    let last = batches.last().map(Stamped::header);
+    let next = last.map_or(offset, |last| last.base_offset + Offset::from(last.last_offset_delta) + 1);
+    batches.retain(|batch| {
+        batch.has_records() && !batch.header().is_control() && !(is_read_committed && batch.aborted_from.is_some())
+    });
+    let sizes = batches.iter().map(Stamped::size_bytes).collect();
+    for (header, records) in batches.into_iter().map(Stamped::into_parts) {
+        contents.extend([Bytes::copy_from_slice(&header), records]);
+    }
+    Ok(Stretch { batches: sizes, next })
+}
+
+fn isolation(is_read_committed: bool) -> Isolation {
+    if is_read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
+}

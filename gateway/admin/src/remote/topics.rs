@@ -1,0 +1,342 @@
+//! `waybill topic`, but for its [records](super::records). It shows what the web page shows, and its changes have the
+//! permissions of Kafka's requests.
+
+use super::Question;
+use super::call::{Call, refused};
+use crate::reply::Refused;
+use crate::topics::{self, Usage, Writability};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_broker::access::Session;
+use waybill_broker::api::direct::{AdminChange, apply};
+use waybill_broker::broker::Broker;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::names::NamedTopic;
+use waybill_node::policy::NewTopic;
+use waybill_node::policy::settings::{TOPIC_SETTINGS, default_of, known_setting, no_effect};
+use waybill_protocol::error::Refusal;
+use waybill_tasks::blocking;
+use waybill_types::Offset;
+use waybill_types::access::PartnerOperation;
+
+/// The topics that the user may describe, in the order of their names.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct List {}
+
+/// One topic. Needs `Describe` on it.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Describe {
+    /// Any of its names.
+    pub topic: String,
+}
+
+/// Needs `Create` on the topic or the cluster.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Create {
+    /// Its name.
+    pub topic: String,
+    /// None for the node's default.
+    pub partitions: Option<i32>,
+    /// Likewise.
+    pub replication_factor: Option<i16>,
+    /// Names and values.
+    pub settings: Vec<(String, String)>,
+    /// Whether a topic that exists is no error. It is left as it is.
+    pub may_exist: bool,
+}
+
+/// Changes some settings together. Needs `AlterConfigs` on the topic.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Configure {
+    /// Its name.
+    pub topic: String,
+    /// One without a value gets its default.
+    pub settings: Vec<(String, Option<String>)>,
+}
+
+/// Needs `Alter` on the topic.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AddPartitions {
+    /// Its name.
+    pub topic: String,
+    /// How many it has afterwards.
+    pub partitions: i32,
+}
+
+/// Needs `Delete` on the topic.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Delete {
+    /// Its name.
+    pub topic: String,
+    /// Without this, the answer only says what would be deleted.
+    pub is_applied: bool,
+}
+
+/// A topic in a list.
+#[derive(Serialize, Deserialize)]
+pub struct Summary {
+    /// Its name for the organisation's clients.
+    pub topic: String,
+    /// An organisation.
+    pub owner: String,
+    /// `records` or `files`.
+    pub content: String,
+    /// How many it has.
+    pub partition_count: usize,
+    /// Of the batches that are retained, wherever they are.
+    pub stored_bytes: u64,
+    /// The organisations besides the owner that may read it.
+    pub readers: Vec<String>,
+    /// Those that may write to it.
+    pub writers: Vec<String>,
+}
+
+/// All about a topic.
+#[derive(Serialize, Deserialize)]
+pub struct Description {
+    /// What a list has.
+    #[serde(flatten)]
+    pub summary: Summary,
+    /// In milliseconds since 1970.
+    pub created_ms: u64,
+    /// The setting, and who really sequences, in words.
+    pub ordering: String,
+    /// Why each of these readers and writers does not accept the topic.
+    pub unaccepted: BTreeMap<String, String>,
+    /// In the order of their indices.
+    pub partitions: Vec<Partition>,
+    /// None without the permission `DescribeConfigs`.
+    pub settings: Option<Vec<Setting>>,
+}
+
+/// One partition, as this node sees it.
+#[derive(Serialize, Deserialize)]
+pub struct Partition {
+    /// Its index.
+    pub partition: u32,
+    /// Whether we can write to it, in the page's words.
+    pub state: String,
+    /// Why not, if something has failed or is held.
+    pub obstacle: Option<String>,
+    /// The log start offset. None if the partition is not on this node.
+    pub first_offset: Option<Offset>,
+    /// The high watermark.
+    pub next_offset: Option<Offset>,
+    /// Of the batches that are retained.
+    pub stored_bytes: u64,
+    /// The organisations that have its replicas.
+    pub sequenced_by: BTreeSet<String>,
+}
+
+/// A setting that the topic was given, or a default that has an effect.
+#[derive(Serialize, Deserialize)]
+pub struct Setting {
+    /// Kafka's name, or one that begins with `waybill.`.
+    pub name: String,
+    /// The value in force.
+    pub value: String,
+    /// Whether the topic was not given one.
+    pub is_default: bool,
+    /// Why it has no effect, if it has none.
+    pub no_effect: Option<String>,
+}
+
+/// The outcome of [`Create`].
+#[derive(Serialize, Deserialize)]
+pub struct Created {
+    /// False if it existed.
+    pub is_new: bool,
+    /// How many partitions a new one has.
+    pub partition_count: Option<usize>,
+    /// The same as the answer to [`Configure`].
+    pub without_effect: BTreeMap<String, String>,
+}
+
+/// What [`Delete`] removes.
+#[derive(Serialize, Deserialize)]
+pub enum Deleted {
+    /// One of ours, with its records.
+    Topic(Summary),
+    /// Only our name for a topic of this partner, or for one that clients wait for.
+    Name(Option<String>),
+}
+
+impl Question for List {
+    const PATH: &'static str = "/v1/topics/list";
+    type Answer = Vec<Summary>;
+}
+
+impl Question for Describe {
+    const PATH: &'static str = "/v1/topics/describe";
+    type Answer = Description;
+}
+
+impl Question for Create {
+    const PATH: &'static str = "/v1/topics/create";
+    type Answer = Created;
+}
+
+impl Question for Configure {
+    const PATH: &'static str = "/v1/topics/configure";
+    /// Those of the settings that have no effect, each with the reason.
+    type Answer = BTreeMap<String, String>;
+}
+
+impl Question for AddPartitions {
+    const PATH: &'static str = "/v1/topics/add-partitions";
+    type Answer = ();
+}
+
+impl Question for Delete {
+    const PATH: &'static str = "/v1/topics/delete";
+    type Answer = Deleted;
+}
+
+pub(super) async fn list(Call { broker, session, .. }: Call, List {}: List) -> Result<Vec<Summary>, Refused> {
+    Ok(blocking(move || {
+        let mut topics = session.topics(AclOperation::Describe);
+        topics.sort_unstable_by(|left, right| left.name.cmp(&right.name));
+        topics.iter().filter(|named| named.has_ledgers()).map(|named| summary(&broker, named)).collect()
+    })
+    .await)
+}
+
+pub(super) async fn describe(
+    Call { broker, session, .. }: Call,
+    Describe { topic }: Describe,
+) -> Result<Description, Refused> {
+    let named = session.topic(&topic, AclOperation::Describe).map_err(refused)?;
+    if named.is_awaited() {
+        return Err(Refused::not_found(format!("there is no topic '{topic}' yet: a client has only asked for it")));
+    }
+    if named.is_events() {
+        return Err(Refused::conflict(format!("'{topic}' is the log of events, which can only be consumed")));
+    }
+    Ok(blocking(move || description(&broker, &session, &named)).await)
+}
+
+pub(super) async fn create(Call { broker, session, .. }: Call, asked: Create) -> Result<Created, Refused> {
+    let Create { topic, partitions, replication_factor, settings, may_exist } = asked;
+    let new = NewTopic {
+        partitions: partitions.unwrap_or(-1),
+        replication_factor: replication_factor.unwrap_or(-1),
+        settings: settings.clone(),
+        ..NewTopic::named(&topic)
+    };
+    match apply(&broker, &session, AdminChange::CreateTopic(new)).await {
+        Ok(()) => Ok(Created {
+            is_new: true,
+            partition_count: session.names().find(&topic).ok().map(|named| named.topic.partitions.len()),
+            without_effect: without_effect(&session, &topic, settings.into_iter().map(|(name, _)| name)),
+        }),
+        Err(error) if may_exist && error.refusal == Refusal::TopicExists => {
+            Ok(Created { is_new: false, partition_count: None, without_effect: BTreeMap::new() })
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub(super) async fn configure(
+    Call { broker, session, .. }: Call,
+    Configure { topic, settings }: Configure,
+) -> Result<BTreeMap<String, String>, Refused> {
+    // Kafka lets an unknown setting be deleted, and the command would report that as a change.
+    settings.iter().try_for_each(|(name, _)| known_setting(name).map(drop)).map_err(Refused::bad_request)?;
+    apply(&broker, &session, AdminChange::ConfigureTopic(topic.clone(), settings.clone())).await?;
+    Ok(without_effect(&session, &topic, settings.into_iter().map(|(name, _)| name)))
+}
+
+pub(super) async fn add_partitions(
+    Call { broker, session, .. }: Call,
+    AddPartitions { topic, partitions }: AddPartitions,
+) -> Result<(), Refused> {
+    Ok(apply(&broker, &session, AdminChange::AddPartitions(topic, partitions)).await?)
+}
+
+pub(super) async fn delete(
+    Call { broker, session, .. }: Call,
+    Delete { topic, is_applied }: Delete,
+) -> Result<Deleted, Refused> {
+    let named = session.topic(&topic, AclOperation::Delete).map_err(refused)?;
+    let deleted = if named.is_awaited() || named.is_bound() {
+        Deleted::Name(named.is_bound().then(|| named.topic.owner.to_string()))
+    } else {
+        let broker = broker.clone();
+        Deleted::Topic(blocking(move || summary(&broker, &named)).await)
+    };
+    if is_applied {
+        apply(&broker, &session, AdminChange::DeleteTopic(topic)).await?;
+    }
+    Ok(deleted)
+}
+
+/// Reads from the disk.
+fn summary(Broker { ledgers, .. }: &Broker, NamedTopic { name, topic, .. }: &NamedTopic) -> Summary {
+    let system = ledgers.system();
+    let partners =
+        |operation| topics::partners(&system, topic, operation, ledgers.now_ms()).map(ToString::to_string).collect();
+    Summary {
+        topic: name.clone(),
+        owner: topic.owner.to_string(),
+        content: if topic.has_files() { "files" } else { "records" }.into(),
+        partition_count: topic.partitions.len(),
+        stored_bytes: Usage::of(ledgers, topic.ledgers()).stored_bytes,
+        readers: partners(PartnerOperation::Read),
+        writers: partners(PartnerOperation::Write),
+    }
+}
+
+fn description(broker: &Broker, session: &Session, named: &NamedTopic) -> Description {
+    let (ledgers, topic) = (&broker.ledgers, &*named.topic);
+    let (system, in_sync) = (ledgers.system(), broker.health.in_sync());
+    let partitions = topic.ledgers().map(|ledger| {
+        let state = Writability::of(broker, topic, ledger, &in_sync);
+        let replica = ledgers.consensus.replica(ledger);
+        let orderers = replica.iter().flat_map(|replica| replica.membership().members.clone());
+        Partition {
+            partition: ledger.partition,
+            state: state.name().into(),
+            obstacle: state.obstacle().map(Into::into),
+            first_offset: replica.as_ref().map(|replica| replica.reader.log_start_offset()),
+            next_offset: replica.as_ref().map(|replica| replica.reader.high_watermark()),
+            stored_bytes: Usage::of(ledgers, [ledger]).stored_bytes,
+            sequenced_by: orderers.map(|member| member.org.to_string()).collect(),
+        }
+    });
+    let granted = [PartnerOperation::Read, PartnerOperation::Write]
+        .into_iter()
+        .flat_map(|operation| topics::partners(&system, topic, operation, ledgers.now_ms()));
+    let unaccepted = granted.filter_map(|org| Some((org.to_string(), system.why_unaccepted(topic, org)?.to_string())));
+    Description {
+        summary: summary(broker, named),
+        created_ms: topic.created_ms,
+        ordering: topics::ordering(ledgers, topic),
+        unaccepted: unaccepted.collect(),
+        partitions: partitions.collect(),
+        settings: session.may_use(named, AclOperation::DescribeConfigs).then(|| settings(&topic.policy.settings)),
+    }
+}
+
+fn settings(given: &[(String, String)]) -> Vec<Setting> {
+    let shown = TOPIC_SETTINGS.iter().filter_map(|setting| {
+        let own = given.iter().find(|(name, _)| name == setting.name).map(|(_, value)| &**value);
+        (own.is_some() || setting.obeyed && !setting.is_internal()).then(|| Setting {
+            name: setting.name.into(),
+            value: own.unwrap_or(default_of(given, setting)).into(),
+            is_default: own.is_none(),
+            no_effect: no_effect(given, setting.name).map(Into::into),
+        })
+    });
+    shown.collect()
+}
+
+fn without_effect(session: &Session, topic: &str, names: impl Iterator<Item = String>) -> BTreeMap<String, String> {
+    let Ok(named) = session.names().find(topic) else { return BTreeMap::new() };
+    names.filter_map(|name| no_effect(&named.topic.policy.settings, &name).map(|why| (name, why.into()))).collect()
+}

@@ -1,0 +1,129 @@
+//! What the web page and `waybill topic` say about a topic. All of it comes from this node's ledgers.
+
+use std::collections::BTreeSet;
+use waybill_broker::broker::Broker;
+use waybill_ledger::state_machine::{Ordering, SystemState, Topic};
+use waybill_node::health::InSync;
+use waybill_node::ledgers::Ledgers;
+use waybill_types::access::PartnerOperation;
+use waybill_types::{LedgerId, OrgId};
+
+/// Throughput is the mean over this many seconds.
+pub const RECENT_SECONDS: u64 = 60;
+
+/// From the ledgers, so it covers all writers, and is the same at every node.
+#[derive(Default)]
+pub struct Usage {
+    /// Of the batches that are retained, wherever they are.
+    pub stored_bytes: u64,
+    /// Within [`RECENT_SECONDS`].
+    pub recent_bytes: u64,
+    /// Likewise.
+    pub recent_records: u64,
+}
+
+/// What a producer of our organisation with `acks=all` would meet at this node.
+#[derive(PartialEq, Eq)]
+pub enum Writability {
+    /// Its batches are taken.
+    Writable,
+    /// The owner does not let us write.
+    ReadOnly,
+    /// The node has no replica of the partition.
+    NotHere,
+    /// With the reason.
+    Blocked(String),
+}
+
+impl Usage {
+    /// The sum over these partitions.
+    pub fn of(node: &Ledgers, ledgers: impl IntoIterator<Item = LedgerId>) -> Self {
+        let (mut sum, since_ms) = (Usage::default(), node.now_ms().saturating_sub(RECENT_SECONDS * 1000));
+        for replica in ledgers.into_iter().filter_map(|ledger| node.consensus.replica(ledger)) {
+            match replica.reader.log_bytes().and_then(|stored| Ok((stored, replica.reader.sent_since(since_ms)?))) {
+                Ok((stored, (records, bytes))) => {
+                    sum.stored_bytes += stored;
+                    sum.recent_records += records;
+                    sum.recent_bytes += bytes;
+                }
+                Err(error) => {
+                    tracing::error!(ledger = %replica.ledger, %error, "the size of a partition cannot be read")
+                }
+            }
+        }
+        sum
+    }
+}
+
+impl Writability {
+    /// Of one of a topic's partitions.
+    pub fn of(broker: &Broker, topic: &Topic, ledger: LedgerId, in_sync: &InSync) -> Self {
+        let Broker { ledgers, reconciler, .. } = broker;
+        let Some(replica) = ledgers.consensus.replica(ledger) else { return Writability::NotHere };
+        Writability::Blocked(if replica.progress().borrow().halted {
+            "this node's replica has halted".to_owned()
+        } else if let Some(stall) = in_sync.stall(&replica) {
+            format!("waits for {}", stall.waits_for)
+        } else if !topic.allows(&ledgers.org, PartnerOperation::Write, ledgers.now_ms()) {
+            return Writability::ReadOnly;
+        } else if topic.is_held(&ledgers.org, PartnerOperation::Write) {
+            format!("{} has put our writes on hold", topic.owner)
+        } else if reconciler.as_ref().is_some_and(|it| it.lacks_copies(&topic.policy.settings)) {
+            "too few of our nodes are up for acks=all".to_owned()
+        } else {
+            return Writability::Writable;
+        })
+    }
+
+    /// In a few words.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Writability::Writable => "writable",
+            Writability::ReadOnly => "read-only for us",
+            Writability::NotHere => "not on this node",
+            Writability::Blocked(_) => "cannot be written",
+        }
+    }
+
+    /// Why it is blocked, if it is.
+    pub fn obstacle(&self) -> Option<&str> {
+        if let Writability::Blocked(why) = self { Some(why) } else { None }
+    }
+}
+
+/// The organisations besides the owner that are granted this now.
+pub fn partners<'a>(
+    system: &'a SystemState,
+    topic: &'a Topic,
+    operation: PartnerOperation,
+    now_ms: u64,
+) -> impl Iterator<Item = &'a OrgId> {
+    system.roster().organisations().filter(move |org| **org != topic.owner && topic.grants(org, operation, now_ms))
+}
+
+/// The setting, and who really sequences.
+pub fn ordering(ledgers: &Ledgers, topic: &Topic) -> String {
+    let (global, system) = (ledgers.consensus.global(), ledgers.system());
+    let replicas: Vec<_> = topic.ledgers().filter_map(|ledger| global.membership_of(ledger)).collect();
+    let alone = replicas.iter().filter(|replicas| replicas.is_of_one_organisation()).count();
+    let setting = Ordering::of(&topic.policy.settings).unwrap_or_default();
+    match replicas.first().and_then(|replicas| replicas.members.first()) {
+        None => setting.to_string(),
+        Some(_) if alone == 0 => {
+            let agreed = topic.parties().filter(|org| system.has_consented(topic.id, org));
+            let agreed: BTreeSet<_> =
+                agreed.map(|org| format!("; {org} has agreed that its owner may do so alone")).collect();
+            format!("{setting}: several organisations sequence it{}", String::from_iter(agreed))
+        }
+        Some(_) if alone < replicas.len() => {
+            format!("{setting}: one organisation alone sequences {alone} of its partitions")
+        }
+        Some(member) if topic.is_at_home() => {
+            format!("{setting}: {} sequences it, and nobody else knows of it", member.org)
+        }
+        Some(member) if setting != Ordering::Owner && system.orderers(topic).nth(3).is_none() => {
+            format!("{setting}: {} sequences it alone, since fewer than four organisations can sequence it", member.org)
+        }
+        Some(member) => format!("{setting}: {} sequences it alone", member.org),
+    }
+}

@@ -1,0 +1,228 @@
+//! What a producer and a consumer do, for commands. Each step runs the code of Kafka's requests, with their permissions, names,
+//! quotas and lines in the audit log. Any node of the organisation serves any partition.
+
+use super::positions::{Located, Position, locate};
+use crate::access::{Authorised, Session};
+use crate::api::{fetch, metadata, produce};
+use crate::broker::Broker;
+use crate::exchange::deliver::Isolation;
+use crate::observe::detector::Signal;
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{FetchRequest, ProduceRequest, TopicName};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_ledger::organisation::{AclOperation, QuotaKey};
+use waybill_node::names::NamedTopic;
+use waybill_protocol::error::codes::Retriability;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_protocol::fetch::encode::FetchedPartition;
+use waybill_tasks::{BoxFuture, Tasks};
+use waybill_types::{Offset, TopicId};
+
+/// The versions whose behaviour commands get: the last with topics' names. Both know zstd.
+const PRODUCE_VERSION: i16 = 12;
+const FETCH_VERSION: i16 = 12;
+/// The Java producer's `request.timeout.ms`.
+const PRODUCE_TIMEOUT_MS: i32 = 30_000;
+/// The Java consumer's `max.partition.fetch.bytes`.
+const PARTITION_BYTES_MAX: i32 = 1 << 20;
+/// How long a reader waits for a topic or for records before it is told that there are none.
+const WAIT: Duration = Duration::from_secs(1);
+/// A topic that has just been created or granted takes a moment to start. For so long, that is no failure.
+const START_WITHIN: Duration = Duration::from_secs(5);
+const START_POLL: Duration = Duration::from_millis(50);
+
+/// A topic to which the session may write, and a new idempotent producer.
+pub struct Writable {
+    /// It exists now.
+    pub topic: Authorised<NamedTopic>,
+    /// Its epoch is 0.
+    pub producer_id: i64,
+    /// `max.message.bytes`.
+    pub batch_bytes_limit: u32,
+}
+
+/// A topic that the session may read.
+pub struct Readable {
+    /// It exists now.
+    pub topic: Authorised<NamedTopic>,
+    /// Where the consumer begins.
+    pub partitions: Vec<Located>,
+}
+
+/// What the partitions of one request have answered.
+pub struct Outcomes<T> {
+    /// In the request's order.
+    pub partitions: Vec<T>,
+    /// How many the topic has now.
+    pub partition_count: usize,
+}
+
+/// Whether the same request may succeed later.
+pub fn is_transient(refusal: Refusal) -> bool {
+    refusal.retriability() == Retriability::Retriable
+}
+
+/// Why records cannot be read, for a refusal that has no reason of its own.
+pub fn why_unread(refusal: Refusal) -> &'static str {
+    match refusal {
+        Refusal::UnknownTopicOrPartition => "there is no such partition",
+        Refusal::PayloadUnreachable => "their sender does not serve them now. It may be offline",
+        Refusal::PartnerHeld => "the topic's owner has put our pulls on hold",
+        Refusal::TopicDenied => "the topic's owner or its contract denies it",
+        Refusal::GatewayBehind | Refusal::NotLeader => "this node is still catching up. Try again",
+        _ => "a batch or its key cannot be read. The node's log says why",
+    }
+}
+
+/// What a producer does before its first batch. A topic that does not exist is created, if the node and the ACLs allow that.
+pub fn open_to_write<'a>(
+    broker: &'a Broker,
+    session: &'a Session,
+    name: &'a str,
+) -> BoxFuture<'a, Result<Writable, Failure>> {
+    let topics = &broker.topics;
+    let open = move || async move {
+        let found = metadata::named(session, topics, name, topics.settings.auto_create_topics).await;
+        // Metadata has no reason for an unknown name, and the next step has.
+        if let Err(failure) = found
+            && (failure.refusal, &failure.reason) != (Refusal::UnknownTopicOrPartition, &None)
+        {
+            return Err(failure);
+        }
+        let topic = produce::writable(session, topics, name, uuid::Uuid::nil()).await?;
+        let batch_bytes_limit = broker.exchange.partition(&topic, 0)?.config()?.batch_bytes_limit;
+        session.may_be_idempotent()?;
+        Ok(Writable { topic, producer_id: broker.producer_ids.next().await?, batch_bytes_limit })
+    };
+    Box::pin(once_started(open))
+}
+
+/// Writes at most one batch to each partition with `acks=all`, and returns their first offsets.
+pub fn write<'a>(
+    broker: &'a Broker,
+    session: &'a Session,
+    (name, id): (&'a str, TopicId),
+    batches: Vec<(i32, Bytes)>,
+) -> BoxFuture<'a, Result<Outcomes<Result<Offset, Failure>>, Failure>> {
+    Box::pin(async move {
+        let session = &as_request(session, PRODUCE_VERSION);
+        let bytes = batches.iter().map(|(_, batch)| batch.len()).sum();
+        let throttle_time = broker.quotas.charge(&session.context, QuotaKey::ProducerByteRate, bytes);
+        let named = same_topic(broker, session, (name, id), AclOperation::Write)?;
+        let partitions = batches
+            .into_iter()
+            .map(|(index, batch)| PartitionProduceData::default().with_index(index).with_records(Some(batch)));
+        let topic = TopicProduceData::default().with_name(topic_name(name)).with_partition_data(partitions.collect());
+        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(PRODUCE_TIMEOUT_MS);
+        let (request, paths) = (request.with_topic_data(vec![topic]), (&*broker.exchange, &*broker.schemas));
+        let offsets = produce::offsets(session, &broker.topics, paths, &broker.txns, request).await;
+        sleep(throttle_time).await;
+        Ok(Outcomes { partitions: offsets, partition_count: named.topic.partitions.len() })
+    })
+}
+
+/// What a consumer does before its first fetch, in these partitions or in all. `None` if there is no such topic yet: as with
+/// `allow.auto.create.topics=false`, asking leaves no empty one behind.
+pub fn open_to_read<'a>(
+    broker: &'a Broker,
+    session: &'a Session,
+    (name, only): (&'a str, &'a [i32]),
+    position: Position,
+    isolation: Isolation,
+) -> BoxFuture<'a, Result<Option<Readable>, Failure>> {
+    let open = move || async move {
+        let found = metadata::named(session, &broker.topics, name, false).await;
+        let found = found.map(drop).or_else(|failure| is_unknown(&failure).then_some(()).ok_or(failure));
+        let topic = match found.and_then(|()| session.topic(name, AclOperation::Read)) {
+            Ok(topic) if !topic.is_awaited() => topic,
+            Err(failure) if !is_unknown(&failure) => return Err(failure),
+            _ => {
+                let arrived = || session.names().find(name).ok().filter(|topic| !topic.is_awaited()).map(drop);
+                // The consumer asks again either way.
+                let _ = broker.ledgers.wait_for(Instant::now() + WAIT, arrived).await;
+                return Ok(None);
+            }
+        };
+        let partitions = locate(broker, session, (&topic, only), position, isolation).await?;
+        Ok(Some(Readable { topic, partitions }))
+    };
+    Box::pin(once_started(open))
+}
+
+/// Fetches from these partitions and offsets, and waits a moment if they have nothing. The first batch may exceed `bytes_max`.
+pub fn read<'a>(
+    (broker, stop): (&'a Broker, &'a Tasks),
+    session: &'a Session,
+    (name, id): (&'a str, TopicId),
+    offsets: &'a [(i32, Offset)],
+    (isolation, bytes_max): (Isolation, i32),
+) -> BoxFuture<'a, Result<Outcomes<FetchedPartition>, Failure>> {
+    Box::pin(async move {
+        let session = &as_request(session, FETCH_VERSION);
+        same_topic(broker, session, (name, id), AclOperation::Read)?;
+        let partitions = offsets.iter().map(|&(index, offset)| {
+            let partition = FetchPartition::default().with_partition(index).with_fetch_offset(offset);
+            partition.with_partition_max_bytes(PARTITION_BYTES_MAX)
+        });
+        let request = FetchRequest::default()
+            .with_topics(vec![FetchTopic::default().with_topic(topic_name(name)).with_partitions(partitions.collect())])
+            .with_isolation_level((isolation == Isolation::ReadCommitted).into())
+            .with_min_bytes(1)
+            .with_max_bytes(bytes_max)
+            .with_max_wait_ms(WAIT.as_millis() as i32);
+        let (topics, throttle_time) =
+            fetch::gather(session, &broker.events, &broker.exchange, &broker.quotas, request, stop).await;
+        // The name may have changed its meaning during the wait.
+        let named = same_topic(broker, session, (name, id), AclOperation::Read)?;
+        sleep(throttle_time).await;
+        let partitions = topics.into_iter().flat_map(|topic| topic.partitions).collect();
+        Ok(Outcomes { partitions, partition_count: named.topic.partitions.len() })
+    })
+}
+
+/// Offsets and sequence numbers belong to one topic, so a command must not go on with another of the same name.
+fn same_topic(
+    broker: &Broker,
+    session: &Session,
+    (name, id): (&str, TopicId),
+    operation: AclOperation,
+) -> Result<Authorised<NamedTopic>, Failure> {
+    let gone = |what| Err(Failure::new(Refusal::UnknownTopicId, format!("topic '{name}' {what}")));
+    match session.topic(name, operation) {
+        Ok(named) if named.topic.id == id => Ok(named),
+        Err(failure) if !is_unknown(&failure) => Err(failure),
+        _ if broker.ledgers.system().is_deleted(id) => gone("has been deleted"),
+        Ok(named) if !named.is_awaited() => gone("is now another topic than when the command began"),
+        // The command may come from a node that is further ahead.
+        _ => Err(Failure::new(Refusal::GatewayBehind, format!("this node does not know topic '{name}' now"))),
+    }
+}
+
+async fn once_started<T, F: Future<Output = Result<T, Failure>>>(attempt: impl Fn() -> F) -> Result<T, Failure> {
+    let deadline = Instant::now() + START_WITHIN;
+    loop {
+        match attempt().await {
+            Err(failure) if is_transient(failure.refusal) && Instant::now() < deadline => sleep(START_POLL).await,
+            done => return done,
+        }
+    }
+}
+
+/// The session of one Produce or Fetch request, which the detector counts.
+fn as_request(session: &Session, version: i16) -> Session {
+    session.count(None, Signal::Requests, 1);
+    let mut session = session.clone();
+    session.context.version = version;
+    session
+}
+
+fn is_unknown(failure: &Failure) -> bool {
+    failure.refusal == Refusal::UnknownTopicOrPartition
+}
+
+fn topic_name(name: &str) -> TopicName {
+    TopicName(name.to_owned().into())
+}
