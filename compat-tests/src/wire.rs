@@ -208,12 +208,18 @@ pub fn set_read_acl(broker: &str, principal: &str, topic: &str, allowed: bool) {
     set_acl(broker, principal, (ACL_TOPIC, topic), 3, allowed);
 }
 
+/// Lets a principal read as a member of a group.
+pub fn allow_reading_in_group(broker: &str, principal: &str, group: &str) {
+    set_acl(broker, principal, (ACL_GROUP, group), 3, true);
+}
+
 /// Lets a principal describe the cluster. As the cluster's first ACL, it shuts out everybody else but super users.
 pub fn allow_describing_the_cluster(broker: &str, principal: &str) {
     set_acl(broker, principal, (ACL_CLUSTER, "kafka-cluster"), 8, true);
 }
 
 const ACL_TOPIC: u8 = 2;
+const ACL_GROUP: u8 = 3;
 const ACL_CLUSTER: u8 = 4;
 
 /// Why a broker refuses to let a principal read a topic. The test fails if it does not.

@@ -14,5 +14,6 @@ mod rdkafka;
 mod receipts;
 mod retention;
 mod sender_header;
+mod topic_commands;
 mod web;
 mod wire;

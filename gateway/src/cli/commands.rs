@@ -3,8 +3,8 @@
 use super::node::{Kind, NodeCommand};
 use super::{
     CliError, Output, access, alerts, apply, approve, audit, backup, config, contract, delivery, dev, feed, file, find,
-    fork, help, hold, init, install, invite, keys, manual, network, node, org, partner, password, payload, receipt,
-    recover, s3, secure, statement, status,
+    fork, group, help, hold, init, install, invite, keys, manual, network, node, org, partner, password, payload,
+    receipt, recover, s3, secure, statement, status, topic,
 };
 use clap::Parser;
 
@@ -68,6 +68,10 @@ pub(super) enum Command {
     /// Files suit roots that stay offline. Otherwise `init`, `invite`, `join`, `role` and `remove` are shorter.
     #[command(subcommand)]
     Network(network::NetworkCommand),
+    /// Create and manage topics; produce and consume records.
+    Topic(topic::Arguments),
+    /// Show the lag of consumer groups and share groups; reset them.
+    Group(group::Arguments),
     /// Send, fetch, list and remove files of any size.
     File(file::FileArguments),
     /// Manage the access keys of the S3 endpoint.
@@ -171,6 +175,8 @@ impl Command {
             Command::Recover(arguments) => recover::run(arguments, out),
             Command::Keys(command) => keys::run(command, out),
             Command::Alerts(arguments) => alerts::run(arguments, out),
+            Command::Topic(arguments) => topic::run(arguments, out),
+            Command::Group(arguments) => group::run(arguments, out),
             Command::File(arguments) => file::run(arguments, out),
             Command::Find(arguments) => find::run(&arguments, out),
             Command::Password(arguments) => password::run(arguments, out),

@@ -26,6 +26,7 @@ mod card;
 mod client;
 mod commands;
 mod config;
+mod confirm;
 mod contract;
 #[cfg(test)]
 mod conventions;
@@ -37,6 +38,7 @@ mod feed;
 mod file;
 mod find;
 mod fork;
+mod group;
 mod help;
 mod hold;
 mod init;
@@ -63,7 +65,9 @@ mod s3;
 mod secure;
 mod statement;
 mod status;
+mod table;
 mod take_over;
+mod topic;
 mod words;
 
 pub use client::request;

@@ -168,7 +168,7 @@ fn safety(status: &Status, flags: &str) -> Vec<String> {
         .collect()
 }
 
-fn age(seconds: u64) -> String {
+pub(super) fn age(seconds: u64) -> String {
     match seconds / 60 {
         minutes @ ..120 => count(minutes, "minute"),
         minutes @ ..2880 => format!("{} hours", minutes / 60),

@@ -389,8 +389,8 @@ impl Dev {
             "\nIn this network acme and globex may read each other's topics. Elsewhere nothing is readable across\n\
              organisations unless its owner says so.\n\n\
              Three things to try, in another terminal:\n\n  \
-             echo hello | kcat -b {acme} -P -t orders\n  \
-             kcat -b {globex} -C -t orders -o beginning -e\n  \
+             echo hello | waybill topic produce orders --bootstrap-server {acme}\n  \
+             waybill topic consume orders --bootstrap-server {globex} --count 1\n  \
              kcat -b {globex} -G audit orders\n\n\
              Data in {dir}, genesis in {genesis}. Ctrl-C stops the network.\n",
             acme = at("acme"),

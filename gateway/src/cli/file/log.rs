@@ -1,9 +1,9 @@
 //! `waybill file log` and `rewrite`.
 
 use super::names::remark_on_unknown;
-use super::table::Table;
 use crate::cli::output::{remark, unwritten, word};
 use crate::cli::remote::Remote;
+use crate::cli::table::Table;
 use crate::cli::{CliError, Output};
 use serde_json::json;
 use std::collections::BTreeSet;

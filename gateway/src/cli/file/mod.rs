@@ -11,7 +11,6 @@ mod partial;
 mod pipe;
 mod progress;
 mod send;
-mod table;
 mod triggers;
 mod upload;
 

@@ -2,9 +2,9 @@
 
 use super::files;
 use super::progress::Progress;
-use super::table::Table;
 use crate::cli::output::{remark, unwritten};
 use crate::cli::remote::Remote;
+use crate::cli::table::Table;
 use crate::cli::{CliError, Output};
 use serde_json::json;
 use std::io;

@@ -46,11 +46,28 @@ pub(in crate::cli) const JOBS: &[Job] = &[
         title: "Exchange records and files",
         commands: &[
             first(
+                "topic",
+                &[
+                    "waybill topic create orders --partitions 6",
+                    "echo 'one book' | waybill topic produce orders",
+                    "waybill topic consume acme.orders --until-end",
+                    "waybill topic list",
+                ],
+            ),
+            first(
                 "file",
                 &[
                     "waybill file send documents invoice.pdf --wait",
                     "waybill file ls documents",
                     "waybill file get documents invoice.pdf -o .",
+                ],
+            ),
+            other(
+                "group",
+                &[
+                    "waybill group list",
+                    "waybill group describe billing",
+                    "waybill group reset billing --topic orders --to earliest",
                 ],
             ),
             other(

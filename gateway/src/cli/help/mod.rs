@@ -91,7 +91,12 @@ mod tests {
         for Entry { name, examples, .. } in entries() {
             assert!(examples.iter().any(|example| words(example)[1] == *name), "{name} has no example");
         }
-        for example in entries().flat_map(|entry| entry.examples).chain(FIRST_EXAMPLES) {
+        let tree = Cli::command();
+        let subcommands = tree.get_subcommands().flat_map(Command::get_subcommands);
+        let helps = Vec::from_iter(subcommands.filter_map(Command::get_after_help).map(ToString::to_string));
+        let nested =
+            helps.iter().filter_map(|help| help.strip_prefix("Examples:\n")).flat_map(str::lines).map(str::trim);
+        for example in entries().flat_map(|entry| entry.examples).chain(FIRST_EXAMPLES).copied().chain(nested) {
             let parsed = crate::cli::parse(words(example).into_iter().map(Into::into).collect());
             assert!(parsed.is_ok(), "{example}: {}", parsed.unwrap_err());
         }

@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use waybill_admin::remote::Question;
+use waybill_node::listener::Address;
 use waybill_protocol::text::plain;
 use waybill_tasks::{Backoff, Tasks};
 use waybill_transport::http::client;
@@ -58,7 +59,9 @@ pub(super) struct Remote {
     /// How long [`Remote::retrying`] goes on without progress.
     pub patience: Duration,
     config: Arc<Config>,
-    /// Which of the servers is tried first.
+    /// At least one.
+    servers: Arc<[Address]>,
+    /// Which of them is tried first.
     server: usize,
     link: Option<Link>,
     failing_since: Option<Instant>,
@@ -96,12 +99,25 @@ impl LoginArguments {
 
 impl Remote {
     fn new(config: Config) -> Self {
-        Remote { patience: Duration::ZERO, config: Arc::new(config), server: 0, link: None, failing_since: None }
+        let servers = config.servers.as_slice().into();
+        Remote {
+            patience: Duration::ZERO,
+            config: Arc::new(config),
+            servers,
+            server: 0,
+            link: None,
+            failing_since: None,
+        }
     }
 
     /// The same login, for a further connection.
     pub fn another(&self) -> Remote {
-        Remote { config: self.config.clone(), link: None, failing_since: None, ..*self }
+        Remote { config: self.config.clone(), servers: self.servers.clone(), link: None, failing_since: None, ..*self }
+    }
+
+    /// The same login, at another node that ours has named.
+    pub fn at(&self, server: Address) -> Remote {
+        Remote { servers: [server].into(), server: 0, ..self.another() }
     }
 
     /// Asks once.
@@ -155,7 +171,7 @@ impl Remote {
 
     /// The server that is asked first.
     pub fn server(&self) -> String {
-        self.config.servers[self.server].to_string()
+        self.servers[self.server].to_string()
     }
 
     /// The next bytes of a response.
@@ -180,7 +196,7 @@ impl Remote {
                         complain(&format!("{reason}; trying again for {} s", self.patience.as_secs()));
                         self.failing_since = Some(Instant::now());
                     }
-                    (self.link, self.server) = (None, (self.server + 1) % self.config.servers.len());
+                    (self.link, self.server) = (None, (self.server + 1) % self.servers.len());
                     tokio::time::sleep(backoff.pause()).await;
                 }
                 done => return done,
@@ -200,8 +216,8 @@ impl Remote {
 
     async fn dial(&mut self) -> Result<Link, RemoteError> {
         let mut reasons = Vec::new();
-        for _ in &self.config.servers {
-            let server = &self.config.servers[self.server];
+        for _ in 0..self.servers.len() {
+            let server = &self.servers[self.server];
             match login::connect(&self.config, server).await {
                 Ok(socket) => {
                     let (sender, connection) = self.watched(client::over(socket)).await?;
@@ -212,13 +228,13 @@ impl Remote {
                 Err(RemoteError::Unavailable(reason)) => reasons.push(format!("{server} {reason}")),
                 Err(RemoteError::Refused(reason)) => return Err(RemoteError::Refused(format!("{server} {reason}"))),
             }
-            self.server = (self.server + 1) % self.config.servers.len();
+            self.server = (self.server + 1) % self.servers.len();
         }
         Err(RemoteError::Unavailable(reasons.join("; ")))
     }
 
     async fn watched<T>(&self, step: impl Future<Output = hyper::Result<T>>) -> Result<T, RemoteError> {
-        let server = &self.config.servers[self.server];
+        let server = &self.servers[self.server];
         let silence = async {
             loop {
                 tokio::time::sleep(PROBE_EVERY).await;

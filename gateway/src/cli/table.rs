@@ -1,6 +1,6 @@
 //! Prints a list page by page, as columns or as lines of JSON.
 
-use crate::cli::Output;
+use super::Output;
 use serde::Serialize;
 use std::io::{self, BufWriter, Write};
 use waybill_protocol::text::plain;
@@ -48,4 +48,9 @@ impl<const N: usize> Table<N> {
         }
         out.flush()
     }
+}
+
+/// A cell that may have nothing to show.
+pub(super) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or("-".into(), |value| value.to_string())
 }

@@ -1,0 +1,337 @@
+//! `topic produce`. It is an idempotent producer with one request under way, which it repeats unchanged until the partitions
+//! have answered. They take each batch once, so nothing is lost, repeated or reordered.
+
+use super::input::{Input, InputError, find};
+use super::partitioner::partition_of;
+use super::{name_and_value, unescaped};
+use crate::cli::output::remark;
+use crate::cli::remote::{Remote, RemoteError, from_json, malformed};
+use crate::cli::{CliError, Output};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{IsTerminal, stdin};
+use std::os::unix::ffi::OsStrExt;
+use std::time::{Duration, Instant, SystemTime};
+use waybill_admin::plural::count;
+use waybill_admin::remote::files::pack;
+use waybill_admin::remote::records::{Obstacle, OpenToWrite, Write, Writing, Written};
+use waybill_admin::remote::search::Data;
+use waybill_protocol::batch::build::Builder;
+use waybill_protocol::text::{grouped, plain};
+use waybill_types::Offset;
+
+/// A request is sent once it has about this much, or no more input is at hand.
+const REQUEST_BYTES: usize = 1 << 20;
+/// The most that a batch's header and its seal take of `max.message.bytes`.
+const BATCH_OVERHEAD_BYTES: usize = 256;
+/// The most that the lengths and deltas of a record take, and those of each header.
+const RECORD_OVERHEAD_BYTES: usize = 36;
+const HEADER_OVERHEAD_BYTES: usize = 10;
+/// A partition that is starting or moving refuses batches for a moment. For so long, that is not worth a message.
+const QUIET_FOR: Duration = Duration::from_secs(3);
+const QUIET_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("keys").args(["key", "key_hex", "key_separator"]))]
+pub(super) struct Arguments {
+    /// One of your topics, or a partner's by its full name, such as acme.orders.
+    topic: String,
+    /// The key of every record.
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    key: Option<OsString>,
+    /// The same for a binary key, in hexadecimal.
+    #[arg(long, value_name = "HEX", value_parser = Data::from_hex)]
+    key_hex: Option<Data>,
+    /// Each line is a key, this text, and a value. It can have escapes such as \t, \0 and \x1f.
+    #[arg(long, value_name = "TEXT", value_parser = not_empty, allow_hyphen_values = true)]
+    key_separator: Option<Bytes>,
+    /// A header of every record. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
+    header: Vec<(String, String)>,
+    /// Send everything to this partition, whatever the keys.
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// What ends a record in the input. It can have the same escapes.
+    #[arg(long, value_name = "TEXT", default_value = r"\n", value_parser = not_empty, allow_hyphen_values = true)]
+    delimiter: Bytes,
+    /// Send all of the input as one record, byte for byte.
+    #[arg(long, conflicts_with_all = ["delimiter", "key_separator"])]
+    whole: bool,
+    /// Send an empty value as null, which deletes its key from a compacted topic.
+    #[arg(long)]
+    tombstones: bool,
+    /// How long to keep trying after the connection to the node is lost, or while it cannot take the records.
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    retry_for: u64,
+}
+
+struct Producer<'a> {
+    arguments: &'a Arguments,
+    headers: Vec<(&'a str, String)>,
+    writing: Writing,
+    /// The batches of the next request, by partition.
+    gathered: BTreeMap<i32, Gathered>,
+    gathered_bytes: usize,
+    /// Chooses the partition of records without a key.
+    turn: usize,
+    /// How many records have been taken from the input.
+    taken: u64,
+    /// So many from the start of the input are all written.
+    settled: u64,
+    written: BTreeMap<i32, Tally>,
+}
+
+struct Gathered {
+    builder: Builder,
+    records: u64,
+    bytes: usize,
+}
+
+/// A batch that is not acknowledged yet.
+struct Pending {
+    partition: i32,
+    records: u64,
+    bytes: Bytes,
+    /// Whether an attempt has ended without a verdict.
+    may_be_written: bool,
+}
+
+/// What one partition has acknowledged. Other producers' records can lie between the two offsets.
+#[derive(Serialize)]
+struct Tally {
+    partition: i32,
+    records: u64,
+    first_offset: Offset,
+    last_offset: Offset,
+}
+
+pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output) -> Result<(), CliError> {
+    remote.patience = Duration::from_secs(arguments.retry_for);
+    if stdin().is_terminal() {
+        remark("Type the records. Ctrl-D ends the input.");
+    }
+    let mut input = Input::stdin((!arguments.whole).then(|| arguments.delimiter.clone()));
+    // Without a record, no topic is created.
+    if !input.begins().await.map_err(|error| CliError::Input("the input", error))? {
+        return report(&arguments.topic, &BTreeMap::new(), out);
+    }
+    let writing = remote.insist(&OpenToWrite { topic: arguments.topic.clone() }).await?;
+    let last = writing.partition_count.checked_sub(1).ok_or_else(malformed)?;
+    if let Some(index) = arguments.partition.filter(|index| *index as usize > last) {
+        return Err(CliError::Usage(format!("{} has no partition {index}: its last is {last}", arguments.topic)));
+    }
+    let mut producer = Producer {
+        arguments,
+        headers: arguments.header.iter().map(|(name, value)| (name.as_str(), value.clone())).collect(),
+        // Producers' ids are consecutive, so commands with one record each go round the partitions too.
+        turn: writing.producer_id as u32 as usize,
+        writing,
+        gathered: BTreeMap::new(),
+        gathered_bytes: 0,
+        taken: 0,
+        settled: 0,
+        written: BTreeMap::new(),
+    };
+    let done = producer.send_all(remote, &mut input).await;
+    if done.is_ok() || !producer.written.is_empty() {
+        report(&arguments.topic, &producer.written, out)?;
+    }
+    done
+}
+
+fn report(topic: &str, written: &BTreeMap<i32, Tally>, out: &Output) -> Result<(), CliError> {
+    let tallies = Vec::from_iter(written.values());
+    let records: u64 = tallies.iter().map(|tally| tally.records).sum();
+    out.fields(json!({ "topic": topic, "records": records, "partitions": tallies }));
+    let place = match tallies[..] {
+        [] => String::new(),
+        [Tally { partition, records: 1, first_offset, .. }] => {
+            format!(": partition {partition}, offset {first_offset}")
+        }
+        [Tally { partition, first_offset, last_offset, .. }] => {
+            format!(": partition {partition}, offsets {first_offset} to {last_offset}")
+        }
+        _ => format!(", in {} partitions", tallies.len()),
+    };
+    out.say(format_args!("Sent {} to {topic}{place}.", count(records, "record")))
+}
+
+impl Producer<'_> {
+    async fn send_all(&mut self, remote: &mut Remote, input: &mut Input) -> Result<(), CliError> {
+        let limit = self.writing.batch_bytes_limit;
+        let header_bytes: usize =
+            self.headers.iter().map(|(name, value)| name.len() + value.len() + HEADER_OVERHEAD_BYTES).sum();
+        loop {
+            let next = match input.next(limit).now_or_never() {
+                Some(next) => next,
+                None => {
+                    self.send(remote).await?;
+                    input.next(limit).await
+                }
+            };
+            let (key, value) = match self.parse(next) {
+                Ok(Some(record)) => record,
+                end => {
+                    self.send(remote).await?;
+                    return end.map(drop).map_err(|reason| self.failure(RemoteError::Refused(reason), &[]));
+                }
+            };
+            let bytes = RECORD_OVERHEAD_BYTES + header_bytes + key.as_ref().map_or(0, Bytes::len) + value.len();
+            let batch_bytes = self.gathered.get(&self.partition(key.as_deref())).map_or(0, |batch| batch.bytes);
+            if self.gathered_bytes + bytes > REQUEST_BYTES || BATCH_OVERHEAD_BYTES + batch_bytes + bytes > limit {
+                self.send(remote).await?;
+            }
+            self.gather(key.as_deref(), &value, bytes);
+        }
+    }
+
+    /// The key and the value, or why the input cannot be sent from here on.
+    fn parse(&self, next: Result<Option<Bytes>, InputError>) -> Result<Option<(Option<Bytes>, Bytes)>, String> {
+        let Arguments { key, key_hex, key_separator, .. } = self.arguments;
+        let number = || grouped(self.taken + 1);
+        let line = next.map_err(|error| match error {
+            InputError::Unreadable(error) => format!("the input cannot be read: {error}"),
+            InputError::TooLarge => format!(
+                "record {} of the input is larger than the topic's max.message.bytes, {}: raise that, or use `waybill file send`",
+                number(),
+                self.writing.batch_bytes_limit
+            ),
+        })?;
+        let Some(line) = line else { return Ok(None) };
+        let Some(separator) = key_separator else {
+            let key = key.as_ref().map(|key| Bytes::copy_from_slice(key.as_bytes()));
+            return Ok(Some((key.or_else(|| key_hex.as_ref().map(|key| key.0.clone())), line)));
+        };
+        let at =
+            find(&line, separator).ok_or_else(|| format!("record {} of the input has no key separator", number()))?;
+        Ok(Some((Some(line.slice(..at)), line.slice(at + separator.len()..))))
+    }
+
+    fn partition(&self, key: Option<&[u8]>) -> i32 {
+        let count = self.writing.partition_count;
+        let usual = || key.map_or((self.turn % count) as i32, |key| partition_of(key, count));
+        self.arguments.partition.unwrap_or_else(usual)
+    }
+
+    fn gather(&mut self, key: Option<&[u8]>, value: &[u8], bytes: usize) {
+        let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+        let value = (!value.is_empty() || !self.arguments.tombstones).then_some(value);
+        let partition = self.partition(key);
+        let new = || Gathered { builder: Builder::new(now_ms), records: 0, bytes: 0 };
+        let batch = self.gathered.entry(partition).or_insert_with(new);
+        let builder = std::mem::replace(&mut batch.builder, Builder::new(now_ms));
+        batch.builder = builder.record_with_headers(now_ms, key, value, &self.headers);
+        batch.records += 1;
+        batch.bytes += bytes;
+        self.gathered_bytes += bytes;
+        self.taken += 1;
+    }
+
+    /// Returns once all that is gathered has been acknowledged.
+    async fn send(&mut self, remote: &mut Remote) -> Result<(), CliError> {
+        if self.gathered.is_empty() {
+            return Ok(());
+        }
+        let batches =
+            std::mem::take(&mut self.gathered).into_iter().map(|(partition, Gathered { builder, records, .. })| {
+                // Sequence numbers count a partition's records, and begin again after `i32::MAX` (KIP-98).
+                let sequence = self.written.get(&partition).map_or(0, |tally| tally.records as i32 & i32::MAX);
+                let bytes = builder.producer(self.writing.producer_id, 0, sequence).build();
+                Pending { partition, records, bytes, may_be_written: false }
+            });
+        let mut pending = batches.collect();
+        let quiet_until = Instant::now() + QUIET_FOR;
+        let sent = remote.retrying(async |remote| {
+            while let Some(reason) = self.attempt(remote, &mut pending).await? {
+                if Instant::now() >= quiet_until {
+                    return Err(RemoteError::Unavailable(reason));
+                }
+                tokio::time::sleep(QUIET_PAUSE).await;
+            }
+            Ok(())
+        });
+        sent.await.map_err(|error| self.failure(error, &pending))?;
+        (self.settled, self.gathered_bytes) = (self.taken, 0);
+        self.turn += 1;
+        Ok(())
+    }
+
+    /// Sends the batches once, and keeps those that are not acknowledged. Returns why, if they may be sent again.
+    async fn attempt(
+        &mut self,
+        remote: &mut Remote,
+        pending: &mut Vec<Pending>,
+    ) -> Result<Option<String>, RemoteError> {
+        let batches = pending.iter().map(|batch| (batch.partition, batch.bytes.len())).collect();
+        let contents = Vec::from_iter(pending.iter().map(|batch| batch.bytes.clone()));
+        let request = pack(&Write { topic: self.writing.topic.clone(), batches }, &contents);
+        let answer = remote.post(Write::PATH, request).await;
+        if let Err(RemoteError::Unavailable(_)) = answer {
+            pending.iter_mut().for_each(|batch| batch.may_be_written = true);
+        }
+        let Written { offsets, partition_count } = from_json(&answer?)?;
+        if offsets.len() != pending.len() {
+            return Err(malformed());
+        }
+        self.writing.partition_count = partition_count.max(self.writing.partition_count);
+        let (mut transient, mut last) = (None, None);
+        for (mut batch, offset) in std::mem::take(pending).into_iter().zip(offsets) {
+            let Pending { partition, records, .. } = batch;
+            match offset {
+                Ok(first_offset) => {
+                    let new = Tally { partition, records: 0, first_offset, last_offset: first_offset };
+                    let tally = self.written.entry(partition).or_insert(new);
+                    tally.records += records;
+                    tally.last_offset = first_offset + records as Offset - 1;
+                    continue;
+                }
+                Err(Obstacle::Transient(reason)) => {
+                    batch.may_be_written = true;
+                    transient = Some(plain(&format!("partition {partition}: {reason}")));
+                }
+                Err(Obstacle::Final(reason)) => {
+                    last = Some(RemoteError::Refused(format!("partition {partition}: {reason}")))
+                }
+                Err(Obstacle::OutOfRange) => last = Some(malformed()),
+            }
+            pending.push(batch);
+        }
+        last.map_or(Ok(transient), Err)
+    }
+
+    /// Says what has become of each record of the input. `pending` are the batches of the last request that are not acknowledged.
+    fn failure(&self, error: RemoteError, pending: &[Pending]) -> CliError {
+        let partitions = |may_be_written| {
+            let batches = pending.iter().filter(|batch| batch.may_be_written == may_be_written);
+            let indices = Vec::from_iter(batches.map(|batch| batch.partition.to_string()));
+            let plural = if indices.len() == 1 { "" } else { "s" };
+            (!indices.is_empty()).then(|| format!("those for partition{plural} {}", indices.join(", ")))
+        };
+        let open = self.taken - self.settled;
+        let has_some = pending.iter().map(|batch| batch.records).sum::<u64>() < open;
+        let (unknown, refused) = (partitions(true), partitions(false));
+        let settled = format!("The input is written up to record {}", grouped(self.settled));
+        if unknown.is_none() && !has_some {
+            return match self.settled {
+                0 => RemoteError::Refused(format!("{error}. Nothing was written")).into(),
+                _ => CliError::Incomplete(format!("{error}. {settled}, and no further")),
+            };
+        }
+        let fates = [
+            unknown.map(|those| format!("{those} may or may not be written")),
+            refused.map(|those| format!("{those} are not written")),
+            has_some.then(|| "the others are written".into()),
+        ];
+        let fates = Vec::from_iter(fates.into_iter().flatten()).join("; ");
+        let before = if self.settled == 0 { "Of the first".into() } else { format!("{settled}. Of the next") };
+        CliError::Incomplete(format!("{error}. {before} {}, {fates}. Nothing later was sent", count(open, "record")))
+    }
+}
+
+fn not_empty(text: &str) -> Result<Bytes, &'static str> {
+    Some(unescaped(text)?).filter(|bytes| !bytes.is_empty()).ok_or("it is empty")
+}
