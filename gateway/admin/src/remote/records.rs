@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use waybill_broker::api::direct::records::{self, Outcomes, Readable, Writable, is_transient, why_unread};
 use waybill_broker::api::direct::{Located, Position};
 use waybill_broker::exchange::deliver::Isolation;
+use waybill_ledger::state_machine::system::PARTITIONS_PER_TOPIC_MAX;
 use waybill_node::names::NamedTopic;
 use waybill_protocol::batch::Stamped;
 use waybill_protocol::error::{Failure, Refusal};
@@ -20,8 +21,8 @@ use waybill_protocol::fetch::encode::FetchedPartition;
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_types::{Offset, TopicId};
 
-/// Enough for a [`Read`] of the largest topic.
-const READ_BYTES_MAX: usize = 1 << 20;
+/// Enough for the JSON of a request that names each partition of the largest topic.
+const HEAD_BYTES_MAX: usize = 1 << 20;
 /// The most that one response has, besides a first batch that is larger.
 const RESPONSE_BYTES_MAX: i32 = 4 << 20;
 
@@ -181,7 +182,11 @@ pub(super) async fn open_to_write(call: Call, OpenToWrite { topic }: OpenToWrite
 
 pub(super) async fn write(mut call: Call) -> Reply {
     let malformed = || Refused::bad_request("the request is not JSON followed by the batches that it lists");
-    let (Write { topic, batches }, mut rest) = unpack(&call.read(REQUEST_BYTES_MAX).await?).ok_or_else(malformed)?;
+    let body = call.read(REQUEST_BYTES_MAX).await?;
+    let head = body.slice(..body.len().min(HEAD_BYTES_MAX));
+    let (Write { topic, batches }, after) = unpack(&head).ok_or_else(malformed)?;
+    let mut rest = body.slice(head.len() - after.len()..);
+    check_count(batches.len())?;
     let batches =
         batches.into_iter().map(|(index, bytes)| (bytes <= rest.len()).then(|| (index, rest.split_to(bytes))));
     let batches = batches.collect::<Option<_>>().ok_or_else(malformed)?;
@@ -195,6 +200,7 @@ pub(super) async fn write(mut call: Call) -> Reply {
 }
 
 pub(super) async fn open_to_read(call: Call, asked: OpenToRead) -> Result<Option<Reading>, Refused> {
+    check_count(asked.partitions.len())?;
     let (place, isolation) = ((&*asked.topic, &*asked.partitions), isolation(asked.is_read_committed));
     let opened = records::open_to_read(&call.broker, &call.session, place, asked.from, isolation).await;
     let explained = |Failure { refusal, reason }| {
@@ -210,7 +216,8 @@ pub(super) async fn open_to_read(call: Call, asked: OpenToRead) -> Result<Option
 
 pub(super) async fn read(mut call: Call) -> Reply {
     let Read { topic, offsets, is_read_committed, is_one_batch } =
-        serde_json::from_slice(&call.read(READ_BYTES_MAX).await?).map_err(Refused::bad_request)?;
+        serde_json::from_slice(&call.read(HEAD_BYTES_MAX).await?).map_err(Refused::bad_request)?;
+    check_count(offsets.len())?;
     let isolation = isolation(is_read_committed);
     let limits = (isolation, if is_one_batch { 1 } else { RESPONSE_BYTES_MAX });
     let (node, topic) = ((&*call.broker, &call.connection.stop), (&*topic.name, topic.id.0));
@@ -256,6 +263,12 @@ fn stretch(
         contents.extend([Bytes::copy_from_slice(&header), records]);
     }
     Ok(Stretch { batches: sizes, next })
+}
+
+/// Each partition takes far more memory than its part of a request.
+fn check_count(partitions: usize) -> Result<(), Refused> {
+    let too_many = || Refused::bad_request(format!("a request names at most {PARTITIONS_PER_TOPIC_MAX} partitions"));
+    (partitions <= PARTITIONS_PER_TOPIC_MAX).then_some(()).ok_or_else(too_many)
 }
 
 fn isolation(is_read_committed: bool) -> Isolation {

@@ -6,6 +6,7 @@ use crate::broker::Broker;
 use crate::exchange::deliver::{Isolation, internal};
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::str::FromStr;
 use tokio::time::Instant;
 use waybill_node::names::NamedTopic;
@@ -77,8 +78,9 @@ pub(super) async fn locate(
         let reason = format!("{} has no partition {index}: its last is {}", named.name, count - 1);
         return Err(Failure::new(Refusal::UnknownTopicOrPartition, reason));
     }
+    let indices: BTreeSet<_> = if only.is_empty() { (0..count).collect() } else { only.iter().copied().collect() };
     let mut located = Vec::new();
-    for partition in (0..count).filter(|index| only.is_empty() || only.contains(index)) {
+    for partition in indices {
         let list = |timestamp| list(broker, session, (named, partition), timestamp, isolation);
         let first = list(EARLIEST).await?;
         let end = list(LATEST).await?;
