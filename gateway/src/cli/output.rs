@@ -18,6 +18,7 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use waybill_protocol::text::is_disruptive;
 
 /// What one command prints. It is passed along, and not global, because the simulator runs several commands in one thread.
 pub(super) struct Output {
@@ -77,7 +78,7 @@ impl Output {
 
     /// Prints a list or a report, as JSON or as `text` gives it.
     pub fn show<T: Display>(&self, value: &impl Serialize, text: impl FnOnce() -> T) -> Result<(), CliError> {
-        if self.is_json { self.document(format_args!("{:#}", json!(value))) } else { print(text()) }
+        if self.is_json { self.document(harmless_json(format!("{:#}", json!(value)))) } else { print(text()) }
     }
 
     /// Prints a list or a report that has the right [format](Self::format) already.
@@ -100,7 +101,7 @@ impl Output {
         if self.is_json && !self.is_claimed.get() && has_done_anything {
             self.fields(json!({ "result": said.join("\n").trim() }));
             done.as_ref().err().into_iter().for_each(|error| self.fields(failure(error)));
-            printed = print(Value::Object(self.fields.take()));
+            printed = print(harmless_json(Value::Object(self.fields.take()).to_string()));
         }
         let Err(error) = done.and(printed) else { return ExitCode::SUCCESS };
         if self.is_json {
@@ -141,6 +142,20 @@ pub(super) fn complain(text: &str) {
 /// Prints what a person should read, and a script that takes the output should not get.
 pub(super) fn remark(text: &str) {
     let _ = writeln!(io::stderr(), "{}", text.trim_end());
+}
+
+/// Escapes the control characters that serde_json leaves in strings, so that a partner's text cannot command a terminal.
+pub(super) fn harmless_json(json: String) -> String {
+    let is_left = |character: char| character >= '\u{7f}' && is_disruptive(character);
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        if is_left(character) {
+            escaped += &format!("\\u{:04x}", u32::from(character))
+        } else {
+            escaped.push(character)
+        }
+    }
+    escaped
 }
 
 /// Whether this is one of the names of standard output.

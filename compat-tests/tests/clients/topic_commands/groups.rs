@@ -91,8 +91,8 @@ fn a_group_shows_its_lag_and_is_reset_and_deleted_only_when_confirmed() {
     let described = globex.json("group describe workers");
     assert_eq!((&described["type"], &described["lag"]), (&json!("share"), &json!(1)));
 
-    commit(broker, "\u{1b}[2J", "orders", &[0]);
-    assert!(!globex.says("group list").contains('\u{1b}'));
+    commit(broker, "\u{1b}[2J\u{9b}2J", "orders", &[0]);
+    assert!(["group list", "group list --json"].iter().all(|words| !globex.says(words).contains(['\u{1b}', '\u{9b}'])));
     globex.fails("group delete billing", "", "This deletes the group billing and its offsets in");
     globex.on_terminal("group delete workers", "workers\n").expect_success("delete");
     globex.says("group delete billing --yes");

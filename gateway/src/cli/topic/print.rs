@@ -1,9 +1,9 @@
 //! How `topic consume` prints records. They can be a partner's, so a terminal never gets their control characters.
 
 use super::unescaped;
+use crate::cli::output::harmless_json;
 use bytes::Bytes;
 use serde::Serialize;
-use std::fmt::Write as _;
 use std::io::{self, Write};
 use waybill_admin::remote::search::Data;
 use waybill_ledger::receipt::{Record, utc};
@@ -99,16 +99,7 @@ fn escaped(bytes: &[u8]) -> String {
 fn json(partition: i32, Record { offset, timestamp_ms, key, value, headers }: Record) -> serde_json::Result<String> {
     let headers = headers.into_iter().map(|(name, value)| (Data(name), value.map(Data))).collect();
     let line = Line { partition, offset, timestamp_ms, key: key.map(Data), value: value.map(Data), headers };
-    // serde_json leaves the control characters from U+007F on as they are. They occur only in strings.
-    let line = serde_json::to_string(&line)?;
-    Ok(line.chars().fold(String::with_capacity(line.len()), |mut safe, character| {
-        if is_disruptive(character) {
-            write!(safe, "\\u{:04x}", u32::from(character)).expect("a string takes any text");
-        } else {
-            safe.push(character);
-        }
-        safe
-    }))
+    serde_json::to_string(&line).map(harmless_json)
 }
 
 #[cfg(test)]
