@@ -24,6 +24,7 @@
 //! - [`kcat`] runs kcat; [`librdkafka`] has shared helpers for librdkafka's Rust client.
 //! - [`transactions`] begins and ends Kafka's transactions, and asks for their state.
 //! - [`contracts`] builds the example contracts.
+//! - [`conda`] installs programs from conda-forge.
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
 //! - [`suite`] compares the results of a client's own test suite with the expected ones.
 //! - [`wire`] speaks the Kafka protocol byte by byte, for requests that no client would send; [`login`] does SASL.
@@ -45,7 +46,7 @@ pub mod client;
 pub mod clock;
 pub mod command;
 pub mod companies;
-mod conda;
+pub mod conda;
 pub mod contracts;
 pub mod detour;
 pub mod disk;

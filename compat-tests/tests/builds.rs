@@ -36,6 +36,12 @@ fn geckodriver_is_installed() {
 }
 
 #[test]
+#[ignore = "needs micromamba"]
+fn kubernetes_is_installed() {
+    matrix::kubernetes::installed();
+}
+
+#[test]
 #[ignore = "needs root and debootstrap"]
 fn a_root_of_debian_is_made() {
     matrix::debian::root();

@@ -28,19 +28,14 @@ const SERVICES: [&str; 6] = ["acme", "acme-connector", "globex", "globex-connect
 #[test]
 #[ignore = "needs root, Docker, docker-compose, debootstrap, iproute2 and kcat"]
 fn four_organisations_in_containers_exchange_records() {
-    command::require(&["dockerd", "--version"], "Docker (docker.io)");
     command::require(&["docker-compose", "version"], "docker-compose");
     let _turn = turn::take();
-    let base = base_image();
-    assert_eq!(base, format!("debian:{}-slim", debian::RELEASE));
-    let root = debian::root();
     let daemon = Daemon::start();
-    daemon.docker(&["import", root.to_str().expect("a plain path"), &base]);
     let output = TempDir::new().expect("a temporary directory");
-    let image = package::pack(output.path(), &["--only-image"], &[("DOCKER", DOCKER), ("DOCKER_HOST", &daemon.host())]);
+    let image = daemon.build_image(output.path());
     // As whoever gets the file does.
     daemon.docker(&["image", "rm", "waybill"]);
-    daemon.docker(&["load", "--input", image[0].to_str().expect("a plain path")]);
+    daemon.docker(&["load", "--input", image.to_str().expect("a plain path")]);
     let user = daemon.docker(&["image", "inspect", "--format", "{{.Config.User}}", "waybill"]).text();
     assert!(user.trim().parse::<u32>().is_ok_and(|user| user > 0), "the image's user is {user}");
     let authorities = "/etc/ssl/certs/ca-certificates.crt";
@@ -109,13 +104,15 @@ fn base_image() -> String {
 }
 
 /// A Docker daemon without a network beyond its own containers. Killed when dropped.
-struct Daemon {
+pub struct Daemon {
     folder: Harness,
     running: Running,
 }
 
 impl Daemon {
-    fn start() -> Self {
+    /// Starts it, without any image.
+    pub fn start() -> Self {
+        command::require(&["dockerd", "--version"], "Docker (docker.io)");
         let folder = Harness::new();
         let script = r#"ip link set lo up
             exec dockerd --data-root "$1/data" --exec-root "$1/exec" --pidfile "$1/pid" --host "unix://$1/socket" \
@@ -127,6 +124,19 @@ impl Daemon {
             daemon.try_docker(&["version"]).status.success().then_some(())
         });
         daemon
+    }
+
+    /// Has `docker/package` build the image `waybill`, and returns its archive in `output`.
+    pub fn build_image(&self, output: &Path) -> PathBuf {
+        let base = base_image();
+        assert_eq!(base, format!("debian:{}-slim", debian::RELEASE));
+        self.docker(&["import", debian::root().to_str().expect("a plain path"), &base]);
+        package::pack(output, &["--only-image"], &[("DOCKER", DOCKER), ("DOCKER_HOST", &self.host())]).remove(0)
+    }
+
+    /// Runs the client, which must succeed.
+    pub fn docker(&self, arguments: &[&str]) -> Finished {
+        self.try_docker(arguments).expect_success(&format!("docker {}", arguments.join(" ")))
     }
 
     fn start_services(&self) {
@@ -142,10 +152,6 @@ impl Daemon {
             );
             (read.text() == lines).then_some(())
         });
-    }
-
-    fn docker(&self, arguments: &[&str]) -> Finished {
-        self.try_docker(arguments).expect_success(&format!("docker {}", arguments.join(" ")))
     }
 
     fn try_docker(&self, arguments: &[&str]) -> Finished {

@@ -11,6 +11,7 @@ mod flights;
 mod gaps;
 mod group;
 mod kcat;
+pub mod kubernetes;
 mod large;
 mod package;
 mod production;
