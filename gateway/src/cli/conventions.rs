@@ -113,8 +113,8 @@ fn the_option_for_a_topic_means_the_same_as_the_argument() {
         assert_eq!(parsed(with_option), Ok(parsed(plain).unwrap()), "{with_option}");
     }
     assert!(parsed("contract install a.wasm --topic a --topic b").unwrap().contains(r#"["a", "b"]"#));
+    assert!(parsed("partner accept --topic orders").unwrap_err().contains("not provided:\n  <PARTNER>"));
     for invalid in [
-        "partner accept --topic orders",
         "audit a --topic b",
         "audit --topic a --topic b",
         "audit --topic --json",

@@ -44,9 +44,12 @@ fn rearranged(tree: &Command, words: &[OsString]) -> Option<Vec<OsString>> {
         }
     }
     let place = path.last()?.get_positionals().position(|it| TOPIC_IDS.contains(&it.get_id().as_str()))?;
-    // If an earlier argument is missing, the topic must not be taken for it.
-    let (before, after) = arguments.split_at_checked(place)?;
-    Some([&kept[..], &["--".as_ref()], before, &[topic?], after].concat().into_iter().map(OsString::from).collect())
+    let topic = topic?;
+    // The topic must not be taken for an earlier argument that is missing. Without it, clap names that one.
+    if place <= arguments.len() {
+        arguments.insert(place, topic);
+    }
+    Some(kept.into_iter().chain(["--".as_ref()]).chain(arguments).map(OsString::from).collect())
 }
 
 fn is_called(option: &Arg, word: &OsStr) -> bool {
