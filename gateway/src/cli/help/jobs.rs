@@ -17,9 +17,10 @@ pub(in crate::cli) struct Entry {
 /// The examples of the first screen.
 pub(super) const FIRST_EXAMPLES: &[&str] = &[
     "waybill dev",
-    "waybill file send documents invoice.pdf --wait",
-    "waybill access grant globex documents",
-    "waybill receipt export documents -o documents.receipt",
+    "waybill topic create orders",
+    "waybill access grant globex orders",
+    "echo 'one book' | waybill topic produce orders",
+    "waybill receipt export orders -o orders.receipt",
 ];
 
 /// In the order in which the help and the manual list them.
@@ -55,19 +56,19 @@ pub(in crate::cli) const JOBS: &[Job] = &[
                 ],
             ),
             first(
-                "file",
-                &[
-                    "waybill file send documents invoice.pdf --wait",
-                    "waybill file ls documents",
-                    "waybill file get documents invoice.pdf -o .",
-                ],
-            ),
-            other(
                 "group",
                 &[
                     "waybill group list",
                     "waybill group describe billing",
                     "waybill group reset billing --topic orders --to earliest",
+                ],
+            ),
+            first(
+                "file",
+                &[
+                    "waybill file send documents invoice.pdf --wait",
+                    "waybill file ls documents",
+                    "waybill file get documents invoice.pdf -o .",
                 ],
             ),
             other(

@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_first_screen_has_a_dozen_commands_and_fits_a_terminal() {
-        assert!(entries().filter(|entry| entry.is_on_first_screen).count() <= 12);
+        assert_eq!(entries().filter(|entry| entry.is_on_first_screen).count(), 12);
         let screen = tree().render_long_help().to_string();
         assert!(screen.lines().count() <= 40 && screen.lines().all(|line| line.len() <= 100), "{screen}");
         assert!(screen.contains("\n  status ") && !screen.contains("\n  fork ") && screen.contains("waybill commands"));
