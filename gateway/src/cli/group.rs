@@ -148,7 +148,11 @@ fn facts(summary: &Summary) -> String {
 }
 
 fn behind(summary: &Summary) -> Option<String> {
-    summary.lag.filter(|records| *records > 0).map(|_| age(summary.behind_ms / 1000))
+    let seconds = summary.behind_ms / 1000;
+    summary
+        .lag
+        .filter(|records| *records > 0)
+        .map(|_| if seconds < 120 { count(seconds, "second") } else { age(seconds) })
 }
 
 async fn reset(remote: Remote, arguments: ResetArguments, out: &Output) -> Result<(), CliError> {
