@@ -170,9 +170,9 @@ impl Node {
             tracing::warn!("{warning}");
         }
         let identity = Arc::new(identity);
-        listeners.http = vec![bind("http.listener", &config.http_listener).await?];
+        listeners.http = vec![bind("http.listener", &config.http.listener).await?];
         listeners.http_access = http::Access {
-            hosts: [&config.web_hosts[..], &[config.http_listener.host.to_ascii_lowercase()]].concat(),
+            hosts: [&config.web_hosts[..], &[config.http.listener.host.to_ascii_lowercase()]].concat(),
             token: config.token()?.as_deref().map(http::Token::new),
         };
         let peer_listener = match ports.peer {

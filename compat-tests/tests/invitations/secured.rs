@@ -1,6 +1,8 @@
 //! `waybill secure`, and the nodes that join a secured organisation. `matrix::production` has the same under systemd.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -68,7 +70,7 @@ fn a_secured_node_keeps_its_exchange_and_lets_nobody_in_without_a_login() {
     restart(&mut acme);
     eventually("the administrator exists", LIMIT, || (!acme.path("node/admin.pending").exists()).then_some(()));
     assert!(logs_in(&ports.kafka(), &ca, "admin", password) && !logs_in(&ports.kafka(), &ca, "admin", "guessed"));
-    assert!(std::net::TcpStream::connect(acme.kafka()).is_err(), "the plain listener is closed");
+    assert!(TcpStream::connect(acme.kafka()).is_err(), "the plain listener is closed");
     for file in ["node.toml", "admin.properties", "admin-java.properties", "http.token", "tls/issuer.pem"] {
         assert_eq!(acme.path("node").join(file).metadata().unwrap().mode() & 0o077, 0, "{file}");
     }
@@ -90,6 +92,19 @@ fn a_secured_node_keeps_its_exchange_and_lets_nobody_in_without_a_login() {
     acme.says("backup backup");
     fs::rename(acme.path("node/root"), acme.path("root")).unwrap();
     assert_eq!(unsafe_kinds(&acme.status()), [""; 0]);
+
+    // Whoever takes the port of a stopped node does not get the token.
+    acme.terminate();
+    let squatter = TcpListener::bind(acme.http()).unwrap();
+    let asking = acme.spawn("access");
+    let mut requests = BufReader::new(squatter.accept().unwrap().0);
+    for _ in 0..2 {
+        let head: Vec<_> = requests.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        assert!(head[0].starts_with("GET ") && !head.concat().to_lowercase().contains("bearer"), "{head:?}");
+        requests.get_mut().write_all(b"HTTP/1.1 200 OK\r\nwaybill-proof: 00\r\ncontent-length: 0\r\n\r\n").unwrap();
+    }
+    drop((asking, requests, squatter));
+    acme.start();
 
     // Repeated, it changes nothing. A password that is changed stays so, and a lost one is replaced.
     let before = fs::read(acme.path("node/node.toml")).unwrap();
@@ -130,9 +145,13 @@ fn a_further_node_inherits_the_settings_and_a_partner_does_not() {
     first.variables.push(("WAYBILL_GROUP_MAX_SIZE", "77".into()));
     first.start();
 
-    let second = Machine::guest(&first.invite("acme"), true);
+    let mut second = Machine::default();
+    second.says(&format!("join {} {}", first.invite("acme"), second.flags(true)));
+    // As a script for release 0.3 would.
+    append(&second, "num.partitions = 3\n");
+    second.start();
     let config = fs::read_to_string(second.path("node/node.toml")).unwrap();
-    for inherited in ["num.partitions = 3", "group.max.size = 77", "super.users = \"User:olga\"", "acl.found = false"] {
+    for inherited in ["partitions\" = 3", "max.size\" = 77", "super.users = \"User:olga\"", "acl.found\" = false"] {
         assert!(config.contains(inherited), "{inherited}:\n{config}");
     }
     assert!(!config.contains("sink") && !config.contains("audit"), "{config}");
@@ -210,6 +229,9 @@ fn a_client_is_told_when_its_coordinator_is_out_of_reach() {
     second.variables.push(("WAYBILL_ADVERTISED_LISTENERS", format!("PLAINTEXT://{}", first.kafka())));
     second.start();
     second.node().prints("accepting Kafka clients");
+
+    // The two share their users, so neither may make up a password unasked.
+    second.refuses("secure", "--password-file");
 
     // FindCoordinator, version 1: a group's name and the key type. The response has a throttle time, the error and its message.
     let ask = |node: &Machine| {

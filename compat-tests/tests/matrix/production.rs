@@ -73,7 +73,12 @@ fn three_commands_give_a_secured_service_that_others_join_and_a_tutorials_node_m
     machine.run("waybill restore /mnt/backup/acme --root /root/acme-root --check");
 
     // Repeated, it keeps the password. A node that cannot start says why.
-    machine.run("waybill install --dir /etc/waybill");
+    machine.run("echo WAYBILL_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true >>/etc/default/waybill");
+    assert!(machine.run("waybill install --dir /etc/waybill 2>&1").contains("that have no ACL"));
+    let swap =
+        "cd /etc/waybill; runuser -u waybill -- sh -c 'cp node.toml theirs; mv theirs node.toml'; waybill install";
+    assert!(machine.refusal(swap).contains("does not belong to root"));
+    machine.run("chown root /etc/waybill/node.toml");
     kcat(&["-P", "-t", "orders"], b"two books\n").expect_success("kcat sends");
     let refusal = machine.refusal("mv /etc/waybill/keys/tls.crt.der /root; waybill install --dir /etc/waybill");
     assert!(refusal.contains("waybill-node does not start") && refusal.contains("tls.crt.der"), "{refusal}");

@@ -4,7 +4,9 @@ use super::Failure;
 use super::restore::Restore;
 use super::source::Source;
 use crate::config::Ports;
-use crate::config::{ConnectorConfig, KEY_COMMAND, NodeConfig, Prepared, ProcessConfig, setting_in, with_settings};
+use crate::config::{
+    ConnectorConfig, KEY_COMMAND, NodeConfig, Prepared, ProcessConfig, readers_of, setting_in, with_settings,
+};
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
 use crate::setup::service::Service;
 use crate::setup::{NodeDir, free_number, key_command};
@@ -19,7 +21,7 @@ use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_node::backup::{EXTRACT_FILE, REMOVAL_FILE, RestoreState, S3_KEY_FILE};
 use waybill_node::data_dir;
-use waybill_storage::files::{self, Readers};
+use waybill_storage::files;
 use waybill_storage::text_file;
 use waybill_transport::TcpListener;
 use waybill_transport::{Port, Route};
@@ -71,7 +73,7 @@ impl Directory {
                 wanted.extend(listeners_with_port(&text, port));
             }
             let text = with_settings(&text, &wanted, is_added);
-            files::replace(&file, text.as_bytes(), Readers::Owner).map_err(failed(&file))?;
+            files::replace(&file, text.as_bytes(), readers_of(&text)).map_err(failed(&file))?;
         }
         Self::of(file)
     }

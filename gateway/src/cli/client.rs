@@ -4,11 +4,12 @@ use super::error::AskError;
 use super::output::word;
 use super::remote::Remote;
 use super::{CliError, NodeArguments, Output};
-use crate::config::{ConnectorConfig, NodeConfig, ProcessConfig};
+use crate::config::{HttpPort, NodeConfig, SERVICE_DIR};
+use crate::credentials::generate_secret;
 use crate::dev::{Endpoint, Endpoints};
 use crate::setup::NodeDir;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HOST};
 use hyper::http::uri::PathAndQuery;
@@ -17,16 +18,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::error::Error;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;
+use waybill_admin::http::Token;
 use waybill_tasks::Tasks;
 use waybill_transport::TcpStream;
 use waybill_transport::http::client;
 
 pub(super) const DEV_DATA_DIR: &str = "./waybill-data";
-/// Where the Debian package has its node.
-const SYSTEM_DIR: &str = "/etc/waybill";
 /// Until the response's headers have come. Its body may take any time.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -67,18 +66,10 @@ impl NodeArguments {
             }
             return self.login.load(self.dir.as_deref()).map(Target::User);
         }
-        if let Some(node) = &self.node {
-            let config = self.dir.as_deref().and_then(|dir| NodeDir::new(dir).load().ok());
-            return Ok(Target::Port(node.clone(), config.map_or(Ok(None), |config| config.process.token())?));
-        }
-        if let Some(dir) = self.found_dir()? {
-            return match dir.connector_config() {
-                Some(path) => {
-                    let process = ConnectorConfig::load(&path)?.process;
-                    Ok(Target::Port(http_address(&process), process.token()?))
-                }
-                None => Ok(self.configured()?.1),
-            };
+        match (&self.node, self.found_dir()?) {
+            (_, Some(dir)) if self.node.is_none() || dir.is_finished() => return self.port_of(&dir),
+            (Some(node), _) => return Ok(Target::Port(node.clone(), None)),
+            _ => {}
         }
         let endpoints = Endpoints::load(&self.data_dir).map_err(|error| {
             CliError::Usage(format!(
@@ -106,12 +97,16 @@ impl NodeArguments {
                 "the network of `waybill dev` cannot be changed: name the directory of a real node with --dir",
             ));
         }
-        let config = find_dir(self.dir.as_deref())?
-            .ok_or_else(|| CliError::usage("name the node's directory with --dir"))?
-            .load()?;
-        let address = self.node.clone().unwrap_or_else(|| http_address(&config.process));
-        let token = config.process.token()?;
-        Ok((config, Target::Port(address, token)))
+        let dir =
+            find_dir(self.dir.as_deref())?.ok_or_else(|| CliError::usage("name the node's directory with --dir"))?;
+        Ok((dir.load()?, self.port_of(&dir)?))
+    }
+
+    /// The HTTP port of a node's or a connector's directory, unless another address is given.
+    fn port_of(&self, dir: &NodeDir) -> Result<Target, CliError> {
+        let file = dir.connector_config().map_or_else(|| dir.check_finished().map(|()| dir.config()), Ok)?;
+        let (address, token) = HttpPort::find(&file)?;
+        Ok(Target::Port(self.node.clone().unwrap_or_else(|| address.to_string()), token))
     }
 
     /// The directory of the node that is asked. `None` for one that is named by its address, or is of `waybill dev`.
@@ -125,22 +120,13 @@ impl NodeArguments {
     }
 }
 
-/// Where this machine reaches a process's HTTP port.
-fn http_address(process: &ProcessConfig) -> String {
-    let mut address = process.http_listener.clone();
-    if address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
-        address.host = Ipv4Addr::LOCALHOST.to_string();
-    }
-    address.to_string()
-}
-
 /// The directory that is named, or else the current one, the only one that this user has set up, or the system's.
 pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, CliError> {
     if let Some(dir) = named.map(NodeDir::new).or_else(|| Some(NodeDir::new(".")).filter(NodeDir::is_finished)) {
         return Ok(Some(dir));
     }
     match &NodeDir::known()[..] {
-        [] => Ok(Some(NodeDir::new(SYSTEM_DIR)).filter(NodeDir::is_finished)),
+        [] => Ok(Some(NodeDir::new(SERVICE_DIR)).filter(NodeDir::is_finished)),
         [only] => Ok(Some(only.clone())),
         several => {
             let flags: Vec<_> = several.iter().map(|dir| format!("\n  --dir {}", word(dir.path()))).collect();
@@ -284,7 +270,18 @@ pub async fn request(
     let (mut sender, connection) = client::over(stream).await?;
     // It ends with the response.
     Tasks::default().job("command-connection", connection);
-    let request = Request::builder().method(method).uri(path).header(HOST, address);
-    let request = token.iter().fold(request, |request, token| request.header(AUTHORIZATION, format!("Bearer {token}")));
+    let mut request = Request::builder().method(method).uri(path).header(HOST, address);
+    // While the node is down, any user of the machine can listen on its port.
+    if let Some(token) = token {
+        let challenge = generate_secret()?;
+        let asking = Request::get("/livez").header(HOST, address).header(Token::CHALLENGE, &challenge);
+        let (head, body) = sender.send_request(asking.body(Full::default())?).await?.into_parts();
+        Limited::new(body, 1024).collect().await?;
+        sender.ready().await?;
+        if head.headers.get(Token::PROOF).is_some_and(|proof| *proof == *Token::new(token).prove(challenge.as_bytes()))
+        {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+    }
     Ok(sender.send_request(request.body(Full::new(body))?).await?)
 }

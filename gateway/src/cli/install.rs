@@ -18,7 +18,7 @@ pub(super) struct Arguments {
     /// Back the node up daily into this folder on another disk, or into a bucket such as s3://bucket/prefix.
     #[arg(long, value_name = "DEST")]
     backup: Option<String>,
-    /// Set up no backup.
+    /// Take no backups, and end those that an earlier run has set up.
     #[arg(long, conflicts_with = "backup")]
     no_backup: bool,
     /// For a further node on this machine: its service is waybill-node@NAME, with /etc/waybill-NAME and /var/lib/waybill-NAME.
@@ -46,10 +46,11 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let destination = arguments.destination(&service)?;
     arguments.check(&dir, &service, destination.as_deref())?;
 
-    let secured = arguments.securing.apply(&dir)?;
+    let secured = arguments.securing.apply(&dir, service.is_set_up())?;
     // Planned again, since the directory has new files.
     let planned = Move::plan(&dir, &service.dir(), &service.data_dir())?;
     let (data, outside, has_moved) = (planned.data_dir().to_owned(), planned.outside.clone(), planned.moves_files());
+    service.stop()?;
     let dir = planned.run()?;
     dir.update_administrator(None)?;
     dir.remember();
@@ -62,6 +63,9 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
         say!(out, "The node has moved to {dir}, and its data is in {}.", data.display());
     }
 
+    if arguments.no_backup {
+        service.end_backups()?;
+    }
     // The password is shown whatever becomes of the start.
     let started = start(&service, account, destination.as_deref(), &data, out);
     secure::tell(&dir, &secured, out);
@@ -122,7 +126,8 @@ impl Arguments {
 
     /// What can be known before anything is changed.
     fn check(&self, dir: &NodeDir, service: &Service, destination: Option<&str>) -> Result<(), CliError> {
-        dir.load()?;
+        dir.check_finished()?;
+        service.check_configuration(dir)?;
         let planned = Move::plan(dir, &service.dir(), &service.data_dir())?;
         planned.check_stopped()?;
         let real = dir.path().canonicalize().map_err(|error| CliError::file(dir.path(), error))?;

@@ -42,7 +42,8 @@ impl NodeArguments {
 
     /// The same, at the address that suits this purpose.
     pub async fn connect_for(&self, purpose: Purpose) -> Result<Remote, CliError> {
-        if self.login.is_given() || !self.names_port() {
+        let has_own_login = self.dir.as_ref().is_some_and(|dir| NodeDir::new(dir).administrator_file().exists());
+        if self.login.is_given() || !self.names_port() || has_own_login {
             // A password goes only where the user says, and never where an HTTP port points.
             return self.login.connect_for(purpose, self.dir.as_deref()).await;
         }

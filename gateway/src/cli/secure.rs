@@ -18,7 +18,7 @@ pub(super) struct Arguments {
 
 pub(super) fn run(Arguments { securing, dir }: Arguments, out: &Output) -> Result<(), CliError> {
     let dir = dir.find("the node")?;
-    let secured = securing.apply(&dir)?;
+    let secured = securing.apply(&dir, false)?;
     say!(out, "The node needs TLS and a login from its next start on. If it runs, restart it.");
     tell(&dir, &secured, out);
     report(&dir.load()?.weaknesses(), out);
@@ -27,7 +27,7 @@ pub(super) fn run(Arguments { securing, dir }: Arguments, out: &Output) -> Resul
 
 /// Says how clients connect. Only a password that nobody knows yet is shown: the output may go to a log.
 pub(super) fn tell(dir: &NodeDir, secured: &Secured, out: &Output) {
-    let Secured { server, page, user, new_password, closed, others_lack_ca } = secured;
+    let Secured { server, page, user, new_password, closed, others_lack_ca, denies_by_default } = secured;
     let client = dir.client_properties(server.clone());
     let login = Login { user: user.clone(), password: new_password.clone().unwrap_or_else(|| "PASSWORD".into()) };
     let (properties, file) =
@@ -49,16 +49,18 @@ pub(super) fn tell(dir: &NodeDir, secured: &Secured, out: &Output) {
     }
     match &file {
         Some(file) => say!(out, "\nThe administrator's properties are in {}, and for Java beside it:", file.display()),
-        None => say!(out, "\nThe administrator has the same password as before. A client's properties are:"),
+        None => say!(
+            out,
+            "\nThe password of {user} is unchanged. Add --password-file to let commands here use it, or --new-password if it is \
+             lost. A client's properties are:"
+        ),
     }
     say!(out, "\n{properties}");
     if let Some(ca) = &client.ca {
         say!(out, "Clients on other machines need a copy of {}.", ca.display());
     }
-    say!(
-        out,
-        "Other users can do nothing until an ACL allows it. Add them with `waybill password USER`, or on the web page."
-    );
+    let needs_acl = if *denies_by_default { " They can do nothing until an ACL allows it." } else { "" };
+    say!(out, "Add other users with `waybill password USER`, or on the web page.{needs_acl}");
     if *others_lack_ca {
         let issuer = dir.path().join("tls/issuer.pem");
         say!(out, "Your other nodes need the same CA: give them a copy of {} with --issuer.", issuer.display());

@@ -20,18 +20,23 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let assignment = line.strip_prefix("export ").unwrap_or(line).split_once('=');
-        let Some((name, value)) = assignment.filter(|(name, _)| BucketAddress::reads(name.trim())) else {
+        let Some((name, value)) = assignment(line).filter(|(name, _)| BucketAddress::reads(name)) else {
             return Err(format!(
                 "line {number} does not set one of a bucket's variables, as AWS_ACCESS_KEY_ID=... does"
             ));
         };
-        let value = value.trim();
-        let unquoted = ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-        variables.insert(name.trim().to_owned(), unquoted.unwrap_or(value).to_owned());
+        variables.insert(name.to_owned(), value.to_owned());
     }
     // The machine's own credentials would be used instead.
     if variables.is_empty() { Err("it sets no variable".into()) } else { Ok(variables) }
+}
+
+/// The name and the value in a line such as `export NAME="value"`.
+pub(super) fn assignment(line: &str) -> Option<(&str, &str)> {
+    let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=')?;
+    let value = value.trim();
+    let unquoted = ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
+    Some((name.trim(), unquoted.unwrap_or(value)))
 }
 
 #[cfg(test)]

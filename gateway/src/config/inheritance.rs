@@ -30,6 +30,8 @@ const OWN: [&str; 12] = [
     KEYS_TOKEN,
     TOKEN_FILE,
 ];
+/// What is not inherited, and for which the guest makes nothing of its own.
+const MISSED: [&str; 4] = [KEY_COMMAND, KEYS_TOKEN, "audit.log.dir", "receipt.archive.path"];
 /// The HTTP listeners for clients. Like Kafka's, each node opens its own.
 const ENDPOINTS: [&str; 3] = ["web.listener", "s3.listener", "schema.listener"];
 
@@ -44,8 +46,10 @@ pub struct Heritage {
     has_keystore: bool,
     /// Whether its HTTP port demands a token.
     has_token: bool,
+    /// Those of [`MISSED`] that it has.
+    left_out: Vec<String>,
 }
-codec_struct!(Heritage { settings, files, has_keystore, has_token });
+codec_struct!(Heritage { settings, files, has_keystore, has_token, left_out });
 
 /// What the guest accepts of that.
 #[derive(Default)]
@@ -62,6 +66,8 @@ pub struct Inherited {
     pub has_keystore: bool,
     /// Whether its HTTP port demands a token.
     pub has_token: bool,
+    /// Settings that stay behind, and that the operator may want here too.
+    pub left_out: Vec<String>,
     /// The settings that this release does not know.
     pub unknown: Vec<String>,
 }
@@ -75,6 +81,7 @@ impl Heritage {
     fn read(values: &Values) -> Result<Self, Mistakes> {
         let has = |setting| values.text(setting).is_some_and(|text| !text.is_empty());
         let mut heritage = Heritage { has_keystore: has(KEYSTORE), has_token: has(TOKEN_FILE), ..Heritage::default() };
+        heritage.left_out = MISSED.into_iter().filter(|setting| has(setting)).map(String::from).collect();
         let described = Example::NODE.settings().into_iter().map(|setting| setting.name);
         for setting in described.chain(values.lines().into_keys()).collect::<BTreeSet<_>>() {
             let Some(value) = values.text(&setting).filter(|value| is_inherited(&setting, value)) else { continue };
@@ -100,6 +107,7 @@ impl Heritage {
             listeners: pair(bound, advertised).map_err(|(setting, what)| format!("{setting} {what}"))?,
             has_keystore: self.has_keystore,
             has_token: self.has_token,
+            left_out: self.left_out,
             ..Inherited::default()
         };
         let known: BTreeSet<_> = Example::NODE.settings().into_iter().map(|setting| setting.name).collect();

@@ -16,6 +16,7 @@ mod events;
 mod example;
 mod folders;
 mod groups;
+mod http_port;
 mod inheritance;
 mod kafka;
 mod keys;
@@ -29,6 +30,7 @@ mod reference;
 mod reload;
 mod s3;
 mod schemas;
+mod service_variables;
 mod tls;
 mod values;
 mod variables;
@@ -37,17 +39,19 @@ mod web;
 
 pub use connector::ConnectorConfig;
 pub use example::{Described, Example};
+pub use http_port::{HttpPort, TOKEN_FILE};
 pub use inheritance::{Heritage, Inherited};
 pub use keys::{KEY_COMMAND, KeyFiles, names_key_file};
-pub use moving::{NamedPath, Purpose, named_paths, rewrite, setting_in, with_settings};
+pub use moving::{NamedPath, Purpose, named_paths, quoted_lines, rewrite, setting_in, with_settings};
 pub use ports::Ports;
-pub use process::{Prepared, ProcessConfig, TOKEN_FILE};
+pub use process::{Prepared, ProcessConfig};
 pub use reload::{reload_folders, reload_trust, reload_trust_files};
 pub use s3::S3Config;
 pub use schemas::SchemasConfig;
+pub use service_variables::{SERVICE_DIR, variables_file};
 pub use tls::{ISSUER, KEY, KEYSTORE, TlsConfig};
 pub use values::{Mistake, Mistakes};
-pub use weaknesses::ADMINISTRATOR_FILES;
+pub use weaknesses::{ADMINISTRATOR_FILES, readers_of};
 pub use web::WebConfig;
 
 use std::path::Path;
@@ -140,7 +144,8 @@ impl NodeConfig {
 
     /// Reads a text as if it were in that file, without the variables that override settings.
     pub fn of_text(file: &Path, text: &str) -> Result<Self, Mistakes> {
-        Self::parse(file, text, |name| std::env::var(name).ok().filter(|_| !name.starts_with(variables::PREFIX)))
+        let environment = values::environment_of(file);
+        Self::parse(file, text, move |name| environment(name).filter(|_| !name.starts_with(variables::PREFIX)))
     }
 
     fn parse(

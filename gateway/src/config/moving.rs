@@ -1,7 +1,7 @@
 //! What backups and moves need to know of a configuration file: the paths that it names, and how to change its settings.
 
 use super::logins::{KEYS_TOKEN, KEYS_URL};
-use super::values::flatten;
+use super::values::{flatten, text_of};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io;
@@ -101,6 +101,11 @@ fn with_line(text: &str, name: &str, literal: &str) -> String {
     fitting.unwrap_or_else(|| format!("{} = {literal}\n{text}", quoted(name)))
 }
 
+/// A line for each setting, with its name in quotes. A later line without them then overrides it, where TOML would refuse a second one.
+pub fn quoted_lines(settings: &BTreeMap<String, String>) -> String {
+    settings.iter().map(|(name, value)| format!("{} = {}\n", quoted(name), literal(value))).collect()
+}
+
 fn literal(value: &str) -> String {
     let is_bare = value.parse::<bool>().is_ok() || value.parse::<i64>().is_ok_and(|number| number.to_string() == value);
     if is_bare { value.to_owned() } else { quoted(value) }
@@ -121,17 +126,21 @@ pub fn rewrite(file: &Path, text: &str, mask: u32) -> io::Result<()> {
     })
 }
 
-/// The value that the text gives a setting, if that is a string.
+/// The value that the text gives a setting, with lists comma-separated.
 pub fn setting_in(text: &str, name: &str) -> Option<String> {
     settings(text).remove(name).map(|(value, _)| value)
 }
 
-/// Each setting with its value, if that is a string, and its place in the text.
+/// Each setting with its value, and its place in the text.
 fn settings(text: &str) -> BTreeMap<String, (String, Range<usize>)> {
-    let mut found = BTreeMap::new();
+    let mut found = BTreeMap::<String, (String, Range<usize>)>::new();
     if let Ok(document) = Document::parse(text) {
         flatten("", document.as_table(), &mut |name, item| {
-            found.extend(item.span().map(|place| (name, (item.as_str().unwrap_or_default().to_owned(), place))));
+            // Of two lines for one setting, the later counts.
+            let is_last = |place: &Range<usize>| found.get(&name).is_none_or(|(_, other)| other.start < place.start);
+            if let Some(place) = item.span().filter(is_last) {
+                found.insert(name, (item.as_value().and_then(text_of).unwrap_or_default(), place));
+            }
         });
     }
     found
@@ -159,6 +168,15 @@ mod tests {
             added("[ssl]\nclient.auth = 'none'"),
             "\"ssl.crl.strict.enable\" = false\n[ssl]\nclient.auth = 'none'"
         );
+    }
+
+    #[test]
+    fn a_later_line_overrides_a_quoted_one() {
+        let inherited = quoted_lines(&[("http.token.file".to_owned(), "theirs".to_owned())].into());
+        let text = format!("http.listener = '127.0.0.1:1'\n{inherited}http.token.file = 'ours'\n");
+        assert_eq!(setting_in(&text, "http.token.file").as_deref(), Some("ours"));
+        let config = crate::config::NodeConfig::of_text("node.toml".as_ref(), &text).unwrap();
+        assert_eq!(config.process.http.token_file, Some("ours".into()));
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! The settings that nodes and connectors share: identity, network and listeners.
 
 use super::checks::Listening;
+use super::http_port::HttpPort;
 use super::ports::{self, Ports};
-use super::values::{Mistakes, Origins, Values, address, both, duration_or_never, flag, number, remedy_for};
+use super::values::{Mistakes, Origins, Values, address, both, duration_or_never, flag, number};
 use super::{WEEK_MS, payload};
 use crate::credentials::NodeKeys;
 use std::io::ErrorKind;
@@ -17,13 +18,7 @@ use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::{OwnFile, REMOVAL_FILE, RestoreState};
 use waybill_node::listener::Address;
-use waybill_storage::text_file;
 use waybill_types::{Codec, NetworkChange, OrgId};
-
-/// The setting with the token of the HTTP port.
-pub const TOKEN_FILE: &str = "http.token.file";
-/// A shorter token could be guessed: the port does not slow down whoever tries.
-const TOKEN_LENGTH_MIN: usize = 16;
 
 /// The remedy for a genesis that does not know a node's key.
 const ADD_NODE: &str =
@@ -51,9 +46,7 @@ pub struct ProcessConfig {
     /// Whether other organisations are dialled through `HTTPS_PROXY`. `None` leaves it to the node's address.
     pub(super) uses_proxy: Option<bool>,
     /// Health, metrics, receipts and audits.
-    pub http_listener: Address,
-    /// The file with the token that this port demands.
-    pub token_file: Option<PathBuf>,
+    pub http: HttpPort,
     /// The host names under which browsers may ask, in lower case.
     pub web_hosts: Vec<String>,
     /// Where payloads are kept, if the process has a connector.
@@ -115,8 +108,7 @@ impl ProcessConfig {
         let peer_listener = values.read("peer.listener", "0.0.0.0:9094", address);
         let connector_listener = values.read("connector.listener", "0.0.0.0:9095", address);
         let uses_proxy = ports::uses_proxy(values);
-        let http_listener = values.read("http.listener", "127.0.0.1:9096", address);
-        let token_file = values.read(TOKEN_FILE, "", |text| Ok((!text.is_empty()).then(|| dir.join(text))));
+        let http = HttpPort::read(values, &dir);
         let web_hosts = super::web::hosts(values);
         let payload_store = payload::read(values);
         let keeps_erased = values.read("payload.keep.erased", "", payload::reason);
@@ -145,8 +137,7 @@ impl ProcessConfig {
             peer_listener: peer_listener?,
             connector_listener: connector_listener?,
             uses_proxy: uses_proxy?,
-            http_listener: http_listener?,
-            token_file: token_file?,
+            http: http?,
             web_hosts: web_hosts?,
             payload_store: payload_store?,
             keeps_erased: keeps_erased?,
@@ -164,14 +155,7 @@ impl ProcessConfig {
 
     /// Reads the token of the HTTP port, if that has one.
     pub fn token(&self) -> Result<Option<String>, Mistakes> {
-        let Some(file) = &self.token_file else { return Ok(None) };
-        let wrong = |what: String| self.wrong(TOKEN_FILE, format!("{}: {what}", file.display()));
-        let text = text_file::read(file).map_err(|error| wrong(format!("{error}{}", remedy_for(&error))))?;
-        let token = text.trim();
-        if token.len() < TOKEN_LENGTH_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(wrong(format!("it must have one word of at least {TOKEN_LENGTH_MIN} ASCII characters")));
-        }
-        Ok(Some(token.to_owned()))
+        self.http.token(&self.origins)
     }
 
     /// The files that a backup copies: the configuration under this name, and what it names.
@@ -202,7 +186,7 @@ impl ProcessConfig {
     pub(super) fn listeners(&self, ports: Option<Ports>) -> Vec<Listening<'_>> {
         let (peer, connector) = ports.map_or((true, false), |ports| (ports.peer, ports.connector));
         let mut listeners = Vec::from_iter(peer.then_some(("peer.listener", &self.peer_listener)));
-        listeners.push(("http.listener", &self.http_listener));
+        listeners.push(("http.listener", &self.http.listener));
         listeners.extend(connector.then_some(("connector.listener", &self.connector_listener)));
         listeners
     }

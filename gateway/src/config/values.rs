@@ -126,7 +126,7 @@ impl Values {
             };
             Mistakes::one(file, None, format!("{} cannot be read: {error}{remedy}", file.display()))
         })?;
-        let values = Self::parse(file, &text, |name| std::env::var(name).ok())?;
+        let values = Self::parse(file, &text, environment_of(file))?;
         let variables = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned()).collect();
         Ok(Values { variables, are_own: true, ..values })
     }
@@ -156,6 +156,8 @@ impl Values {
         flatten("", document.as_table(), &mut |name, item| {
             let line = item.span().map_or(1, |span| line_at(span.start));
             match item.as_value().and_then(text_of) {
+                // TOML takes `"a.b"` and `a.b` for two keys. The later line counts.
+                Some(_) if given.get(&name).is_some_and(|other: &Given| other.line > line) => {}
                 Some(text) => drop(given.insert(name, Given { text, line })),
                 None => {
                     let what = match name.strip_suffix('s').filter(|table| REPEATED.contains(table)) {
@@ -212,6 +214,16 @@ impl Values {
     pub(super) fn text(&self, name: &str) -> Option<String> {
         let in_file = || self.given.get(name).map(|given| given.text.clone());
         (self.environment)(&variables::of(name)).or_else(in_file).map(|text| text.trim().to_owned())
+    }
+
+    /// Where the settings that have been read were given.
+    pub(super) fn origins(&self) -> &Origins {
+        &self.origins
+    }
+
+    /// What is wrong with the settings that have been read.
+    pub(super) fn mistakes(&self) -> Mistakes {
+        Mistakes { file: self.origins.file.clone(), found: self.mistakes.clone() }
     }
 
     /// The configuration file.
@@ -296,6 +308,12 @@ impl Values {
     }
 }
 
+/// The variables of this process, and then those of the service that runs with this file.
+pub(super) fn environment_of(file: &Path) -> impl Fn(&str) -> Option<String> + use<> {
+    let of_service = super::service_variables::of(file);
+    move |name| std::env::var(name).ok().or_else(|| of_service.get(name).cloned())
+}
+
 /// What to add to the error of one of a node's private files.
 pub(super) fn remedy_for(error: &std::io::Error) -> &'static str {
     match error.kind() {
@@ -332,7 +350,7 @@ pub(super) fn flatten(prefix: &str, table: &dyn TableLike, take: &mut dyn FnMut(
 }
 
 /// A value in the form of an environment variable, with lists comma-separated.
-fn text_of(value: &Value) -> Option<String> {
+pub(super) fn text_of(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.value().clone()),
         Value::Integer(number) => Some(number.value().to_string()),

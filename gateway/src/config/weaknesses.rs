@@ -13,6 +13,7 @@ use waybill_identity::key_file;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::backup::LastBackup;
 use waybill_node::listener::Address;
+use waybill_storage::files::Readers;
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
 
@@ -21,7 +22,7 @@ pub const ADMINISTRATOR_FILES: [&str; 2] = ["admin.properties", "admin-java.prop
 
 /// A daily backup has then failed at least once.
 const BACKUP_AGE_MS_MAX: u64 = 2 * 24 * 60 * 60 * 1000;
-const SECURE: &str = "run `waybill install`, or `waybill secure` for a node without systemd";
+const SECURE: &str = "run `waybill secure`, and restart the node";
 
 impl Review for NodeConfig {
     fn weaknesses(&self) -> Vec<Weakness> {
@@ -80,8 +81,8 @@ impl NodeConfig {
 impl Review for ProcessConfig {
     fn weaknesses(&self) -> Vec<Weakness> {
         let mut found = Vec::new();
-        if self.token_file.is_none() {
-            let port = &self.http_listener;
+        if self.http.token_file.is_none() {
+            let port = &self.http.listener;
             let readers =
                 if is_loopback(&port.host) { "" } else { ", and other machines can read its receipts and audits" };
             let text = format!("any user of this machine can act for the organisation at {port}{readers}");
@@ -113,7 +114,11 @@ impl ProcessConfig {
             Some(last) => format!("the last backup is from {}", utc(last.time_ms)),
             None => "there is no backup".into(),
         };
-        Some(weakness("no-backup", text, "take one daily, as `waybill install --backup DEST` does"))
+        Some(weakness(
+            "no-backup",
+            text,
+            "take one daily. `waybill install --backup DEST` sets that up, and secures the node",
+        ))
     }
 
     /// Those that exist and those that do not.
@@ -129,11 +134,19 @@ impl ProcessConfig {
         let mut files: Vec<_> = named.map(|named| dir.join(named.path)).collect();
         files.extend(ADMINISTRATOR_FILES.map(|name| dir.join(name)));
         files.extend(self.root.iter().chain([&self.keys]).flat_map(|dir| key_file::keys_in(dir).unwrap_or_default()));
-        if !value(USER_INFO).is_empty() || !value(TOKEN).is_empty() {
+        if readers_of(&text) == Readers::Owner {
             files.push(self.file.clone());
         }
         files
     }
+}
+
+/// Who may read a configuration file with this text. Commands of other users need it to find the node, so it is private only if
+/// it has a secret.
+pub fn readers_of(text: &str) -> Readers {
+    let has_secret =
+        [USER_INFO, TOKEN].iter().any(|setting| setting_in(text, setting).is_some_and(|it| !it.is_empty()));
+    if has_secret { Readers::Owner } else { Readers::All }
 }
 
 /// A group may be how the node's user reads a file, so only others count.

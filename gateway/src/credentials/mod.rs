@@ -31,6 +31,7 @@ use waybill_identity::key_file;
 use waybill_identity::node_name;
 use waybill_ledger::genesis::GenesisError;
 use waybill_storage::files::{self, Readers};
+use waybill_storage::journal::Journal;
 use waybill_storage::text_file;
 use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 
@@ -268,6 +269,12 @@ impl NodeKeys {
     /// Whether a start has bound the keys in a directory to a journal.
     pub fn have_run(dir: &Path) -> bool {
         dir.join("journal").exists()
+    }
+
+    /// Whether the keys in a directory are bound to the journal in another.
+    pub fn have_voted_with(dir: &Path, journal: &Path) -> bool {
+        let note = fs::read_to_string(dir.join("journal")).unwrap_or_default();
+        Journal::id_in(journal).is_ok_and(|id| id.is_some_and(|id| note.ends_with(&format!(" {id}\n"))))
     }
 
     /// The organisation and node whose keys are in a directory.

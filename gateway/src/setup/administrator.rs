@@ -19,6 +19,9 @@ use waybill_tasks::{Backoff, BoxFuture};
 /// The note, beside the configuration.
 pub(super) const PENDING: &str = "admin.pending";
 
+/// How the administrator logs in.
+pub(super) const MECHANISM: &str = "SCRAM-SHA-512";
+
 /// A user's name and password.
 #[derive(Clone, serde::Serialize, serde::Deserialize, derive_more::Debug)]
 #[debug("Login({user}, password not shown)")]
@@ -59,7 +62,7 @@ impl ClientProperties {
     }
 
     fn common(&self) -> String {
-        format!("bootstrap.servers={}\nsecurity.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n", self.server)
+        format!("bootstrap.servers={}\nsecurity.protocol=SASL_SSL\nsasl.mechanism={MECHANISM}\n", self.server)
     }
 }
 

@@ -3,11 +3,13 @@
 
 use super::ports::{FreePorts, default_host, listener_for};
 use super::{Listening, NodeDir, Ports, SetupError, configuration};
-use crate::config::{ClientListener, ISSUER, Inherited, TOKEN_FILE, with_settings};
+use crate::config::{ClientListener, ISSUER, Inherited, TOKEN_FILE, quoted_lines, with_settings};
 use crate::credentials::listeners::ListenerAuthority;
 use waybill_broker::security::is_loopback;
 use waybill_ledger::genesis::Agreement;
-use waybill_node::listener::Address;
+use waybill_node::listener::{Address, SecurityProtocol};
+
+const USUAL: [&str; 3] = ["listeners", "default.ordering", "super.users"];
 
 /// What the operator is told about a node that has inherited its settings.
 #[derive(Clone, Debug)]
@@ -32,10 +34,12 @@ impl NodeDir {
         inherited: Inherited,
     ) -> Result<Further, SetupError> {
         self.check_genesis(agreement)?;
-        let Inherited { mut settings, files, listeners, endpoints, has_keystore, has_token, unknown } = inherited;
+        let Inherited { mut settings, files, listeners, endpoints, has_keystore, has_token, left_out, unknown } =
+            inherited;
         let names = settings.keys().cloned().chain(files.iter().map(|(named, _)| named.setting.clone())).collect();
         let mut further = Further { listeners: Vec::new(), page: None, settings: names, notes: Vec::new() };
 
+        let is_host_given = host.is_some();
         let host = host.map_or_else(|| default_host(listening.address.as_deref().unwrap_or_default()), str::to_owned);
         let mut free = FreePorts::of_machine();
         // Reserves the ports that are the node's already. That for Kafka is chosen again below.
@@ -45,22 +49,25 @@ impl NodeDir {
             ..listening.clone()
         }
         .choose_among(&mut free)?;
-        // What the inviter keeps to its own machine, this node does too.
-        let mut like = |theirs: &Address, given: Option<u16>| -> Result<_, SetupError> {
-            let host = if is_loopback(&theirs.host) { &theirs.host } else { &host };
-            let port = free.take(given, theirs.port, "--kafka-port")?;
-            Ok((listener_for(host, port), Address { host: host.clone(), port }))
-        };
-        for (index, ClientListener { protocol, bind, .. }) in listeners.iter().enumerate() {
-            let (bind, advertised) = like(bind, listening.kafka_port.filter(|_| index == 0))?;
-            further.listeners.push(ClientListener { protocol: *protocol, bind, advertised });
+        for (index, theirs) in listeners.iter().enumerate() {
+            let port = free.take(listening.kafka_port.filter(|_| index == 0), theirs.bind.port, "--kafka-port")?;
+            // The inviter has chosen one network for clients without a login. This node's address may be in another.
+            let stays_local =
+                theirs.protocol == SecurityProtocol::Plaintext && is_one_address(&theirs.bind) && !is_host_given;
+            if stays_local {
+                further.notes.push("PLAINTEXT listens only on loopback: give it an address in `listeners`.".into());
+            }
+            further.listeners.push(own_listener(theirs, if stays_local { "127.0.0.1" } else { &host }, port));
         }
         let [bound, advertised] = ClientListener::to_settings(&further.listeners);
         settings.extend((advertised.1 != bound.1).then_some(advertised));
         settings.extend([bound]);
         for (setting, theirs) in &endpoints {
-            let (bind, advertised) = like(theirs, None)?;
-            further.page = further.page.or((*setting == "web.listener").then_some(advertised));
+            let bind = own_address(theirs, &host, free.take(None, theirs.port, setting)?);
+            if *setting == "web.listener" {
+                further.page =
+                    Some(if is_loopback(&bind.host) { bind.clone() } else { Address { host: host.clone(), ..bind } });
+            }
             settings.insert((*setting).into(), bind.to_string());
         }
 
@@ -95,8 +102,65 @@ impl NodeDir {
             further.notes.push(format!("The inviter has settings that this release lacks: {}.", unknown.join(", ")));
         }
 
+        if !left_out.is_empty() {
+            further
+                .notes
+                .push(format!("These settings of the inviter belong to its machine: {}.", left_out.join(", ")));
+        }
+
+        // Scripts for release 0.3 change the lines that every new node had, and append the other settings.
+        let (usual, others) = settings.into_iter().partition(|(setting, _)| USUAL.contains(&setting.as_str()));
         let own = configuration(ports) + "\n# From the node that has invited this one.\n";
-        self.finish_with(agreement, &with_settings(&own, &settings, |_| true))?;
+        self.finish_with(agreement, &(with_settings(&own, &usual, |_| true) + &quoted_lines(&others)))?;
         Ok(further)
+    }
+}
+
+/// A listener like the inviter's, for the node that is reached as `host`.
+fn own_listener(theirs: &ClientListener, host: &str, port: u16) -> ClientListener {
+    // Another port is that of a proxy or a load balancer.
+    let advertised_port = if theirs.advertised.port == theirs.bind.port { port } else { theirs.advertised.port };
+    let advertised_host = if is_loopback(&theirs.advertised.host) { &theirs.advertised.host } else { host };
+    ClientListener {
+        protocol: theirs.protocol,
+        bind: own_address(&theirs.bind, host, port),
+        advertised: Address { host: advertised_host.into(), port: advertised_port },
+    }
+}
+
+/// No more open than the inviter's: on loopback, on one address, or on all.
+fn own_address(theirs: &Address, host: &str, port: u16) -> Address {
+    match &theirs.host {
+        local if is_loopback(local) => Address { host: local.clone(), port },
+        _ if is_one_address(theirs) => Address { host: host.into(), port },
+        _ => listener_for(host, port),
+    }
+}
+
+fn is_one_address(address: &Address) -> bool {
+    !is_loopback(&address.host) && !["0.0.0.0", "::"].contains(&address.host.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_has_the_nodes_own_host_and_is_no_more_open_than_the_inviters() {
+        let at = |text: &str| {
+            let (host, port) = text.rsplit_once(':').unwrap();
+            Address { host: host.into(), port: port.parse().unwrap() }
+        };
+        for (bind, advertised, expected) in [
+            ("0.0.0.0:9093", "a.example:9093", ["0.0.0.0:9193", "b.example:9193"]),
+            ("10.0.0.5:9093", "a.example:9093", ["b.example:9193", "b.example:9193"]),
+            ("127.0.0.1:9093", "a.example:443", ["127.0.0.1:9193", "b.example:443"]),
+            ("127.0.0.1:9093", "localhost:9093", ["127.0.0.1:9193", "localhost:9193"]),
+        ] {
+            let theirs =
+                ClientListener { protocol: SecurityProtocol::SaslSsl, bind: at(bind), advertised: at(advertised) };
+            let own = own_listener(&theirs, "b.example", 9193);
+            assert_eq!([own.bind.to_string(), own.advertised.to_string()], expected);
+        }
     }
 }

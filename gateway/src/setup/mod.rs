@@ -29,7 +29,7 @@ pub mod service;
 pub use further::Further;
 pub use ports::{Listening, Ports, client_host, node_address};
 
-use crate::config::{KEY_COMMAND, Mistakes, NodeConfig, names_key_file};
+use crate::config::{KEY_COMMAND, Mistakes, NodeConfig, names_key_file, readers_of};
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
 use ring::rand::{SystemRandom, generate};
 use std::ops::Range;
@@ -40,6 +40,7 @@ use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::roster::Roster;
 use waybill_storage::files::{self, Readers};
+use waybill_storage::text_file;
 use waybill_types::{NodeId, OrgId, OrganisationNodes};
 
 /// Numbers are drawn at random, so that nodes which join through different inviters need not agree. Lower ones are left to those
@@ -175,11 +176,22 @@ impl NodeDir {
 
     /// Reads its configuration.
     pub fn load(&self) -> Result<NodeConfig, SetupError> {
+        self.check_finished()?;
+        Ok(NodeConfig::load(&self.config())?)
+    }
+
+    /// Fails if it has no node.
+    pub fn check_finished(&self) -> Result<(), SetupError> {
         match self.config().try_exists() {
             Ok(false) if NodeKeys::owner(&self.keys()).is_ok() => Err(SetupError::Unfinished(self.0.clone())),
             Ok(false) => Err(SetupError::NoNode(self.0.clone())),
-            _ => Ok(NodeConfig::load(&self.config())?),
+            _ => Ok(()),
         }
+    }
+
+    /// Reads the configuration of somebody else's node: its key command does not become this process's.
+    fn peek(&self) -> Option<NodeConfig> {
+        NodeConfig::of_text(&self.config(), &text_file::read(&self.config()).ok()?).ok()
     }
 
     /// Fails if it has a node, or had one that has run.
@@ -263,8 +275,8 @@ impl NodeDir {
 
     fn finish_with(&self, agreement: &Agreement, configuration: &str) -> Result<(), SetupError> {
         agreement.save(&self.genesis())?;
-        // Secrets may be added to it later.
-        files::replace(&self.config(), configuration.as_bytes(), Readers::Owner).map_err(failed(&self.config()))?;
+        files::replace(&self.config(), configuration.as_bytes(), readers_of(configuration))
+            .map_err(failed(&self.config()))?;
         self.remember();
         Ok(())
     }

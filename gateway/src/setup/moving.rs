@@ -9,21 +9,27 @@
 //! Whichever step was interrupted, the same call finishes the move.
 
 use super::administrator::PENDING;
-use super::securing::CA_FILE;
+use super::securing::{CA_FILE, ISSUER_FILE};
 use super::service::hidden_above;
 use super::{NodeDir, SetupError, failed};
-use crate::config::{self, ADMINISTRATOR_FILES, NamedPath, NodeConfig, Purpose, named_paths, with_settings};
+use crate::config::{
+    self, ADMINISTRATOR_FILES, KEY_COMMAND, NamedPath, NodeConfig, Purpose, named_paths, setting_in, with_settings,
+};
+use crate::credentials::NodeKeys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use waybill_node::data_dir;
+use waybill_storage::files::DiskSpace;
 use waybill_storage::journal::Journal;
 use waybill_storage::text_file;
 
 const STAGE: &str = ".moving";
+/// A link to where a directory is being moved.
+const DESTINATION: &str = ".moving-to";
 const CONFIG: &str = "node.toml";
 const JOURNAL: &str = "journal";
 const DATA_DIR: &str = "data.dir";
@@ -54,13 +60,20 @@ impl Move {
             )));
         }
         let text = text_file::read(&file).map_err(failed(&file))?;
-        let process = NodeConfig::of_text(&file, &text)?.process;
+        let process = NodeConfig::load(&file)?.process;
         let (old_data, data) = (resolved(&process.data_dir), resolved(data));
-        let has_own_place = !old_data.starts_with(&from) && hidden_above(&old_data).is_none();
-        let stays = has_own_place && !has_journal(&data) && !old_data.join(moved(JOURNAL)).exists();
+        let has_own_place = !old_data.starts_with(&from) || is_mount_point(&old_data);
+        let stays = has_own_place
+            && hidden_above(&old_data).is_none()
+            && !has_journal(&data)
+            && !is_leaving(&old_data, JOURNAL);
         let mut planned = Move {
             data: (old_data.clone(), if stays { old_data } else { data }),
-            own: ADMINISTRATOR_FILES.into_iter().chain([CONFIG, PENDING, CA_FILE]).map(PathBuf::from).collect(),
+            own: ADMINISTRATOR_FILES
+                .into_iter()
+                .chain([CONFIG, PENDING, CA_FILE, ISSUER_FILE])
+                .map(PathBuf::from)
+                .collect(),
             settings: BTreeMap::new(),
             outside: Vec::new(),
             from,
@@ -73,7 +86,16 @@ impl Move {
             }
         }
         paths.into_iter().filter(|named| named.setting != DATA_DIR).for_each(|named| planned.add(named));
-        planned.check_data()?;
+        planned.check_data(&process.keys)?;
+        let command = setting_in(&text, KEY_COMMAND).unwrap_or_default();
+        if let Some(unseen) = command
+            .split([' ', '=', '"', '\''])
+            .find(|word| hidden_above(Path::new(word)).is_some() && word.starts_with('/'))
+        {
+            return Err(SetupError::Refused(format!(
+                "{KEY_COMMAND} needs {unseen}, which a service cannot see: move that first"
+            )));
+        }
         let taken = planned.own.iter().map(|path| planned.to.join(path)).find(|path| path.exists());
         match taken.filter(|_| planned.to != planned.from) {
             Some(taken) => Err(SetupError::Refused(format!("{} is in the way: move it away", taken.display()))),
@@ -84,8 +106,9 @@ impl Move {
     fn add(&mut self, named: NamedPath) {
         let absolute = lexical(&self.from.join(&named.path));
         let below = absolute.strip_prefix(&self.from).ok().filter(|below| !below.as_os_str().is_empty());
-        // Other programs know where a shared folder is.
-        let stays = matches!(named.purpose, Purpose::Folder | Purpose::Mount);
+        // Other programs know where a shared folder is, and a link leads to what stays.
+        let is_linked = absolute.canonicalize().is_ok_and(|real| real != absolute);
+        let stays = matches!(named.purpose, Purpose::Folder | Purpose::Mount) || is_linked;
         let path = match below.filter(|_| !stays) {
             Some(below) => {
                 self.own.insert(below.to_owned());
@@ -101,21 +124,36 @@ impl Move {
         }
     }
 
-    fn check_data(&self) -> Result<(), SetupError> {
+    fn check_data(&self, keys: &Path) -> Result<(), SetupError> {
         let (from, to) = &self.data;
-        if from == to || !has_journal(to) || from.join(moved(JOURNAL)).exists() {
+        let refused = |reason: String| Err(SetupError::Refused(reason));
+        let own = self.own.iter().map(|path| self.from.join(path));
+        let within = own.chain(self.outside.iter().map(|named| named.path.clone())).find(|path| path.starts_with(from));
+        if let Some(within) = within.filter(|_| self.moves_data()) {
+            return refused(format!(
+                "{} is within data.dir, which has to move: give it a place of its own",
+                within.display()
+            ));
+        }
+        let is_ours = |data: &Path| NodeKeys::have_voted_with(keys, &data_dir::journal(data));
+        // The service has used its own directory whatever the configuration says, or an earlier run has moved the data there.
+        if is_leaving(from, JOURNAL) || from != to && !has_journal(from) && is_ours(to) {
             return Ok(());
         }
-        // The service has always used its own directory, whatever the configuration says.
-        if self.from == self.to && !has_journal(from) {
-            return Ok(());
+        if from != to && has_journal(to) {
+            let (from, to) = (from.display(), to.display());
+            return refused(match (is_ours(&self.data.0), is_ours(&self.data.1)) {
+                (_, true) => {
+                    format!("this node has run with the data in {to}, and {from} has some too: move the older one away")
+                }
+                _ => format!("{to} has the data of another node: give this one a service of its own with --name"),
+            });
         }
-        Err(SetupError::Refused(format!(
-            "{} has the data of a node, and this one's is in {}: move away the one that is not needed, or use --name for a \
-             further service",
-            to.display(),
-            from.display()
-        )))
+        if NodeKeys::have_run(keys) && !has_journal(from) {
+            let from = from.display();
+            return refused(format!("this node has run, and its data is not in {from}: set data.dir to where it is"));
+        }
+        Ok(())
     }
 
     /// Whether any file changes its place.
@@ -141,7 +179,7 @@ impl Move {
 
     fn moves_data(&self) -> bool {
         let (from, to) = &self.data;
-        from != to && (has_journal(from) || from.join(moved(JOURNAL)).exists())
+        from != to && (has_journal(from) || is_leaving(from, JOURNAL))
     }
 
     /// Moves the data, and then the directory.
@@ -153,7 +191,7 @@ impl Move {
             let entries =
                 fs::read_dir(old_data).and_then(|all| all.map(|entry| Ok(entry?.file_name().into())).collect());
             let mut entries: BTreeSet<PathBuf> = entries.map_err(failed(old_data))?;
-            entries.remove(Path::new("lost+found"));
+            entries.retain(|entry| entry != Path::new("lost+found") && entry != Path::new(DESTINATION));
             move_entries(old_data, new_data, &entries, JOURNAL)?;
             drop(reserved);
             // It may be a mount point.
@@ -172,7 +210,7 @@ impl Move {
 
     /// Finishes a move of the directory that was interrupted after the node had left it. Returns whether there was one.
     pub fn resume(dir: &NodeDir, to: &Path) -> Result<bool, SetupError> {
-        if !dir.0.join(moved(CONFIG)).exists() {
+        if !is_leaving(&dir.0, CONFIG) {
             return Ok(false);
         }
         move_entries(&dir.0, to, &BTreeSet::new(), CONFIG).map(|()| true)
@@ -181,21 +219,17 @@ impl Move {
 
 /// Moves paths below `from`, of which `last` is the one that no node starts without.
 fn move_entries(from: &Path, to: &Path, entries: &BTreeSet<PathBuf>, last: &str) -> Result<(), SetupError> {
-    let (stage, hidden) = (to.join(STAGE), from.join(moved(last)));
-    if !hidden.exists() {
+    let (stage, hidden, note) = (to.join(STAGE), from.join(moved(last)), from.join(DESTINATION));
+    if !is_leaving(from, last) {
         remove(&stage)?;
-        let is_within_another = |entry: &&PathBuf| entry.ancestors().skip(1).any(|above| entries.contains(above));
-        for entry in
-            entries.iter().filter(|entry| !is_within_another(entry) && from.join(entry).symlink_metadata().is_ok())
-        {
-            let target = stage.join(entry);
-            let folder = target.parent().unwrap_or(&stage);
-            fs::create_dir_all(folder).and_then(|()| copy(&from.join(entry), &target)).map_err(failed(&target))?;
-            folder.ancestors().take_while(|dir| dir.starts_with(to)).try_for_each(sync)?;
-        }
+        // A full disk must not stay full.
+        copy_entries(from, &stage, entries).inspect_err(|_| drop(remove(&stage)))?;
+        remove(&note)?;
+        symlink(to, &note).map_err(failed(&note))?;
+        sync(from)?;
         fs::rename(from.join(last), &hidden).map_err(failed(&hidden))?;
         sync(from)?;
-    } else if !stage.join(last).exists() && !to.join(last).exists() {
+    } else if note.read_link().ok().as_deref() != Some(to) {
         let (from, to) = (from.display(), to.display());
         return Err(SetupError::Refused(format!(
             "{from} was being moved, and not to {to}: repeat the earlier command as it was"
@@ -218,7 +252,51 @@ fn move_entries(from: &Path, to: &Path, entries: &BTreeSet<PathBuf>, last: &str)
     }
     sync(to)?;
     remove(&stage)?;
-    remove(&hidden)
+    remove(&hidden)?;
+    remove(&note)
+}
+
+fn copy_entries(from: &Path, stage: &Path, entries: &BTreeSet<PathBuf>) -> Result<(), SetupError> {
+    fs::create_dir_all(stage).map_err(failed(stage))?;
+    let is_within_another = |entry: &&PathBuf| entry.ancestors().skip(1).any(|above| entries.contains(above));
+    let entries =
+        entries.iter().filter(|entry| !is_within_another(entry) && from.join(entry).symlink_metadata().is_ok());
+    if device(from) != device(stage) {
+        let needed: u64 = entries.clone().map(|entry| size(&from.join(entry))).sum();
+        if needed > DiskSpace::of(stage).map_err(failed(stage))?.usable_bytes {
+            let (to, megabytes) = (stage.parent().unwrap_or(stage).display(), needed.div_ceil(1_000_000));
+            return Err(SetupError::Refused(format!("{to} has no room for {megabytes} MB: mount a larger disk there")));
+        }
+    }
+    for entry in entries {
+        let target = stage.join(entry);
+        let folder = target.parent().unwrap_or(stage);
+        fs::create_dir_all(folder).and_then(|()| copy(&from.join(entry), &target)).map_err(failed(&target))?;
+        folder.ancestors().take_while(|dir| dir.starts_with(stage)).chain(stage.parent()).try_for_each(sync)?;
+    }
+    Ok(())
+}
+
+fn size(path: &Path) -> u64 {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => {
+            fs::read_dir(path).into_iter().flatten().flatten().map(|it| size(&it.path())).sum()
+        }
+        found => found.map_or(0, |found| found.len()),
+    }
+}
+
+fn device(path: &Path) -> Option<u64> {
+    path.metadata().ok().map(|found| found.dev())
+}
+
+fn is_mount_point(dir: &Path) -> bool {
+    device(dir).is_some() && device(dir) != dir.parent().and_then(device)
+}
+
+/// Whether a move of this directory has passed the step after which no node starts there.
+fn is_leaving(dir: &Path, last: &str) -> bool {
+    dir.join(moved(last)).symlink_metadata().is_ok()
 }
 
 /// Links files where it can, and copies them durably where it cannot. Their modes stay.
@@ -368,6 +446,7 @@ mod tests {
             let (from, to) = (home.path().join("from"), home.path().join("to"));
             tree(&from, left);
             tree(&to, arrived);
+            symlink(&to, from.join(DESTINATION)).unwrap();
             move_entries(&from, &to, &["journal", "outbox"].map(PathBuf::from).into(), JOURNAL).unwrap();
             assert_eq!(
                 (listed(&from), listed(&to)),
@@ -380,8 +459,18 @@ mod tests {
     #[test]
     fn what_was_on_its_way_elsewhere_is_not_removed() {
         let home = tempfile::tempdir().unwrap();
-        tree(home.path(), &["from/journal.moved/1"]);
+        tree(home.path(), &["from/journal.moved/1", "to/journal/1"]);
         assert!(move_entries(&home.path().join("from"), &home.path().join("to"), &BTreeSet::new(), JOURNAL).is_err());
-        assert_eq!(listed(home.path()), ["from/journal.moved/1"]);
+        assert_eq!(listed(home.path()), ["from/journal.moved/1", "to/journal/1"]);
+    }
+
+    #[test]
+    fn a_node_within_its_own_data_directory_is_refused() {
+        let home = tempfile::tempdir().unwrap();
+        let from = home.path().join("node");
+        tree(&from, &["genesis.json", "keys/signing.pk8", "journal.moved/1"]);
+        fs::write(from.join(CONFIG), "data.dir = '.'").unwrap();
+        let planned = Move::plan(&NodeDir::new(&from), &home.path().join("etc"), &home.path().join("var"));
+        assert!(planned.is_err_and(|error| error.to_string().contains("is within data.dir")));
     }
 }

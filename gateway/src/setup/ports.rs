@@ -89,12 +89,12 @@ impl FreePorts {
             taken: BTreeSet::new(),
             is_free: |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok(),
         };
-        NodeDir::known().into_iter().filter_map(|dir| dir.load().ok()).for_each(|config| free.avoid(&config));
+        NodeDir::known().into_iter().filter_map(|dir| dir.peek()).for_each(|config| free.avoid(&config));
         free
     }
 
     pub fn avoid(&mut self, config: &NodeConfig) {
-        let own = [&config.process.peer_listener, &config.process.http_listener];
+        let own = [&config.process.peer_listener, &config.process.http.listener];
         let endpoints = [&config.web.listener, &config.s3.listener, &config.schemas.listener].into_iter().flatten();
         let all = config.listeners.iter().map(|listener| &listener.bind).chain(own).chain(endpoints);
         self.taken.extend(all.map(|address| address.port));

@@ -3,7 +3,7 @@
 //! It can be repeated, and then changes only what its options ask for. The configuration is written last, so an interrupted run
 //! leaves the node as it was.
 
-use super::administrator::{ClientProperties, Login};
+use super::administrator::{ClientProperties, Login, MECHANISM};
 use super::ports::{FreePorts, client_host, default_host, listener_for};
 use super::{NodeDir, Secrecy, SetupError, failed};
 use crate::config::{
@@ -26,9 +26,10 @@ const WEB_PORT: u16 = 9097;
 const ADMINISTRATOR: &str = "admin";
 const ANONYMOUS: &str = "User:ANONYMOUS";
 const DENY_BY_DEFAULT: &str = "allow.everyone.if.no.acl.found";
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
 /// Relative to the configuration.
 pub(super) const CA_FILE: &str = "tls/ca.pem";
-const ISSUER_FILE: &str = "tls/issuer.pem";
+pub(super) const ISSUER_FILE: &str = "tls/issuer.pem";
 const TOKEN_NAME: &str = "http.token";
 /// All permissions but those of others.
 const PRIVATE: u32 = 0o770;
@@ -88,11 +89,14 @@ pub struct Secured {
     pub closed: Vec<String>,
     /// Whether the organisation has other nodes, which lack the CA that this run has made.
     pub others_lack_ca: bool,
+    /// Whether a user needs an ACL for everything.
+    pub denies_by_default: bool,
 }
 
 impl Securing {
-    /// Checks all that was given, and then writes the files.
-    pub fn apply(&self, dir: &NodeDir) -> Result<Secured, SetupError> {
+    /// Checks all that was given, and then writes the files. If it `keeps_choices`, what the operator has opened again on a secured
+    /// node stays open.
+    pub fn apply(&self, dir: &NodeDir, keeps_choices: bool) -> Result<Secured, SetupError> {
         let _lock = NodeDir::lock_known();
         dir.load()?;
         let (file, text) = (dir.config(), text_file::read(&dir.config()).map_err(failed(&dir.config()))?);
@@ -101,12 +105,21 @@ impl Securing {
             (Agreement::load(&before.process.genesis)?, NodeKeys::owner(&before.process.keys)?);
         let address = agreement.roster().node(id).map(|node| node.peer_address.as_str()).unwrap_or_default();
 
+        let has_others = agreement.roster().nodes_of(&org).len() > 1;
+        let closes = !keeps_choices || before.process.http.token_file.is_none();
+
         let mut wanted = BTreeMap::new();
-        let (server, page, closed) = self.listeners(&before, address, &mut wanted)?;
-        let (user, is_new) = self.permissions(&before, &text, &mut wanted);
+        let (server, page, closed) = self.listeners(&before, address, closes, &mut wanted)?;
+        let (user, is_new) = self.permissions(&before, &text, closes, &mut wanted);
         let given = self.password_file.as_deref().map(read_password).transpose()?;
         let known = dir.administrator().filter(|known| known.user == user);
         let needs_one = self.new_password || is_new && self.issuer.is_none();
+        if needs_one && has_others && given.is_none() && !self.new_password {
+            return Err(SetupError::Refused(format!(
+                "{org}'s nodes share their users, and {user} may have a password from another. Give it with --password-file. On \
+                 the first node that you secure, add --new-password instead"
+            )));
+        }
         let new_password = (given.is_none() && needs_one).then(generate_secret).transpose()?;
         let makes_ca = self.new_ca || before.tls.is_none() && self.keystore.is_none() && self.issuer.is_none();
         let authority = match &self.issuer {
@@ -115,8 +128,12 @@ impl Securing {
         };
         let ca = self.ca.as_deref().map(read_ca).transpose()?;
         self.certificate(&before, &server.host, authority.is_some(), &mut wanted)?;
-        if before.process.token_file.is_none() {
+        if before.process.http.token_file.is_none() {
             wanted.insert(TOKEN_FILE.into(), TOKEN_NAME.into());
+        }
+        let offered = setting_in(&text, MECHANISMS).filter(|it| !it.trim().is_empty() && !it.contains(MECHANISM));
+        if let Some(offered) = offered.filter(|_| given.is_some() || new_password.is_some()) {
+            wanted.insert(MECHANISMS.into(), format!("{offered},{MECHANISM}"));
         }
         let text = with_settings(&text, &wanted, |setting| !wanted[setting].is_empty());
         let after = NodeConfig::of_text(&file, &text)?;
@@ -130,7 +147,8 @@ impl Securing {
             (None, _, None) if matches!(before.tls, Some(TlsConfig::Issuer(_))) => dir.remove_ca()?,
             (None, _, None) => {}
         }
-        if before.process.token_file.is_none() {
+        // Whoever had the password or the CA's key could read the token too.
+        if before.process.http.token_file.is_none() || self.new_password || self.new_ca {
             dir.make_token()?;
         }
         let changed = given.or(new_password.clone()).map(|password| Login { user: user.clone(), password });
@@ -142,8 +160,9 @@ impl Securing {
         }
         config::rewrite(&file, &text, PRIVATE).map_err(failed(&file))?;
         dir.hide_secrets(&after);
-        let others_lack_ca = makes_ca && agreement.roster().nodes_of(&org).len() > 1;
-        Ok(Secured { server, page, user, new_password, closed, others_lack_ca })
+        let others_lack_ca = makes_ca && has_others;
+        let denies_by_default = !after.permissions.allow_without_acl;
+        Ok(Secured { server, page, user, new_password, closed, others_lack_ca, denies_by_default })
     }
 
     /// Returns where clients connect, where people sign in, and which listeners are closed.
@@ -151,9 +170,11 @@ impl Securing {
         &self,
         before: &NodeConfig,
         address: &str,
+        closes: bool,
         wanted: &mut BTreeMap<String, String>,
     ) -> Result<(Address, Address, Vec<String>), SetupError> {
-        let is_safe = |listener: &ClientListener| listener.protocol.uses_tls() && before.needs_login(listener);
+        let is_safe =
+            |listener: &ClientListener| !closes || listener.protocol.uses_tls() && before.needs_login(listener);
         let (mut kept, closed): (Vec<_>, Vec<_>) = before.listeners.iter().cloned().partition(is_safe);
         let earlier = kept.extract_if(.., |listener| listener.protocol == SecurityProtocol::SaslSsl).next();
         let open = before.listeners.iter().map(|listener| &listener.advertised.host).find(|host| !is_loopback(host));
@@ -181,9 +202,15 @@ impl Securing {
     }
 
     /// Returns the administrator, and whether they become a super user only now.
-    fn permissions(&self, before: &NodeConfig, text: &str, wanted: &mut BTreeMap<String, String>) -> (String, bool) {
+    fn permissions(
+        &self,
+        before: &NodeConfig,
+        text: &str,
+        closes: bool,
+        wanted: &mut BTreeMap<String, String>,
+    ) -> (String, bool) {
         let mut super_users: Vec<_> =
-            before.permissions.super_users.iter().filter(|user| *user != ANONYMOUS).cloned().collect();
+            before.permissions.super_users.iter().filter(|user| !closes || *user != ANONYMOUS).cloned().collect();
         let named = super_users.iter().filter_map(|user| user_name(user).ok());
         let first = named.min_by_key(|user| user != ADMINISTRATOR);
         let user = self.admin.clone().or(first).unwrap_or_else(|| ADMINISTRATOR.into());
@@ -193,11 +220,13 @@ impl Securing {
         if super_users != before.permissions.super_users {
             wanted.insert("super.users".into(), super_users.join(";"));
         }
-        if setting_in(text, DENY_BY_DEFAULT).is_none() {
+        if closes && setting_in(text, DENY_BY_DEFAULT).is_none() {
             wanted.insert(DENY_BY_DEFAULT.into(), "false".into());
         }
         let anonymous = ["s3.anonymous.enable", "schema.anonymous.enable"].into_iter();
-        wanted.extend(anonymous.filter(|it| setting_in(text, it).is_some()).map(|it| (it.into(), "false".into())));
+        wanted.extend(
+            anonymous.filter(|it| closes && setting_in(text, it).is_some()).map(|it| (it.into(), "false".into())),
+        );
         (user, is_new)
     }
 

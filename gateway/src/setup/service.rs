@@ -4,19 +4,20 @@
 //! node may write to, and the units of the backup.
 
 use super::{NodeDir, SetupError, failed};
-use crate::config::{NamedPath, Purpose};
+use crate::config::{KEY_COMMAND, NamedPath, Purpose, SERVICE_DIR, setting_in, variables_file};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::os::unix::fs::{PermissionsExt, lchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, fs, io};
+use waybill_node::data_dir;
 use waybill_storage::files::{self, Readers};
+use waybill_storage::text_file;
 
 const USER: &str = "waybill";
-const CONFIG_DIR: &str = "/etc/waybill";
 const UNITS: &str = "/etc/systemd/system";
 /// What `ProtectHome` and `PrivateTmp` hide from the units.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
@@ -49,7 +50,7 @@ impl Service {
     /// The one whose directory this is.
     pub fn of(dir: &NodeDir) -> Option<Self> {
         let path = std::path::absolute(&dir.0).ok()?.components().collect::<PathBuf>();
-        match path.to_str()?.strip_prefix(CONFIG_DIR)? {
+        match path.to_str()?.strip_prefix(SERVICE_DIR)? {
             "" => Some(Service { name: None }),
             rest => Some(Service { name: Some(service_name(rest.strip_prefix('-')?).ok()?) }),
         }
@@ -67,7 +68,7 @@ impl Service {
 
     /// Where the node's configuration and keys are.
     pub fn dir(&self) -> PathBuf {
-        self.suffixed(CONFIG_DIR).into()
+        self.suffixed(SERVICE_DIR).into()
     }
 
     /// Where its data is.
@@ -77,7 +78,7 @@ impl Service {
 
     /// The file with the variables of the node and of its backup.
     pub fn environment_file(&self) -> PathBuf {
-        self.suffixed("/etc/default/waybill").into()
+        variables_file(&self.dir()).expect("the directory of a service")
     }
 
     /// Whether `waybill install` has set it up.
@@ -143,10 +144,36 @@ impl Service {
         if reasons.is_empty() { Ok(()) } else { Err(SetupError::Refused(reasons.join("\n") + "\nNothing was changed")) }
     }
 
-    /// Gives the node's files to the service, and lets it write to its folders. Returns what it still cannot use.
+    /// Fails unless root can trust a node's configuration, which becomes root's: its key command is then run by root. The service
+    /// owns its directory, so it can put another file in the place of root's.
+    pub fn check_configuration(&self, dir: &NodeDir) -> Result<(), SetupError> {
+        let config = dir.config();
+        let owners = [config.symlink_metadata(), config.metadata()].map(|found| found.map(|found| found.uid()).ok());
+        if owners == [Some(0); 2] {
+            return Ok(());
+        }
+        let has_command = setting_in(&text_file::read(&config).map_err(failed(&config))?, KEY_COMMAND)
+            .is_some_and(|it| !it.is_empty());
+        if !has_command && !self.is_set_up() {
+            return Ok(());
+        }
+        Err(SetupError::Refused(format!(
+            "{} does not belong to root. Read it, above all its {KEY_COMMAND}, and then give it to root with `chown -h root`",
+            config.display()
+        )))
+    }
+
+    /// Gives the node's files to the stopped service, and lets it write to its folders. Returns what it still cannot use.
     pub fn set_up(&self, account: Account, data: &Path, outside: &[NamedPath]) -> Result<Vec<NamedPath>, SetupError> {
         let dir = NodeDir::new(self.dir());
         fs::create_dir_all(data).map_err(failed(data))?;
+        self.check_configuration(&dir)?;
+        if data != self.data_dir() && !data_dir::journal(data).exists() && !is_unused(data).map_err(failed(data))? {
+            return Err(SetupError::Refused(format!(
+                "{} has other files: give data.dir a folder of its own",
+                data.display()
+            )));
+        }
         for tree in [dir.path(), data] {
             tree.canonicalize().and_then(|tree| account.own(&tree)).map_err(failed(tree))?;
         }
@@ -200,7 +227,7 @@ impl Service {
             let give = || {
                 fs::create_dir_all(folder)?;
                 // Anything else there belongs to somebody, and the first backup shows whether the service can write beside it.
-                if fs::read_dir(folder)?.next().is_none() || has_backup {
+                if is_unused(folder)? || has_backup {
                     // A network drive may refuse that, and let the service write all the same.
                     let _ = account.own(&folder.canonicalize()?);
                 }
@@ -228,6 +255,17 @@ impl Service {
         run("systemctl", &["enable", "--now", &format!("{unit}.timer")]).map(drop)
     }
 
+    /// Ends the daily backups, if there are any. Those that were taken stay.
+    pub fn end_backups(&self) -> Result<(), SetupError> {
+        if !self.has_backup() {
+            return Ok(());
+        }
+        let unit = self.backup_unit();
+        run("systemctl", &["disable", "--now", &format!("{unit}.timer")])?;
+        let mut files = ["timer", "service"].into_iter().map(|kind| Path::new(UNITS).join(format!("{unit}.{kind}")));
+        files.try_for_each(|file| fs::remove_file(&file).map_err(failed(&file)))
+    }
+
     /// Stops the node, if it runs as this service.
     pub fn stop(&self) -> Result<(), SetupError> {
         run("systemctl", &["stop", &self.unit()]).map(drop)
@@ -238,7 +276,6 @@ impl Service {
         let unit = self.unit();
         run("systemctl", &["daemon-reload"])?;
         run("systemctl", &["enable", &unit])?;
-        self.stop()?;
         // It fails for a unit that has not failed and is not loaded.
         let _ = run("systemctl", &["reset-failed", &unit]);
         run("systemctl", &["start", "--no-block", &unit])?;
@@ -298,6 +335,11 @@ impl Account {
             with_groups.or_else(|_| Command::new("test").args(arguments).uid(self.user).gid(self.group).status());
         status.is_ok_and(|status| status.success())
     }
+}
+
+/// Whether a folder is empty, or the top of a new file system.
+fn is_unused(folder: &Path) -> io::Result<bool> {
+    Ok(fs::read_dir(folder)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
 }
 
 /// The folders in which the service may write. Each becomes a mount, and no file can be renamed from one mount to another, so

@@ -1,5 +1,6 @@
 //! `/livez`, `/readyz`, `/v1/status` and `/v1/partners`.
 
+use super::Token;
 use super::call::Call;
 use crate::partners::Partner;
 use crate::reply::{Refused, Reply, json, text};
@@ -7,8 +8,16 @@ use crate::status::Status;
 use axum::http::StatusCode;
 use waybill_tasks::blocking;
 
-pub(super) async fn live(_: Call) -> Reply {
-    text("ok")
+pub(super) async fn live(call: Call) -> Reply {
+    let mut response = text("ok")?;
+    // Only for this machine, or a server elsewhere could pass a command's challenge on.
+    let challenge = call.head.headers.get(Token::CHALLENGE).filter(|_| call.connection.is_local());
+    if let (Some(token), Some(challenge)) = (&call.port.access.token, challenge)
+        && let Ok(proof) = token.prove(challenge.as_bytes()).try_into()
+    {
+        response.headers_mut().insert(Token::PROOF, proof);
+    }
+    Ok(response)
 }
 
 pub(super) async fn ready(call: Call) -> Reply {

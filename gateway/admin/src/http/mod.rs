@@ -233,7 +233,7 @@ fn admit(port: &Port, route: Option<&Route>, connection: &Connection, head: &Par
     {
         return Err(Refused::forbidden(
             "this port needs the token in http.token.file: name the node's directory with --dir, log in with --command-config, \
-             or use the web page at web.listener",
+             or use the web page at web.listener. If the token is new, restart the node",
         ));
     }
     // Browsers send `Origin`, and no web page may act as an operator.

@@ -3,17 +3,29 @@
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
-use waybill_types::Digest;
+use ring::hmac;
 use waybill_types::digest::Hasher;
+use waybill_types::{Digest, hex};
 
 /// Only its hash is kept, so the time that a comparison takes tells nothing about it.
 #[derive(Clone, Debug)]
 pub struct Token(Digest);
 
 impl Token {
+    /// The header of a request to `/livez` with random text, by which a command makes sure whom it gives the token.
+    pub const CHALLENGE: &str = "waybill-challenge";
+    /// The header of the response, with the [proof](Self::prove).
+    pub const PROOF: &str = "waybill-proof";
+
     /// The token with this text.
     pub fn new(text: &str) -> Self {
         Token(Hasher::digest(b"waybill-http-token", text.as_bytes()))
+    }
+
+    /// What only those who know the token can answer to a challenge.
+    pub fn prove(&self, challenge: &[u8]) -> String {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0.0), challenge);
+        hex::encode(tag.as_ref())
     }
 
     /// Whether a request shows it as a bearer token (RFC 6750).
