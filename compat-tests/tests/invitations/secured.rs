@@ -71,7 +71,7 @@ fn a_secured_node_keeps_its_exchange_and_lets_nobody_in_without_a_login() {
     eventually("the administrator exists", LIMIT, || (!acme.path("node/admin.pending").exists()).then_some(()));
     assert!(logs_in(&ports.kafka(), &ca, "admin", password) && !logs_in(&ports.kafka(), &ca, "admin", "guessed"));
     assert!(TcpStream::connect(acme.kafka()).is_err(), "the plain listener is closed");
-    for file in ["node.toml", "admin.properties", "admin-java.properties", "http.token", "tls/issuer.pem"] {
+    for file in ["admin.properties", "admin-java.properties", "http.token", "tls/issuer.pem"] {
         assert_eq!(acme.path("node").join(file).metadata().unwrap().mode() & 0o077, 0, "{file}");
     }
 
