@@ -65,6 +65,9 @@ spec:
             - {name: peer, containerPort: 9094}
             - {name: http, containerPort: 9096}
             - {name: web, containerPort: 9097}
+          # The Service goes on sending new clients here for a moment after a pod is deleted.
+          lifecycle:
+            preStop: {exec: {command: [sleep, "5"]}}
           # An hour: a restart would only begin the reading of a large journal again.
           startupProbe:
             httpGet: {path: /livez, port: http}
