@@ -47,6 +47,17 @@ impl Company<'_> {
         )
     }
 
+    /// Does something that connects to this port of loopback, which leads to pod 0 meanwhile. Each use has its own
+    /// `kubectl port-forward`, since that ends when a connection is reset.
+    pub fn forwarding<T>(self, port: u16, connect: impl FnOnce() -> T) -> T {
+        let forward =
+            self.cluster.begin("forward.log", &format!("kubectl -n {} port-forward waybill-0 {port}", self.name));
+        forward.prints("Forwarding from 127.0.0.1");
+        let result = connect();
+        forward.prints("Handling connection");
+        result
+    }
+
     /// Waits until a pod says that it does not start its node, for this reason.
     #[track_caller]
     pub fn waits(self, pod: u8, reason: &str) {

@@ -134,34 +134,40 @@ impl Story<'_> {
 
     fn loopback_gives_no_rights(&mut self) {
         let Story { cluster, acme, .. } = *self;
-        let forward = cluster.begin("forward.log", "kubectl -n acme port-forward waybill-0 9093 9096 9097");
-        for port in [9093, 9096, 9097] {
-            forward.prints(&format!("Forwarding from 127.0.0.1:{port}"));
-        }
-        for (place, waybill) in [("kubectl -n acme exec waybill-0 -c sidecar --", "waybill"), ("", "$WAYBILL")] {
-            for (path, status) in [("/readyz", "200"), ("/metrics", "200"), ("/", "403")] {
-                let get = format!(r"printf 'GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n'");
-                let answer =
-                    cluster.run(&format!(r#"{place} bash -c "exec 3<>/dev/tcp/127.0.0.1/9096; {get} >&3; cat <&3""#));
-                assert_eq!(answer.split(' ').nth(1), Some(status), "{place} {path}: {answer}");
-            }
-            for command in ["status", "backup /dev/shm/backup", "alerts"] {
-                cluster.refuses(&format!("{place} {waybill} {command} --node 127.0.0.1:9096"), "token");
+        let sidecar = "kubectl -n acme exec waybill-0 -c sidecar --";
+        for (path, status) in [("/readyz", "200"), ("/metrics", "200"), ("/", "403")] {
+            let request = format!(r"printf 'GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n'");
+            let get = format!(r#"bash -c "exec 3<>/dev/tcp/127.0.0.1/9096; {request} >&3; cat <&3""#);
+            for answer in [cluster.run(&format!("{sidecar} {get}")), acme.forwarding(9096, || cluster.run(&get))] {
+                assert_eq!(answer.split(' ').nth(1), Some(status), "{path}: {answer}");
             }
         }
-        for host in ["localhost", "waybill.acme.svc"] {
-            let page = cluster.run(&format!(
+        for command in ["status", "backup /dev/shm/backup", "alerts"] {
+            cluster.refuses(&format!("{sidecar} waybill {command} --node 127.0.0.1:9096"), "token");
+        }
+        for command in ["status", "backup backup", "alerts"] {
+            acme.forwarding(9096, || cluster.refuses(&format!("$WAYBILL {command} --node 127.0.0.1:9096"), "token"));
+        }
+
+        let page = |host: &str| {
+            cluster.run(&format!(
                 r"printf 'GET / HTTP/1.1\r\nHost: {host}:9097\r\nConnection: close\r\n\r\n' | openssl s_client -quiet \
                     -ignore_unexpected_eof -verify_return_error -CAfile acme.pem -verify_hostname {host} {host}:9097"
-            ));
+            ))
+        };
+        for page in [page("waybill.acme.svc"), acme.forwarding(9097, || page("localhost"))] {
             assert!(page.contains("sign-in") && !page.contains("orders"), "{page}");
         }
+
         // No Kafka listener takes a client without a login.
-        cluster.refuses("kubectl -n acme exec waybill-0 -c sidecar -- bash -c ': </dev/tcp/127.0.0.1/9092'", "refused");
-        let forwarded = format!("{} -X bootstrap.servers=localhost:9093 -L -m 5", acme.kcat());
-        assert!(cluster.run(&forwarded).contains("orders"));
-        cluster.refuses(&format!("{forwarded} -X sasl.password=wrong"), "uthentication");
-        cluster.refuses(&format!("{forwarded} -X security.protocol=SSL"), "Failed to acquire metadata");
+        cluster.refuses(&format!("{sidecar} bash -c ': </dev/tcp/127.0.0.1/9092'"), "refused");
+        let list = format!("{} -X bootstrap.servers=localhost:9093 -L -m 5", acme.kcat());
+        assert!(acme.forwarding(9093, || cluster.run(&list)).contains("orders"));
+        for (setting, reason) in
+            [("sasl.password=wrong", "uthentication"), ("security.protocol=SSL", "acquire metadata")]
+        {
+            acme.forwarding(9093, || cluster.refuses(&format!("{list} -X {setting}"), reason));
+        }
     }
 
     fn a_certificate_is_renewed(&mut self) {
@@ -250,9 +256,11 @@ impl Story<'_> {
             ["waybill:latest"; 3].join(" ")
         );
         assert_eq!(acme.restarts(), 0);
-        self.cluster.run(&format!("echo one | {} -P -t offers", acme.kcat()));
-        let topic = self.cluster.run(&format!("{} -L -t offers", acme.kcat()));
-        assert!(topic.contains("with 2 partitions"), "{topic}");
+        for pod in 0..3 {
+            let create = format!("exec waybill-{pod} -- waybill topic create offers-{pod}");
+            assert!(acme.run(&create).contains("with 2 partitions"));
+            acme.run(&format!("exec waybill-{pod} -- waybill topic delete offers-{pod} --yes"));
+        }
     }
 
     fn one_of_three_volumes_is_lost(&mut self) {
@@ -298,12 +306,12 @@ impl Story<'_> {
         }
     }
 
-    /// Each advertises its own pod, and has a certificate of the first node's CA.
+    /// Each advertises its own pod, has a certificate of the first node's CA, and lets commands in the pod log in.
     fn expect_three_nodes(&self) {
         for pod in 0..3 {
             let broker = format!("waybill-{pod}.waybill-nodes.acme.svc:9093");
             self.cluster.until(&format!("{} -X bootstrap.servers={broker} -L | grep 'at {broker}'", self.acme.kcat()));
-            self.acme.run(&format!("exec waybill-{pod} -- waybill access"));
+            assert!(self.acme.run(&format!("exec waybill-{pod} -- waybill topic list")).contains("orders"));
         }
     }
 }
