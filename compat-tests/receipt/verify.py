@@ -124,13 +124,13 @@ def print_text(proved: Iterator[Json]) -> None:
         print_content(story)
         print_parties(story)
         warning = "" if story["fault_tolerant"] else " (NOT FAULT TOLERANT for offsets, order and times)"
-        print(f"  ordered by {', then by '.join(orderers(**each) for each in story['ordered_by'])}")
+        print(f"  sequenced by {', then by '.join(orderers(**each) for each in story['ordered_by'])}")
         print(f"  witnessed by {', '.join(story['witnesses'])}{warning}")
         for each in story["takeovers"]:
             without = "".join(f"; {org} was not waited for" for org in each["without"])
             print("  TAKEN OVER by {organisation} (node {node}), with a gap from offset {first_skipped_offset}".format_map(each) + without)
         for each in story["founded_anew"]:
-            print(f"  the system ledger was FOUNDED ANEW by {each['organisation']}, on the word of {', '.join(each['roots'])}")
+            print(f"  the system ledger was RE-CREATED by {each['organisation']}, on the word of {', '.join(each['roots'])}")
         for each in story["time_set_back"]:
             print(f"  TIME SET BACK by {each['organisation']}, from {utc(each['from_ms'])} to {utc(each['to_ms'])}")
         if story["times_contradict"]:

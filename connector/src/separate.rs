@@ -165,10 +165,10 @@ impl SeparateConnector {
                     // The connector has restarted since it took them, or has submitted them already.
                     Err(NotOrdered::Unsent(PullError::PeerLost { .. })) => break,
                     Err(NotOrdered::Unsent(error)) => {
-                        tracing::debug!(%ledger, %error, "batches are waiting to be ordered")
+                        tracing::debug!(%ledger, %error, "batches are waiting to be sequenced")
                     }
                     Err(NotOrdered::Unanswered(error)) => {
-                        tracing::debug!(%ledger, %error, "batches may have been ordered");
+                        tracing::debug!(%ledger, %error, "batches may have been sequenced");
                         // Retry only idempotent batches, which the state machine deduplicates. Others could be appended twice.
                         left.retain(|(at, _)| sends[*at].producer.is_some());
                         left.iter_mut().for_each(|(_, known)| *known = OrderError::FateUnknown);

@@ -288,7 +288,7 @@ impl Node {
     }
 
     /// Like [`take_over`](Self::take_over), for a node that only these changes bring into the network.
-    pub fn found_anew(&self, takeover: Takeover, changes: Vec<NetworkChange>) -> BoxFuture<'_, Result<(), Obstacle>> {
+    pub fn recreate(&self, takeover: Takeover, changes: Vec<NetworkChange>) -> BoxFuture<'_, Result<(), Obstacle>> {
         Box::pin(self.0.oversight.take_over(takeover, changes))
     }
 

@@ -186,7 +186,7 @@ impl Roster {
         self.core.iter()
     }
 
-    /// The organisations that may have a newer copy of the system ledger than `org`, and must say so before it founds that anew:
+    /// The organisations that may have a newer copy of the system ledger than `org`, and must say so before it re-creates that:
     /// the rest of the core or, if there is none, all others.
     pub fn must_be_heard<'a>(&'a self, org: &'a OrgId) -> impl Iterator<Item = &'a OrgId> {
         let is_alone = self.core().all(|other| other == org);

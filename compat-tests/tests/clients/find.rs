@@ -117,7 +117,7 @@ fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
     finds(&globex, "orders --text 4711 --since 2001-01-01", &["ordered", "between", "changed", "shipped", "billed"]);
     finds(&globex, "orders --key 4711 --until 2001-01-01", &[]);
     let table = globex.says("find orders --key-hex 00FF");
-    assert!(table.contains("0x00ff") && !table.contains('\u{1b}') && table.contains("all 3 partition(s)"), "{table}");
+    assert!(table.contains("0x00ff") && !table.contains('\u{1b}') && table.contains("all 3 partitions"), "{table}");
 
     let stopped = find(&globex, "orders --key 4711 --max-matches 3");
     assert_eq!(values(&stopped), all[..3]);

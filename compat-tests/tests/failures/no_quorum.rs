@@ -40,7 +40,7 @@ fn producers_are_answered_and_go_on_with_healthy_partitions() {
     let first = raw();
     assert!([REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS].contains(&first), "{first}");
     assert_eq!(raw(), NOT_ENOUGH_REPLICAS);
-    readyz(&organisations, "acme", 200, "1 partition(s) cannot be written");
+    readyz(&organisations, "acme", 200, "1 partition cannot be written");
     let metadata = |topic| producer.client().fetch_metadata(Some(topic), LIMIT).expect("an answer");
     for (topic, in_sync) in [("stuck", 0), ("healthy", 3)] {
         let metadata = metadata(topic);

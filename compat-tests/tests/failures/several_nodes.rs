@@ -218,6 +218,6 @@ fn two_organisations_that_share_trust_go_on_without_one_of_their_nodes() {
         organisations.try_waybill(&[&export[..], &["--node", &globex]].concat()).status.success().then_some(())
     });
     let told = organisations.waybill(&["receipt", "verify", "r.receipt", "--genesis", "genesis.json"]).text();
-    assert!(told.contains("SHARED TRUST: the 4 replicas of the partition belong to 2 organisation(s) only."), "{told}");
+    assert!(told.contains("SHARED TRUST: the 4 replicas of the partition belong to 2 organisations only."), "{told}");
     nodes.into_iter().for_each(Process::terminate);
 }

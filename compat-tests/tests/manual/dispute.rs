@@ -97,7 +97,7 @@ impl Dispute {
 
         delete_topic(&self.acme.kafka(), "orders").expect("acme's topic");
         eventually("globex has destroyed its copies", LIMIT, || {
-            self.globex.says("find orders --key 4711").contains("0 match(es) in 0 record(s)").then_some(())
+            self.globex.says("find orders --key 4711").contains("0 matches in 0 records").then_some(())
         });
         self.follow("Acme deletes the topic and removes you");
         let invoice = self.globex.says("receipt verify invoice-4711.html");

@@ -37,7 +37,7 @@ pub enum KeepError {
     #[error("too few of the organisation's nodes are available to keep a copy")]
     TooFewCopies,
     /// The ledger has moved on so far that the batch will never be on it.
-    #[error("the batch arrived too late to be ordered")]
+    #[error("the batch arrived too late to be sequenced")]
     TooLate,
     /// The store failed.
     #[error(transparent)]

@@ -75,7 +75,7 @@ pub enum LeaveOutError {
     #[error("node {0} is connected: its organisation has to upgrade it")]
     IsThere(NodeId),
     /// Too few nodes would be left for a quorum.
-    #[error("only {known} of the nodes that order the system ledger know rules {rules}, and {needed} are needed")]
+    #[error("only {known} of the nodes that sequence the system ledger know rules {rules}, and {needed} are needed")]
     NoQuorum {
         /// The newer rules.
         rules: Rules,

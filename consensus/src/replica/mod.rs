@@ -190,7 +190,7 @@ pub enum SubmitError {
     #[error("this partition's replica has stopped")]
     Stopped,
     /// It does not fit in a block.
-    #[error("the ledger entry is too large: {0} bytes, and at most {ENTRY_BYTES_MAX} can be ordered")]
+    #[error("the ledger entry is too large: {0} bytes, and at most {ENTRY_BYTES_MAX} can be sequenced")]
     TooLarge(usize),
     /// The replica took it, and then stopped, left the ledger or gave it up.
     #[error("this partition's replica has stopped waiting for the ledger entry")]

@@ -12,7 +12,6 @@
 //! | [`profile`] | all about one partner |
 //! | [`feeds`] | what we expect of topics |
 //! | [`declaration`] | the file of `waybill apply`, and the steps that make it true |
-//! | [`plural`] | numbers with their nouns |
 //! | [`telemetry`] | the metrics of the process |
 //! | `topics`, `groups` | what `remote` and `web` show of them |
 //! | `content` | the receipt of a file, for `remote` and `web` |
@@ -32,7 +31,6 @@ pub mod feeds;
 mod groups;
 pub mod http;
 pub mod partners;
-pub mod plural;
 pub mod profile;
 pub mod remote;
 mod reply;

@@ -2,7 +2,6 @@
 
 use crate::feeds::Feed;
 use crate::partners::Partner;
-use crate::plural::count;
 use crate::status;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -16,6 +15,7 @@ use waybill_protocol::text::plain;
 use waybill_types::access::PartnerOperation::{Read, Write};
 use waybill_types::calendar::utc;
 use waybill_types::card::Card;
+use waybill_types::plural::count;
 use waybill_types::{OrgId, TopicId};
 
 const DAY_MS: u64 = 24 * 3_600_000;

@@ -1,5 +1,7 @@
 //! Text for people, in terminals, logs and pages.
 
+pub use waybill_types::plural::grouped;
+
 /// Replaces control characters in text from users and other organisations, so that it cannot forge lines or send commands to a
 /// terminal.
 pub fn plain(text: &str) -> String {
@@ -10,12 +12,6 @@ pub fn plain(text: &str) -> String {
 pub fn is_disruptive(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-/// `1,234,567`.
-pub fn grouped(value: u64) -> String {
-    let digits = value.to_string();
-    digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect::<Vec<_>>().join(",")
 }
 
 /// `86 B`, `1.5 MB`.

@@ -5,11 +5,11 @@ use super::Say;
 use super::payloads::{Imported, Missing};
 use super::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
-use waybill_admin::plural::{agreeing, count};
 use waybill_consensus::node::{Node, Obstacle};
 use waybill_node::backup::{describe, takeovers_since};
 use waybill_node::received::Origin;
 use waybill_types::calendar::utc;
+use waybill_types::plural::{agreeing, count};
 use waybill_types::{LedgerId, Takeover};
 
 /// A node that has run on after a reset cannot tell when its snapshot was taken.

@@ -26,7 +26,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use waybill_admin::plural::{agreeing, count};
 use waybill_consensus::node::Node;
 use waybill_consensus::node::Seeding;
 use waybill_consensus::wall_ms;
@@ -44,6 +43,7 @@ use waybill_tasks::Tasks;
 use waybill_transport::Port;
 use waybill_types::Rules;
 use waybill_types::calendar::utc;
+use waybill_types::plural::{agreeing, count};
 use waybill_types::takeover::{GAP, GAP_MAX};
 use waybill_types::{Codec, LedgerId, NetworkChange, NodeEntry, NodeId, OrgId};
 

@@ -127,7 +127,7 @@ impl Running<'_> {
         let system = self.node.global().system();
         let lacking = unrecorded(agreement.changes(), &self.node.global().network_changes()?, system.rules());
         let (changes, _) = following(system.roster(), lacking);
-        Ok(self.node.found_anew(step, changes).await.err())
+        Ok(self.node.recreate(step, changes).await.err())
     }
 
     fn sign(&self, mut step: Takeover) -> Takeover {

@@ -9,9 +9,9 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use waybill_admin::declaration::{Current, Declaration, Plan, Step, Wanted};
 use waybill_admin::http::InvitationCommand;
-use waybill_admin::plural::{agreeing, count};
 use waybill_storage::text_file;
 use waybill_types::network::Role;
+use waybill_types::plural::{agreeing, count};
 
 /// The node sequences steps that come together in one block.
 const STEPS_AT_ONCE: usize = 8;

@@ -14,9 +14,9 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_admin::http::{BACKUP_PATH, BackedUp, Confirming, WITHOUT_RECEIVED};
-use waybill_admin::plural::{agreeing, count};
 use waybill_node::backup::Frame;
 use waybill_types::calendar::utc;
+use waybill_types::plural::{agreeing, count};
 use waybill_types::{Codec, NodeId};
 
 #[derive(Debug, clap::Args)]

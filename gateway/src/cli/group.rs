@@ -5,13 +5,13 @@ use super::status::age;
 use super::table::{Table, or_dash};
 use super::{CliError, NodeArguments, Output, confirm, runtime, unwritten};
 use serde_json::json;
-use waybill_admin::plural::count;
 use waybill_admin::remote::groups::{
     Delete, Describe, Description, FindCoordinator, List, Member, Moved, Partition, Reset, Summary,
 };
 use waybill_broker::api::direct::Position;
 use waybill_node::listener::Address;
 use waybill_protocol::text::plain;
+use waybill_types::plural::count;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {

@@ -8,10 +8,10 @@ use crate::setup::NodeDir;
 use crate::setup::service::Service;
 use serde_json::json;
 use waybill_admin::partners::Unanswered;
-use waybill_admin::plural::count;
 use waybill_admin::status::{Approval, Invited, Link, OutgoingName, PendingGrant, Request, Status};
 use waybill_consensus::node::Superseded;
 use waybill_node::data_dir;
+use waybill_types::plural::count;
 
 /// A longer list is cut. `--json` has all of it.
 const LINES_MAX: usize = 8;

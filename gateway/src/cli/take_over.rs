@@ -8,7 +8,7 @@ use crate::credentials::Root;
 use serde_json::json;
 use std::path::PathBuf;
 use waybill_admin::http::Planned;
-use waybill_admin::plural::count;
+use waybill_types::plural::count;
 use waybill_types::takeover::GAP;
 use waybill_types::{Codec, Takeover, hex};
 

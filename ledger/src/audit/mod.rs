@@ -27,6 +27,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use waybill_types::calendar::utc;
 use waybill_types::files::DropReason;
+use waybill_types::plural::count;
 use waybill_types::{LedgerId, Offset, Rules};
 
 /// How many separate reports about one batch are examined, per organisation and level. Normal use stays below this.
@@ -79,7 +80,7 @@ pub enum AuditError {
     #[error("topic {0} has never been shared or offered, so only its owner could use it")]
     AtHome(String),
     /// The topic has fewer partitions.
-    #[error("topic {topic} has {partitions} partition(s), numbered from 0: there is no partition {asked}")]
+    #[error("topic {topic} has {}, numbered from 0: there is no partition {asked}", count(*.partitions, "partition"))]
     UnknownPartition {
         /// The topic.
         topic: String,

@@ -3,6 +3,7 @@
 use super::{AuditError, Delivery, Event, Row, Rows};
 use serde::Serialize;
 use std::io::{self, Write};
+use waybill_types::plural::count;
 
 /// Writes rows as a table: one line per batch, followed by its events for each organisation. Returns the number of
 /// batches.
@@ -52,7 +53,7 @@ fn write_row(row: &Row, out: &mut dyn Write) -> io::Result<()> {
     let commitment = row.commitment.get(..16).unwrap_or(&row.commitment);
     let what = match row.piece.as_ref().zip(row.file) {
         Some((piece, file)) => format!("{piece} of file {file}"),
-        None => format!("{} record(s)", row.record_count),
+        None => count(row.record_count, "record"),
     };
     writeln!(
         out,

@@ -4,6 +4,7 @@ use super::{Event, Level, Story, refusal};
 use waybill_types::calendar::utc;
 use waybill_types::conditions::Ruling;
 use waybill_types::entry::SendEntry;
+use waybill_types::plural::count;
 use waybill_types::{LedgerEntry, Offset};
 
 impl Story {
@@ -123,9 +124,9 @@ fn sentences(event: &Event) -> Vec<String> {
 }
 
 fn sending(event: &Event, send: &SendEntry) -> Vec<String> {
-    let (org, count, size) = (&event.org, send.record_count, send.size_bytes);
+    let (org, records, size) = (&event.org, count(send.record_count, "record"), send.size_bytes);
     let mut sentences = vec![
-        format!("{org} had sent it, in a batch of {count} record(s) and {size} bytes."),
+        format!("{org} had sent it, in a batch of {records} and {size} bytes."),
         format!("{org} signed the batch's commitment (a salted hash), {}.", send.commitment),
     ];
     if let Some((piece, file)) = send.piece.as_ref().zip(send.file(*event.offsets.start())) {

@@ -42,10 +42,10 @@ impl fmt::Display for Orderers {
 }
 
 impl Story {
-    /// "Ordered by ...", as a sentence.
+    /// "Sequenced by ...", as a sentence.
     pub(super) fn who_ordered(&self) -> String {
         let all: Vec<_> = self.orderers.iter().map(Orderers::to_string).collect();
-        format!("Ordered by {}.", all.join(", then by "))
+        format!("Sequenced by {}.", all.join(", then by "))
     }
 
     /// An organisation that has ordered some of it alone.

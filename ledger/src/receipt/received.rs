@@ -147,7 +147,7 @@ impl Story {
         let receivers = self.receivers().filter(move |org| is_certified(org) && self.has_both_signatures(org));
         receivers.filter_map(move |receiver| {
             Some(format!(
-                "Which bytes {} sent, and that {receiver} received them, rests on the keys of these two alone, whoever ordered.",
+                "Which bytes {} sent, and that {receiver} received them, rests on the keys of these two alone, whoever sequenced them.",
                 sender?
             ))
         })

@@ -4,6 +4,7 @@ use super::{Content, Level, Record, Story};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use waybill_types::plural::count;
 use waybill_types::{LedgerEntry, OrgId};
 
 impl Story {
@@ -31,7 +32,7 @@ impl Story {
         };
         let is_aborted = self.events.iter().any(|it| matches!(it.level, Level::TxnAborted | Level::TxnContradicted));
         let txn = if is_aborted { " in an ABORTED transaction" } else { "" };
-        let title = format!("{} record(s) of partition {partition}, as {how} by {sender}{txn}", records.len());
+        let title = format!("{} of partition {partition}, as {how} by {sender}{txn}", count(records.len(), "record"));
         Some([title].into_iter().chain(records.iter().map(line)).collect::<Vec<_>>().join("\n"))
     }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use waybill_types::calendar::utc;
 use waybill_types::conditions::Ruling;
 use waybill_types::entry::SendEntry;
+use waybill_types::plural::{agreeing, count};
 use waybill_types::request::Request;
 use waybill_types::txn::TxnId;
 use waybill_types::{
@@ -227,10 +228,11 @@ impl Story {
                 Some(format!("NOT FAULT TOLERANT: the {what} has 3 replicas of one organisation, {SCOPE}."))
             } else if witnesses.shared_trust() {
                 Some(format!(
-                    "SHARED TRUST: the {replicas} replicas of the {what} belong to {orgs} organisation(s) only."
+                    "SHARED TRUST: the {replicas} replicas of the {what} belong to {} only.",
+                    count(orgs, "organisation")
                 ))
             } else if replicas < 4 {
-                Some(format!("NOT FAULT TOLERANT: the {what} has {replicas} replica(s), {SCOPE}."))
+                Some(format!("NOT FAULT TOLERANT: the {what} has {}, {SCOPE}.", count(replicas, "replica")))
             } else {
                 None
             }
@@ -364,9 +366,14 @@ impl fmt::Display for Handover {
                 let roots: Vec<_> = takeover.roots().map(|(org, _)| org.as_str()).collect();
                 writeln!(
                     f,
-                    "The system ledger was FOUNDED ANEW after block {height} by node {node} of {org} at {time}."
+                    "The system ledger was RE-CREATED after block {height} by node {node} of {org} at {time}."
                 )?;
-                write!(f, "    The root(s) of {} signed that its replicas were lost", roots.join(", "))?;
+                write!(
+                    f,
+                    "    The {} of {} signed that its replicas were lost",
+                    agreeing(roots.len(), "root", "roots"),
+                    roots.join(", ")
+                )?;
                 without.iter().try_for_each(|org| write!(f, "; {org} was not waited for"))?;
                 return write!(f, ".");
             }
@@ -397,9 +404,9 @@ impl fmt::Display for Event {
         match &self.leaf.entry {
             LedgerEntry::Send(send) => {
                 let (first, last) = (self.offsets.start(), self.offsets.end());
-                let (count, size) = (send.record_count, send.size_bytes);
+                let (records, size) = (count(send.record_count, "record"), send.size_bytes);
                 write!(f, "by {org} (node {}): offsets {first} to {last}, ", actor.node)?;
-                write!(f, "{count} record(s), {size} bytes,\n{:39}commitment {}", "", send.commitment)?;
+                write!(f, "{records}, {size} bytes,\n{:39}commitment {}", "", send.commitment)?;
                 if send.sealing().is_some() {
                     write!(f, ", sealed")?;
                 }

@@ -4,6 +4,7 @@ use super::{Content, Level, Story};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use waybill_types::calendar::utc;
+use waybill_types::plural::{count, grouped};
 use waybill_types::{Offset, OrgId};
 
 /// Counts of the stories in one receipt. A single story is shown in full.
@@ -83,33 +84,38 @@ impl fmt::Display for Summary {
             }
         }
         writeln!(f, "\n{:16}  {:>12}  ORGANISATION", "LEVEL", "OFFSETS")?;
-        for ((level, org), count) in &self.levels {
-            writeln!(f, "{level:16}  {count:12}  {org}")?;
+        for ((level, org), offsets) in &self.levels {
+            writeln!(f, "{level:16}  {offsets:12}  {org}")?;
         }
         writeln!(f)?;
         if self.shown > 0 {
             let all: u64 = self.partitions.values().map(|(.., proved)| proved).sum();
-            writeln!(f, "The content of {} of {all} offsets is shown above, and matches what was signed.", self.shown)?;
+            writeln!(
+                f,
+                "The content of {} of {} is shown above, and matches what was signed.",
+                grouped(self.shown),
+                count(all, "offset")
+            )?;
         }
         self.parties.iter().try_for_each(|party| writeln!(f, "{party}"))?;
         for (sentence, offsets) in &self.two_signatures {
-            writeln!(f, "{}: {offsets} offsets.", sentence.trim_end_matches('.'))?;
+            writeln!(f, "{}: {}.", sentence.trim_end_matches('.'), count(*offsets, "offset"))?;
         }
         for (orderers, offsets) in &self.orderers {
             match self.orderers.len() {
                 1 => writeln!(f, "{orderers}")?,
-                _ => writeln!(f, "{}: {offsets} offsets.", orderers.trim_end_matches('.'))?,
+                _ => writeln!(f, "{}: {}.", orderers.trim_end_matches('.'), count(*offsets, "offset"))?,
             }
         }
         self.witnesses.iter().try_for_each(|witnesses| writeln!(f, "Witnessed by {witnesses}"))?;
         for (org, (offsets, last_ms)) in &self.countersigned {
-            writeln!(f, "Countersigned by {org}: {offsets} offsets, the last at {}.", utc(*last_ms))?;
+            writeln!(f, "Countersigned by {org}: {}, the last at {}.", count(*offsets, "offset"), utc(*last_ms))?;
         }
         if self.not_countersigned > 0 {
             writeln!(
                 f,
-                "NOT COUNTERSIGNED: {} offsets, whose order and times are their orderer's word.",
-                self.not_countersigned
+                "NOT COUNTERSIGNED: {}, whose order and times are the word of whoever sequenced the topic.",
+                count(self.not_countersigned, "offset")
             )?;
         }
         self.warnings.iter().try_for_each(|warning| writeln!(f, "{warning}"))?;

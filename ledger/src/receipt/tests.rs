@@ -303,7 +303,7 @@ fn too_few_organisations_are_refused() {
     let receipt = export(&shared, &system, &orders, "orders", 0).unwrap();
     let story = verify(&receipt.to_text(), &shared).unwrap();
     assert!(story.witnesses.shared_trust());
-    assert!(story.to_string().contains("SHARED TRUST: the 7 replicas of the partition belong to 3 organisation(s)"));
+    assert!(story.to_string().contains("SHARED TRUST: the 7 replicas of the partition belong to 3 organisations"));
 }
 
 #[test]
@@ -314,7 +314,7 @@ fn a_single_replica_is_named_as_such() {
     orders.certify(&[0]);
     let receipt = export(&genesis, &system, &orders, "orders", 0).unwrap();
     let story = verify(&receipt.to_text(), &genesis).unwrap().to_string();
-    assert!(story.contains("NOT FAULT TOLERANT: the partition has 1 replica(s)"), "{story}");
+    assert!(story.contains("NOT FAULT TOLERANT: the partition has 1 replica"), "{story}");
 }
 
 #[test]

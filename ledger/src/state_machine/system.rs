@@ -541,7 +541,7 @@ impl SystemState {
         (Outcome::Recorded, event)
     }
 
-    /// Executes a change of the network for the node that has founded this ledger anew, and is not in the network until then.
+    /// Executes a change of the network for the node that has re-created this ledger, and is not in the network until then.
     pub(super) fn admit_successor(
         &mut self,
         org: &OrgId,

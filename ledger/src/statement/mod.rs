@@ -23,6 +23,7 @@ use crate::receipt::{ExportError, Selection, export_bundle};
 use crate::state_machine::Topic;
 use lines::{Access, Line, Lines};
 use summary::Summary;
+use waybill_types::plural::count;
 use waybill_types::{LedgerId, Offset, OrgId};
 
 /// The file with the totals and what is missing. It comes last.
@@ -156,7 +157,8 @@ impl Writer<'_> {
             Ok(exported) => exported,
             Err(ExportError::Source(error)) => return Err(error),
             Err(error) => {
-                let missing = format!("no receipt for {} {direction} batch(es): {error}", certified.len());
+                let missing =
+                    format!("no receipt for {}: {error}", count(certified.len(), &format!("{direction} batch")));
                 self.summary.note(topic, ledger.partition, &missing);
                 return Ok(None);
             }

@@ -16,6 +16,7 @@
 //! | [`codec`] | the canonical encoding |
 //! | [`hex`] | byte strings in hexadecimal |
 //! | [`calendar`] | ledger time as RFC 3339 text |
+//! | [`plural`] | numbers with their nouns, for messages |
 //! | [`address`] | the syntax of nodes' addresses |
 //! | [`ids`] | organisations, nodes, topics, ledgers, clusters |
 //! | [`digest`] | SHA-256 with domain tags, the payload [`Commitment`] |
@@ -80,6 +81,7 @@ pub mod membership;
 pub mod merkle;
 mod needs;
 pub mod network;
+pub mod plural;
 pub mod receive;
 pub mod request;
 pub mod rules;

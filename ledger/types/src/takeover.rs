@@ -9,7 +9,7 @@
 //! epoch        lost      | the successor's
 //! ```
 //!
-//! The system ledger is *founded anew* in the same way, whoever ordered it. The roots then stand in for their lost replicas: it takes
+//! The system ledger is *re-created* in the same way, whoever ordered it. The roots then stand in for their lost replicas: it takes
 //! as many as could have voted for another epoch. The block may go on with the changes of the network that admit the successor.
 //!
 //! The same step sets back the time of a ledger that has run ahead. Its only replica is then its own successor.

@@ -174,8 +174,7 @@ fn a_search_covers_all_partitions_and_pulls_only_after_a_warning(organisations: 
         bob.door.get(&before.rsplit_once('"').unwrap().1.replace("&amp;", "&"), cookie)
     };
     let warned = eventually("both batches are known", LIMIT, || {
-        Some(bob.door.get("/ui/find?topic=orders&key=%3Cb%3E4711", &bob.cookie))
-            .filter(|it| it.contains("60 offset(s)"))
+        Some(bob.door.get("/ui/find?topic=orders&key=%3Cb%3E4711", &bob.cookie)).filter(|it| it.contains("60 offsets"))
     });
     assert!(warned.contains(">Incomplete<") && !warned.contains("<pre>"), "{warned}");
     let elsewhere = follow(&warned, "Pull and search", &bob.door.sign_in("bob").0);
@@ -192,7 +191,7 @@ fn a_search_covers_all_partitions_and_pulls_only_after_a_warning(organisations: 
         page = follow(&page, "Search further", &bob.cookie);
     }
     assert!(shown.iter().sum::<usize>() == 60 && shown.iter().all(|count| *count <= 50), "{shown:?}");
-    assert!(page.contains(">Complete<") && page.contains("60 match(es) in 60 record(s)"), "{page}");
+    assert!(page.contains(">Complete<") && page.contains("60 matches in 60 records"), "{page}");
     eventually("a match leads to its receipt", LIMIT, || {
         follow(&page, "Show receipt", &bob.cookie).contains("Verified").then_some(())
     });

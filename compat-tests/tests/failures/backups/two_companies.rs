@@ -118,7 +118,7 @@ fn the_founder_of_two_companies_comes_back() {
     }
     create_topic(&kafka, "public", 1, &[]).expect("a new topic");
     assert!(story.verified_receipt(partner, "orders", GAP + 3).contains("TAKEN OVER"));
-    assert!(story.verified_receipt(lost, "theirs", 0).contains("The system ledger was FOUNDED ANEW"));
+    assert!(story.verified_receipt(lost, "theirs", 0).contains("The system ledger was RE-CREATED"));
     story.is_ready_with(lost, |said| said == "ok");
     assert!(!story.back_up(lost).ends_with(" 0 removed\n"), "the successor replaces the backup that it is from");
     story.nodes.into_iter().for_each(Process::terminate);

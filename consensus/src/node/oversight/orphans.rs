@@ -3,7 +3,7 @@
 //! Their replicas can announce nothing any more, so whoever keeps such a ledger asks the organisation's nodes until one has
 //! [taken it over](super::takeover). Each side then learns whether the takeover has left certified blocks out.
 //!
-//! The same goes for the system ledger while its quorum does not respond. Any node of the core may have founded it anew.
+//! The same goes for the system ledger while its quorum does not respond. Any node of the core may have re-created it.
 
 use super::wire::{Enquiry, Standing};
 use super::{Context, ROUND};

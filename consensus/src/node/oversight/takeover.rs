@@ -4,7 +4,7 @@
 //! plan: ask parties and witnesses how far the ledger got -> fetch up to there -> the step -> the root signs it -> carry it out
 //! ```
 //! Each orphan has one possible successor, so that two operators cannot begin two histories. The system ledger has none by itself: it
-//! counts as lost while its quorum does not respond, and the roots choose the node of the core that founds it anew.
+//! counts as lost while its quorum does not respond, and the roots choose the node of the core that re-creates it.
 
 use super::orphans::{self, LEDGERS_AT_A_TIME};
 use super::wire::{Enquiry, Standing};
@@ -39,10 +39,10 @@ pub enum Obstacle {
     #[error("it has enough replicas: only one whose lost nodes are dismissed can be taken over")]
     NotLost,
     /// The system ledger is not lost.
-    #[error("a quorum of the system ledger's replicas responds, so it does not need to be founded anew")]
+    #[error("a quorum of the system ledger's replicas responds, so it does not need to be re-created")]
     HasQuorum,
     /// Members do not order the system ledger.
-    #[error("only a node of the core can found the system ledger anew")]
+    #[error("only a node of the core can re-create the system ledger")]
     NotCore,
     /// This node is not its successor.
     #[error("node {0} is its successor: run the command against that node")]
@@ -54,7 +54,7 @@ pub enum Obstacle {
     #[error("a smaller gap or an earlier time needs rules 0.4, which it does not follow yet")]
     NoOptions,
     /// Only a single replica can set its time back.
-    #[error("this node does not order it alone: move it here first")]
+    #[error("this node does not sequence it alone: move it here first")]
     NotAlone,
     /// A witness has signed a later time.
     #[error("a witness has countersigned it at {}, and its time cannot go below that", utc(*.0))]
@@ -104,7 +104,7 @@ impl Oversight {
         self.plan(&replica, &lost, without, Instant::now() + LIMIT).await
     }
 
-    /// See [`Node::take_over`](crate::node::Node::take_over) and [`Node::found_anew`](crate::node::Node::found_anew).
+    /// See [`Node::take_over`](crate::node::Node::take_over) and [`Node::recreate`](crate::node::Node::recreate).
     pub async fn take_over(&self, takeover: Takeover, changes: Vec<NetworkChange>) -> Result<(), Obstacle> {
         let context = &self.context;
         let replica = context.replicas.get(takeover.last.ledger).ok_or(Obstacle::NotLost)?;

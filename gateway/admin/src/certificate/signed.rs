@@ -14,8 +14,8 @@ enum Statement {
     Good(String),
     Caution(String),
 }
-use crate::plural::count;
 use Statement::{Caution, Good};
+use waybill_types::plural::count;
 
 pub(super) fn part(batches: &[Batch]) -> Markup {
     let senders = batches.iter().map(|batch| &batch.sent().org);

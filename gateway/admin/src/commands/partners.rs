@@ -1,7 +1,6 @@
 //! Accepting and declining what others grant us, and their budgets.
 
 use super::{AdminCommand, Applying, Authorised, with_fields};
-use crate::plural::count;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,6 +18,7 @@ use waybill_protocol::error::Failure;
 use waybill_protocol::text::size;
 use waybill_types::acceptance::{Respond, Response};
 use waybill_types::entry::SystemChange;
+use waybill_types::plural::count;
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
 /// The command line waits 30 s, and the organisation's ledger may need some of that.

@@ -5,7 +5,6 @@ use super::state::Current;
 use super::wanted::{DEFAULT_ENTITY, DeclarationError, Wanted};
 use crate::commands::{PartnerCommand, describe};
 use crate::feeds::FeedCommand;
-use crate::plural::count;
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +15,7 @@ use waybill_node::feeds::Expectation;
 use waybill_protocol::text::{plain, size};
 use waybill_types::OrgId;
 use waybill_types::access::{Grant, TopicPattern};
+use waybill_types::plural::count;
 
 /// One change, which a node makes as the command or the Kafka request for it would.
 #[derive(Clone, Debug, Serialize, Deserialize)]

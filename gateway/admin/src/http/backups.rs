@@ -2,7 +2,6 @@
 
 use super::call::Call;
 use crate::commands::{AdminCommand, Applying, Authorised};
-use crate::plural;
 use crate::reply::text;
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
@@ -19,6 +18,7 @@ use waybill_node::backup::Completed;
 use waybill_node::backup::{BackupRequest, REQUEST_BYTES_MAX};
 use waybill_protocol::error::Failure;
 use waybill_types::Codec;
+use waybill_types::plural;
 
 /// Takes an encoded [`BackupRequest`], and answers with [`Frame`](waybill_node::backup::Frame)s. Only the organisation's root can read their pieces.
 pub const BACKUP_PATH: &str = "/v1/backup";

@@ -3,7 +3,6 @@
 use super::call::Call;
 use super::query::only_format;
 use crate::commands::{AdminCommand, Applying, Authorised, UnknownTopic};
-use crate::plural::{agreeing, count};
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -17,6 +16,7 @@ use waybill_node::received::Origin;
 use waybill_node::reconcile::Reconciler;
 use waybill_node::reconcile::losses::{GiveUpError, Lack, Loss};
 use waybill_protocol::error::Failure;
+use waybill_types::plural::{agreeing, count};
 
 /// An operator's command to give up a topic's lost batches.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -2,7 +2,6 @@
 //! authentication, since the organisations' roots have signed the changes.
 
 use super::call::Call;
-use crate::plural;
 use crate::reply::{JSON, Refused, Reply, text, typed};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
@@ -13,6 +12,7 @@ use waybill_node::joining::{self, OrderError, ProposalError};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::only_copies::{self, Dismissal};
 use waybill_tasks::spawn_blocking;
+use waybill_types::plural;
 use waybill_types::{NetworkChange, NodeId};
 
 const BODY_BYTES_MAX: usize = 16 << 20;

@@ -7,8 +7,8 @@ use super::secure::{SIGN_IN, SIGN_OUT};
 use super::sessions::Notice;
 use super::sign_in::TO_PROVIDER;
 use super::widgets::{Tone, badge, number, text};
-use crate::plural::count;
 use maud::{DOCTYPE, Markup, html};
+use waybill_types::plural::count;
 
 /// The script refreshes the elements `menu` and `content`, and after a change `notice` too.
 pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Markup {

@@ -8,7 +8,7 @@ use waybill_ledger::receipt::utc;
 pub(super) use waybill_protocol::text::size;
 use waybill_protocol::text::{grouped, plain};
 
-pub(super) use crate::plural::count;
+pub(super) use waybill_types::plural::count;
 
 /// The colour of a badge. Its text always says the same in words.
 #[derive(Clone, Copy, PartialEq, Eq)]

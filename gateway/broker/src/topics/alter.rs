@@ -189,7 +189,7 @@ impl Topics {
             Outcome::Rejected(Rejection::NotAuthorised) => Err(self.not_authorised(topic.topic.id)),
             Outcome::Rejected(_) => Err(Refusal::InvalidReplicaAssignment.into()),
             _ => {
-                tracing::info!(topic = %topic.name, "partition reassignment ordered");
+                tracing::info!(topic = %topic.name, "partition reassignment accepted");
                 Ok(())
             }
         }

@@ -20,6 +20,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::BatchEntry;
 use waybill_types::digest::Hasher;
+use waybill_types::plural::{agreeing, count};
 use waybill_types::{Commitment, Digest, Height, LedgerId, Offset, OrgId};
 
 /// A piece ends with the batch or the blocks that bring it to this size. It is what one erased record costs.
@@ -156,9 +157,12 @@ impl Copier<'_> {
         let index = &self.out.index;
         let kept = [&index.ledgers, &index.received].into_iter().filter_map(|all| all.get(&replica.ledger));
         let lacking: u64 = kept.flat_map(|kept| &kept.batches).map(|batches| batches.lacking).sum();
-        let why =
-            if awaits { "are being rewritten or copied" } else { "are not on this node: see `waybill payload lost`" };
-        Ok(Shortfall { what: (lacking > 0).then(|| format!("{lacking} batch(es) {why}")), may_pass: awaits })
+        let why = if awaits { "being rewritten or copied" } else { "not on this node: see `waybill payload lost`" };
+        Ok(Shortfall {
+            what: (lacking > 0)
+                .then(|| format!("{} {} {why}", count(lacking, "batch"), agreeing(lacking, "is", "are"))),
+            may_pass: awaits,
+        })
     }
 
     fn kept(&mut self, origin: Origin) -> &mut Kept {

@@ -10,6 +10,7 @@ use waybill_types::files::DropReason;
 use waybill_types::{Height, LedgerEntry, Offset, Outcome};
 
 use crate::backup::describe;
+use waybill_types::plural::count;
 
 /// Blocks of this node that the ledger goes on without.
 #[derive(Clone, Debug)]
@@ -85,11 +86,11 @@ impl Branch {
 
 impl fmt::Display for Branch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} block(s)", self.name, self.reader.executed_height().saturating_sub(self.shared))?;
+        write!(f, "{}: {}", self.name, count(self.reader.executed_height().saturating_sub(self.shared), "block"))?;
         if !self.offsets.is_empty() {
             write!(f, " with offsets {} to {}", self.offsets.start, self.offsets.end - 1)?;
         }
-        write!(f, ", in which we have signed {} time(s)", self.own_entries)
+        write!(f, ", in which we have signed {}", count(self.own_entries, "time"))
     }
 }
 

@@ -18,6 +18,7 @@ use waybill_types::{Codec, LedgerEntry, LedgerId};
 use super::{Branch, Branches, Failure};
 use crate::health::{Kind, Notices, Problem};
 use crate::log_limiter::LogLimiter;
+use waybill_types::plural::count;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Leaving restarts the node, so a partner must not be able to cause it more often than this in a day.
@@ -63,7 +64,7 @@ impl Pending {
 
     fn describe(&self) -> impl Iterator<Item = String> {
         let own = Some(self.own_changes().count()).filter(|count| *count > 0);
-        let own = own.map(|count| format!("the system ledger: {count} change(s) of ours"));
+        let own = own.map(|own| format!("the system ledger: {} of ours", count(own, "change")));
         own.into_iter().chain(self.branches.iter().map(Branch::to_string))
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use waybill_consensus::node::{DOUBT_DAYS_MAX, Doubt};
 use waybill_types::OrgId;
 use waybill_types::calendar::utc;
+use waybill_types::plural::{agreeing, count};
 
 /// How many topics a warning names.
 const TOPICS_NAMED_MAX: usize = 10;
@@ -187,7 +188,9 @@ impl Problem {
 
     pub(super) fn copying(Copying { batches, offsets_left }: Copying) -> Self {
         let progress = match offsets_left {
-            Some(left) => format!("it has copied {batches} batch(es), and has {left} offset(s) left to check"),
+            Some(left) => {
+                format!("it has copied {}, and has {} left to check", count(batches, "batch"), count(left, "offset"))
+            }
             None => "it is fetching the ledgers first".into(),
         };
         Self::new(Kind::Copying, format!("this node is new, and is copying its organisation's payloads: {progress}"))
@@ -196,9 +199,11 @@ impl Problem {
     pub(super) fn too_few_copies(refusing: Refusing) -> Self {
         let cause = match refusing {
             Refusing::Everywhere => "most of this organisation's nodes that store payloads are down".to_owned(),
-            Refusing::Topics(count) => {
+            Refusing::Topics(topics) => {
                 format!(
-                    "{count} topic(s) have a min.insync.replicas above the number of this organisation's nodes that are up"
+                    "{} {} a min.insync.replicas above the number of this organisation's nodes that are up",
+                    count(topics, "topic"),
+                    agreeing(topics, "has", "have")
                 )
             }
         };
@@ -230,8 +235,11 @@ impl Problem {
 
     pub(super) fn payloads_lost(batches: u64) -> Self {
         let text = format!(
-            "{batches} batch(es) that this organisation has sent or received are lost, and consumers stop at them: `waybill recover` takes \
-             them from a backup. Otherwise `waybill payload lost` lists them, and lets consumers skip them"
+            "{} that this organisation has sent or received {} lost, and consumers stop at {them}: `waybill recover` takes \
+             {them} from a backup. Otherwise `waybill payload lost` lists {them}, and lets consumers skip {them}",
+            count(batches, "batch"),
+            agreeing(batches, "is", "are"),
+            them = agreeing(batches, "it", "them")
         );
         Self::new(Kind::PayloadsLost, text)
     }
@@ -239,10 +247,10 @@ impl Problem {
     pub(super) fn restored(withheld: &[String]) -> Self {
         let more = if withheld.len() > TOPICS_NAMED_MAX { "; and more" } else { "" };
         let text = format!(
-            "this node was restored from a backup, and serves partners nothing of {} partition(s), and may withhold the partners' \
+            "this node was restored from a backup, and serves partners nothing of {}, and may withhold the partners' \
              batches there from its clients, until it has caught up on erasures and revocations ({}{more}): bring back their replicas, or \
              serve them as they are with `waybill restore --confirm`",
-            withheld.len(),
+            count(withheld.len(), "partition"),
             withheld[..withheld.len().min(TOPICS_NAMED_MAX)].join("; ")
         );
         Self::new(Kind::Restored, text)
@@ -267,8 +275,11 @@ impl Problem {
         };
         let mut named: Vec<_> = all.iter().take(TOPICS_NAMED_MAX).map(describe).collect();
         named.extend((all.len() > named.len()).then(|| "waybill_partition_unwritable names the others".to_owned()));
-        let count: usize = all.iter().map(|stalled| stalled.partitions.len()).sum();
-        Self::new(Kind::Unwritable, format!("{count} partition(s) cannot be written: {}", named.join("; ")))
+        let partitions: usize = all.iter().map(|stalled| stalled.partitions.len()).sum();
+        Self::new(
+            Kind::Unwritable,
+            format!("{} cannot be written: {}", count(partitions, "partition"), named.join("; ")),
+        )
     }
 
     /// Each peer comes with its clock minus the median.
@@ -285,9 +296,11 @@ impl Problem {
         )
     }
 
-    pub(super) fn partitions_halted(count: usize) -> Self {
+    pub(super) fn partitions_halted(halted: usize) -> Self {
         let text = format!(
-            "{count} partition(s) have stopped on this node: waybill_replica_halted names them, the log says why. See `waybill recover`"
+            "{} {} stopped on this node: waybill_replica_halted says which, the log says why. See `waybill recover`",
+            count(halted, "partition"),
+            agreeing(halted, "has", "have")
         );
         Self::new(Kind::PartitionsHalted, text)
     }
@@ -312,31 +325,33 @@ impl Problem {
     }
 
     pub(super) fn ledger_time(ledgers: Vec<String>) -> Self {
-        Self::to_recover(Kind::LedgerTime, "have run ahead of the clock, so new receipts bear a wrong date", ledgers)
+        Self::to_recover(Kind::LedgerTime, "run ahead of the clock, so new receipts bear a wrong date", ledgers)
     }
 
     pub(super) fn blocks_lost(ledgers: Vec<String>) -> Self {
         Self::to_recover(
             Kind::BlocksLost,
-            "have lost blocks that no other node has supplied, and take no writes",
+            "lost blocks that no other node has supplied, and cannot be written",
             ledgers,
         )
     }
 
     pub(super) fn needs_takeover(ledgers: Vec<String>) -> Self {
-        Self::to_recover(Kind::NeedsTakeover, "have lost the nodes that ordered them, and take no writes", ledgers)
+        Self::to_recover(Kind::NeedsTakeover, "lost the nodes that did the sequencing, and cannot be written", ledgers)
     }
 
     pub(crate) fn left_out(branches: Vec<String>) -> Self {
         Self::to_recover(
             Kind::LeftOut,
-            "were taken over without blocks that this node has, so it cannot follow them",
+            "been taken over without blocks that this node has, so this node cannot follow",
             branches,
         )
     }
 
+    /// `what` follows "has" or "have".
     fn to_recover(kind: Kind, what: &str, ledgers: Vec<String>) -> Self {
-        Self::new(kind, format!("{} ledger(s) {what} ({}): run `waybill recover`", ledgers.len(), some_of(ledgers)))
+        let (subject, has) = (count(ledgers.len(), "ledger"), agreeing(ledgers.len(), "has", "have"));
+        Self::new(kind, format!("{subject} {has} {what} ({}): run `waybill recover`", some_of(ledgers)))
     }
 
     /// Each sentence names a certificate, and says what to do.

@@ -98,7 +98,7 @@ fn ledger_wait(replica: &ReplicaHandle, online: &[NodeId]) -> Option<(u64, Strin
         {
             return None;
         }
-        Some(number) => (number, "order an entry of ours"),
+        Some(number) => (number, "sequence an entry of ours"),
         None if progress.behind || progress.executed == 0 => (progress.executed, "supply its next blocks"),
         None => return None,
     };

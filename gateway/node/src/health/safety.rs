@@ -4,6 +4,7 @@ use waybill_consensus::node::Node;
 use waybill_types::LedgerId;
 
 use super::problem::some_of;
+use waybill_types::plural::count;
 
 /// From this many nodes that store payloads on, `acks=all` waits for two disks.
 const COPYING_NODES_MIN: usize = 3;
@@ -17,7 +18,8 @@ pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {
         let private = own().filter(|topic| topic.is_at_home()).count();
         let extent = if has_backup { "what is newer than the last backup in" } else { "all of" };
         return format!(
-            "{extent}: users, groups, {private} private topic(s), and the batches that no partner has pulled"
+            "{extent}: users, groups, {}, and the batches that no partner has pulled",
+            count(private, "private topic")
         );
     }
     let is_single = |ledger| node.replica(ledger).is_some_and(|replica| replica.membership().size() == 1);
@@ -25,7 +27,7 @@ pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {
     let away = nodes.iter().filter(|other| !node.responds(other.id)).count();
     let costs = [
         (!single.is_empty()).then(|| {
-            format!("the last writes to {} topic(s) that one node orders ({})", single.len(), some_of(single))
+            format!("the last writes to {} that one node sequences ({})", count(single.len(), "topic"), some_of(single))
         }),
         match nodes.iter().filter(|node| node.connector_address.is_some()).count() {
             1 => Some("the batches that neither a partner nor a backup has, since one node stores them".to_owned()),

@@ -88,6 +88,6 @@ pub enum HoldError {
     #[error("{}: see `waybill hold`, and try again", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
     /// This node is behind.
-    #[error("the change is ordered, but not yet visible on this node: see `waybill hold`")]
+    #[error("the change is sequenced, but not yet visible on this node: see `waybill hold`")]
     NotVisibleYet,
 }

@@ -218,6 +218,6 @@ pub async fn await_in_force(node: &Node, replica: &ReplicaHandle, deadline: Inst
             }
         }
     };
-    let late = "the topic is now ordered by the network, whose replicas have not taken this partition over yet";
+    let late = "the topic is now sequenced by the network, whose replicas have not taken this partition over yet";
     timeout_at(deadline, in_force).await.map_err(|_| late)
 }

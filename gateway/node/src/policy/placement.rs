@@ -83,7 +83,7 @@ impl<'a> Placer<'a> {
             }
             Orderer::Owner => {
                 let reason = format!(
-                    "replication factor {replication_factor}: one or three of its nodes order an owner's topic"
+                    "replication factor {replication_factor}: one or three of its nodes sequence an owner's topic"
                 );
                 return Err(Failure::new(Refusal::InvalidReplicationFactor, reason));
             }
@@ -141,7 +141,7 @@ fn network_factor(
     factor.filter(|factor| *factor <= replicas_max).ok_or_else(|| {
         let count = organisations.len();
         let reason = format!(
-            "replication factor {wanted}: the network has {count} organisations with nodes that can order this topic"
+            "replication factor {wanted}: the network has {count} organisations with nodes that can sequence this topic"
         );
         Failure::new(Refusal::InvalidReplicationFactor, reason)
     })
@@ -182,10 +182,10 @@ pub fn check_ordering(system: &SystemState, topic: &Topic, nodes: &[NodeId]) -> 
     }
     let reason = match system.due_orderer(topic) {
         Some(Orderer::Owner) if !system.are_own(&topic.owner, nodes) => {
-            "its owner orders this topic: name one or three of its nodes, or change waybill.ordering"
+            "its owner sequences this topic: name one or three of its nodes, or change waybill.ordering"
         }
         Some(Orderer::Network) if system.are_of_one_organisation(nodes) => {
-            "the network orders this topic: name nodes of several organisations, or change waybill.ordering"
+            "the network sequences this topic: name nodes of several organisations, or change waybill.ordering"
         }
         Some(Orderer::Network) if nodes.len() < system.due_factor(topic) => {
             "with waybill.ordering=auto a topic has as many replicas as the system ledger: name that many, or set it to network"

@@ -207,8 +207,8 @@ impl Work<'_> {
                     (Stage::Seen, Some(sender)) if sender != self.node.org() => {
                         format!("{sender} to serve the rewritten batch, or for our store")
                     }
-                    (Stage::Seen, _) => "our store, or for its rewrite to be ordered: the log says why".to_owned(),
-                    _ => "our other nodes, or for the partition to order our answer".to_owned(),
+                    (Stage::Seen, _) => "our store, or for its rewrite to be sequenced: the log says why".to_owned(),
+                    _ => "our other nodes, or for the partition to sequence our answer".to_owned(),
                 };
                 (*height, format!("the erasure of offsets {first} to {last} waits for {cause}"))
             });

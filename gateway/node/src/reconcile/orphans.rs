@@ -200,7 +200,7 @@ impl Work<'_> {
                 let keys: Vec<_> = unnamed.iter().map(|it| it.key).collect();
                 let removed = self.connector.dispose(&[], &keys, Disposal::Destroy).await?;
                 metrics::counter!("waybill_connector_orphans_destroyed_total").increment(removed.payloads);
-                tracing::debug!(ledger = %self.ledger, %origin, removed.payloads, "destroyed payloads that were never ordered");
+                tracing::debug!(ledger = %self.ledger, %origin, removed.payloads, "destroyed payloads that were never sequenced");
             }
             match listed.last() {
                 Some(last) if !is_last => at = *last,

@@ -71,11 +71,7 @@ fn a_partition_without_a_quorum_says_whom_it_waits_for() {
         let mut awaited = ["notary", "observer"].map(|name| (sim.number(name), name));
         awaited.sort_unstable();
         let awaited = awaited.map(|(number, name)| format!("node {number} of {name}")).join(", ");
-        sim.shows(
-            "acme",
-            "/readyz",
-            &format!("warning: 1 partition(s) cannot be written: stuck (0) waits for {awaited}"),
-        );
+        sim.shows("acme", "/readyz", &format!("warning: 1 partition cannot be written: stuck (0) waits for {awaited}"));
         assert_eq!(sim.try_get("acme", "/readyz").expect("an answer").0, 200);
         let metrics = sim.get("acme", "/metrics");
         let series: Vec<_> = metrics.lines().filter(|line| line.starts_with("waybill_partition_unwritable{")).collect();

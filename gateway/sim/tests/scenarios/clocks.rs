@@ -25,7 +25,7 @@ fn a_boot_a_year_ahead_deletes_nothing_and_the_root_sets_the_ledgers_time_back()
 
         // The node sees that its partner agrees with the corrected clock, and starts again.
         sim.set_clock("acme", 0);
-        sim.shows("acme", "/readyz", "2 ledger(s) have run ahead");
+        sim.shows("acme", "/readyz", "2 ledgers have run ahead");
         sim.refuses("acme", "recover --yes", "stop it");
         sim.stop("acme");
         sim.recover("acme", "");

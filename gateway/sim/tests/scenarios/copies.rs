@@ -14,7 +14,7 @@ fn too_few_copies_stop_a_producer_until_the_topic_asks_for_fewer() {
         until_taken(sim, send);
         sim.stop("acme-3");
         assert_eq!(send(sim), refused(NotEnoughReplicas));
-        assert_has(&sim.get("acme", "/readyz"), &["1 topic(s) have a min.insync.replicas above"]);
+        assert_has(&sim.get("acme", "/readyz"), &["1 topic has a min.insync.replicas above"]);
         sim.alter("acme", "careful", &[("min.insync.replicas", "2")]).expect("a change");
         until_taken(sim, send);
     });

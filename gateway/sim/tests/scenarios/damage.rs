@@ -48,7 +48,7 @@ fn lost_blocks_come_back_from_a_partner_and_from_the_backup() {
         sim.shows(
             "acme",
             "/readyz",
-            "have lost blocks that no other node has supplied, and take no writes (notes, partition 0)",
+            "lost blocks that no other node has supplied, and cannot be written (notes, partition 0)",
         );
         sim.refuses("acme", "backup acme.backup", "the backup keeps what it had");
 

@@ -76,7 +76,7 @@ fn witnesses_countersign_what_an_organisation_orders_alone() {
         send_until_countersigned(sim, "orders", "a=1 b=2 c=3", 2);
         let words = sim.offline("receipt explain r.receipt --genesis genesis.json");
         let countersigned = format!("Countersigned by globex (node {}) at", sim.number("globex"));
-        assert_has(&words, &["Ordered by acme alone, on one node.", &countersigned]);
+        assert_has(&words, &["Sequenced by acme alone, on one node.", &countersigned]);
         assert_eq!(sim.try_get("globex", "/v1/forks/orders/0").expect("an answer").0, 404);
     });
 }

@@ -263,7 +263,7 @@ fn what_a_backup_leaves_out_is_reported_as_lost_and_can_be_given_up() {
         assert_has(&sim.restore("acme"), &["inbound, partition 0: 1 received batch within offsets 0 to 0 is LOST"]);
         assert!(!sim.is_on_disk("acme", "theirs"));
         sim.says("acme", "payload lost", "received, and lost");
-        sim.shows("acme", "/readyz", "1 batch(es) that this organisation has sent or received are lost");
+        sim.shows("acme", "/readyz", "1 batch that this organisation has sent or received is lost");
         assert_eq!(sim.alert("acme", "lost-payload")["topic"], "inbound");
         assert_eq!(sim.try_fetch("acme", "inbound", 0).unwrap_or_default(), 0, "a consumer skips it unasked");
 

@@ -46,7 +46,7 @@ fn the_founder_of_a_grown_network_comes_back_and_names_what_is_lost() {
         sim.reads("initech", "orders", "0:a=1 1:b=2");
         sim.reads("umbrella", "offers", &format!("0:a=1 {}:b=2", GAP + 1));
         assert!(!sim.topics("globex").iter().any(|name| name.ends_with("orders")), "the revocation holds");
-        sim.refuses("acme", "backup acme.backup", "unread, partition 0: 1 batch(es) are not on this node");
+        sim.refuses("acme", "backup acme.backup", "unread, partition 0: 1 batch is not on this node");
     });
 }
 
@@ -85,7 +85,7 @@ fn three_roots_of_four_recreate_the_system_ledger_and_two_lost_nodes_come_back()
     scenario(|sim| {
         sim.core_of_four();
         ["globex", "observer"].iter().for_each(|name| drop(sim.back_up(name)));
-        sim.refuses("acme", "network found-anew step.json --root acme.root", "does not need to be founded anew");
+        sim.refuses("acme", "network found-anew step.json --root acme.root", "does not need to be re-created");
         ["globex", "observer"].iter().for_each(|name| sim.lose_disk(name));
         sim.refuses("globex", "restore globex.backup --root globex.root --wait 1", "`waybill network recreate`");
 
@@ -104,7 +104,7 @@ fn three_roots_of_four_recreate_the_system_ledger_and_two_lost_nodes_come_back()
         sim.share("acme", "orders", &[BY_NETWORK], &["globex"]);
         sim.send("acme", "orders", "a=1");
         sim.reads("globex", "orders", "0:a=1");
-        sim.receipt_says("notary", "orders", 0, "The root(s) of notary, globex, acme signed");
+        sim.receipt_says("notary", "orders", 0, "The roots of notary, globex, acme signed");
     });
 }
 
@@ -247,7 +247,7 @@ fn a_network_goes_on_after_a_restore_and_a_restart_of_all() {
         trade(sim, "globex", "acme", "ours");
         trade(sim, "acme", "globex", "theirs");
         sim.create("globex", "public", &[BY_NETWORK]);
-        assert_lacks(&sim.receipt_says("globex", "theirs", 0, "by acme"), &["FOUNDED ANEW"]);
+        assert_lacks(&sim.receipt_says("globex", "theirs", 0, "by acme"), &["RE-CREATED"]);
         readyz_becomes(sim, "globex", |said| said == "ok");
         assert!(!sim.back_up("globex").ends_with(" 0 removed\n"), "the successor replaces the backup that it is from");
     });

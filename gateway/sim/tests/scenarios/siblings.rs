@@ -31,7 +31,7 @@ fn older_topics_grow_to_three_replicas_and_survive_the_loss_of_the_first_node() 
         sim.alter("acme", "pinned", &[("retention.ms", "86400000")]).expect("new settings");
         sim.grow_to_three("acme");
         ["orders", "notes"].iter().for_each(|topic| sim.wait_for_spare_replicas("acme", topic));
-        sim.says("acme", "status", "1 topic(s) that one node orders (pinned)");
+        sim.says("acme", "status", "1 topic that one node sequences (pinned)");
         sim.send("acme", "notes", "a=first");
         sim.lose_disk("acme");
         for topic in ["orders", "notes"] {

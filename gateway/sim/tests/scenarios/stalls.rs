@@ -77,7 +77,7 @@ fn a_ledger_whose_orderer_answers_and_does_not_order_is_reported() {
         let health = sim.shows("acme", "/readyz", "work does not advance");
         assert_has(
             &health,
-            &["ok\n", "orders, partition 0: it stands at block", "of globex to order an entry of ours"],
+            &["ok\n", "orders, partition 0: it stands at block", "of globex to sequence an entry of ours"],
         );
         sim.misbehave("globex", "");
         sim.has_signed("globex", "orders", 1, "received acme");

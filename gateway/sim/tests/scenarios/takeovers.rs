@@ -83,7 +83,7 @@ fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
         ["umbrella", "acme"]
             .iter()
             .for_each(|name| assert_has(&sim.alert(name, "longer-history").to_string(), &["1 to 1"]));
-        sim.shows("umbrella", "/readyz", "1 partition(s) have stopped on this node");
+        sim.shows("umbrella", "/readyz", "1 partition has stopped on this node");
         sim.wait_until_ready("umbrella");
         // What was left out stays evidence.
         sim.receipt_says("umbrella", "orders", 1, "by acme");

@@ -15,7 +15,7 @@ use super::Plan;
 use super::examination::{NodeCopy, incomplete};
 use crate::backup::Failure;
 use crate::backup::source::Source;
-use waybill_admin::plural::count;
+use waybill_types::plural::count;
 
 /// A peer answers only 16 of our calls at a time.
 const LEDGERS_AT_ONCE: usize = 8;

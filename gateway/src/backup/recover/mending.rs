@@ -19,7 +19,7 @@ use crate::backup::running::Running;
 use crate::backup::source::Source;
 use crate::backup::{Failure, payloads};
 use crate::credentials::Root;
-use waybill_admin::plural::{agreeing, count};
+use waybill_types::plural::{agreeing, count};
 
 /// The network as a node knows it that takes over from lost ones.
 struct Survivor {

@@ -6,9 +6,9 @@ use crate::cli::{CliError, Output};
 use serde_json::json;
 use std::fmt::Debug;
 use std::path::PathBuf;
-use waybill_admin::plural::count;
 use waybill_sandbox::{Batch, Call, Decision, Delivery, Hook, Module, Permission, Run, State, Verdict};
 use waybill_storage::text_file;
+use waybill_types::plural::count;
 
 #[derive(Debug, clap::Args)]
 pub struct TestArguments {

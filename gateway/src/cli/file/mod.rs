@@ -20,8 +20,8 @@ use super::{CliError, NodeArguments, Output, runtime};
 use std::fs::File;
 use std::io::{self, Read};
 use std::time::Duration;
-use waybill_admin::plural::count;
 use waybill_types::digest::Hasher;
+use waybill_types::plural::count;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct FileArguments {

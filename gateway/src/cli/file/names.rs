@@ -8,9 +8,9 @@ use crate::cli::table::Table;
 use crate::cli::{CliError, Output};
 use serde_json::json;
 use std::io;
-use waybill_admin::plural::count;
 use waybill_admin::remote::files::{List, ListVersions, Remove, Removed, Row, VersionRow};
 use waybill_protocol::text::{grouped, plain};
+use waybill_types::plural::count;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArguments {

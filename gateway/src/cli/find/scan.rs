@@ -7,9 +7,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
-use waybill_admin::plural::count;
 use waybill_admin::remote::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
 use waybill_protocol::text::plain;
+use waybill_types::plural::count;
 
 const BYTES_MAX_DEFAULT: u64 = 10_000_000_000;
 /// For `--key` in other commands, which keep the matches in memory.

@@ -7,11 +7,11 @@ use crate::cli::remote::{Purpose, RemoteError, to_json};
 use crate::cli::{CliError, NodeArguments, Output};
 use serde_json::json;
 use waybill_admin::http::Erasing;
-use waybill_admin::plural::{agreeing, count};
 use waybill_admin::remote::search::{Matched, Reach};
 use waybill_node::deletion::erase::check_reason;
 use waybill_protocol::text::plain;
 use waybill_types::Offset;
+use waybill_types::plural::{agreeing, count};
 
 pub(super) async fn erase(
     (topic, by_key): (&str, &ByKeyArguments),

@@ -10,13 +10,13 @@ use std::fs::File;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use waybill_admin::certificate::Mark;
-use waybill_admin::plural::{agreeing, count};
 use waybill_admin::remote::receipts::Listed;
 use waybill_admin::remote::search::{Data, Matched};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::receipt::{self, Arrived, Content, VerifyError};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_types::Offset;
+use waybill_types::plural::{agreeing, count};
 
 const UNDONE: &str = "no receipt is written";
 const MATCHES_LISTED: usize = 20;

@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tempfile::NamedTempFile;
 use waybill_admin::certificate::{CertificateError, Mark, RECEIPT_BYTES_MAX};
-use waybill_admin::plural::{agreeing, count};
 use waybill_admin::remote::receipts::{Ending, OfFile, OfRecords, OwnCopy};
 use waybill_ledger::receipt::Exported;
 use waybill_protocol::text::plain;
+use waybill_types::plural::{agreeing, count};
 use waybill_types::{Offset, OrgId};
 
 #[derive(Debug, clap::Args)]

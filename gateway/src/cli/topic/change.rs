@@ -7,9 +7,9 @@ use crate::cli::{CliError, Output, confirm};
 use clap::value_parser;
 use serde_json::json;
 use std::collections::BTreeMap;
-use waybill_admin::plural::count;
 use waybill_admin::remote::topics::{AddPartitions, Configure, Create, Created, Delete, Deleted};
 use waybill_protocol::text::{plain, size};
+use waybill_types::plural::count;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct CreateArguments {

@@ -9,7 +9,6 @@ use clap::value_parser;
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use std::time::{Duration, Instant};
-use waybill_admin::plural::count;
 use waybill_admin::remote::files::unpack;
 use waybill_admin::remote::records::{Fetched, Obstacle, OpenToRead, Read, Reading, Stretch};
 use waybill_broker::api::direct::{InvalidPosition, Located, Position};
@@ -17,6 +16,7 @@ use waybill_ledger::receipt::Record;
 use waybill_protocol::batch::{Canonical, Header, read_each};
 use waybill_protocol::text::plain;
 use waybill_types::Offset;
+use waybill_types::plural::count;
 
 /// A topic or a batch that has just been sent takes a moment to arrive. For so long, that is not worth a message.
 const QUIET_FOR: Duration = Duration::from_secs(5);

@@ -16,13 +16,13 @@ use std::ffi::OsString;
 use std::io::{IsTerminal, stdin};
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant, SystemTime};
-use waybill_admin::plural::count;
 use waybill_admin::remote::files::pack;
 use waybill_admin::remote::records::{Obstacle, OpenToWrite, Write, Writing, Written};
 use waybill_admin::remote::search::Data;
 use waybill_protocol::batch::build::Builder;
 use waybill_protocol::text::{grouped, plain};
 use waybill_types::Offset;
+use waybill_types::plural::count;
 
 /// A request is sent once it has about this much, or no more input is at hand.
 const REQUEST_BYTES: usize = 1 << 20;

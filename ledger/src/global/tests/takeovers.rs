@@ -164,8 +164,8 @@ fn outsiders_follow_the_headers_also_past_an_epoch_without_blocks() {
     assert_eq!(late_party.head(ORDERS_0), successor.head(ORDERS_0));
 }
 
-/// Acme's new node 21 founds the system ledger of four anew, with these further signers: each an organisation and the name of a root.
-fn founded_anew(signers: &[(&str, &str)], is_admitted: bool) -> (Chain, Outcome) {
+/// Acme's new node 21 re-creates the system ledger of four, with these further signers: each an organisation and the name of a root.
+fn recreated(signers: &[(&str, &str)], is_admitted: bool) -> (Chain, Outcome) {
     let (mut system, successor) = (lost("network").0, member(21, "acme"));
     let step = system.takeover("acme", |step| {
         step.successor = successor.clone();
@@ -182,9 +182,9 @@ fn founded_anew(signers: &[(&str, &str)], is_admitted: bool) -> (Chain, Outcome)
 }
 
 #[test]
-fn the_roots_of_a_quorum_found_the_system_ledger_anew_with_a_node_that_the_same_block_admits() {
+fn the_roots_of_a_quorum_recreate_the_system_ledger_with_a_node_that_the_same_block_admits() {
     let enough = [("globex", "globex"), ("umbrella", "umbrella")];
-    let (system, outcome) = founded_anew(&enough, true);
+    let (system, outcome) = recreated(&enough, true);
     assert_eq!(outcome, Outcome::Appended { base_offset: 0 });
     let global = copy_of(&anchored(Archive::temporary(), &[&system]));
     assert_eq!(global.membership_of(LedgerId::SYSTEM).unwrap().members, [member(21, "acme")]);
@@ -193,8 +193,8 @@ fn the_roots_of_a_quorum_found_the_system_ledger_anew_with_a_node_that_the_same_
     for too_few in
         [&enough[..1], &[enough[0]; 2], &[enough[0], ("umbrella", "globex")], &[enough[0], ("nobody", "nobody")]]
     {
-        assert_eq!(founded_anew(too_few, true).1, Outcome::Rejected(Rejection::Invalid), "{too_few:?}");
+        assert_eq!(recreated(too_few, true).1, Outcome::Rejected(Rejection::Invalid), "{too_few:?}");
     }
-    let (global, unadmitted) = (anchored(Archive::temporary(), &[&lost("network").0]), founded_anew(&enough, false).0);
+    let (global, unadmitted) = (anchored(Archive::temporary(), &[&lost("network").0]), recreated(&enough, false).0);
     assert_eq!(reason(apply(&global, 3, ranges(&unadmitted).last().unwrap())), (2, Reason::UnknownLedger));
 }

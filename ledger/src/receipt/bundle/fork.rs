@@ -85,7 +85,7 @@ impl fmt::Display for ProvedFork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ProvedFork { topic, orderers, checkpoints } = self;
         writeln!(f, "Topic {topic}, partition {} has FORKED.", checkpoints[0].ledger.partition)?;
-        writeln!(f, "It is ordered by {orderers}. These signed checkpoints cannot both be true:")?;
+        writeln!(f, "It is sequenced by {orderers}. These signed checkpoints cannot both be true:")?;
         for Checkpoint { height, time_ms, head, .. } in checkpoints {
             writeln!(f, "  block {height} at {}, with the hash {head}", utc(*time_ms))?;
         }

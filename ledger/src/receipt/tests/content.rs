@@ -35,17 +35,17 @@ fn records_are_shown_escaped_and_one_that_looks_like_a_manifest_is_no_file() {
     let stories = told(&file, &rooted()).unwrap();
     assert!(stories.iter().all(|story| story.file().is_none()));
     let shown: Vec<_> = stories.iter().map(|story| story.show_content().unwrap_or("nothing".into())).collect();
-    let expected = r#"1 record(s) of partition 0, as sent by acme
+    let expected = r#"1 record of partition 0, as sent by acme
   offset 0: key "k", value "40 bolts"
-2 record(s) of partition 0, as sent by acme
+2 records of partition 0, as sent by acme
   offset 1: key "\u{1b}[2J\n", value base64 /wA=, header "unit": null
   offset 2: key "k", value null
-1 record(s) of partition 0, as sent by acme
+1 record of partition 0, as sent by acme
   offset 3: key "k", value "40 bolts"
-1 record(s) of partition 0, as REWRITTEN by acme
+1 record of partition 0, as REWRITTEN by acme
   offset 4: key "k", value "40 bolts"
-0 record(s) of partition 0, as REWRITTEN by acme
-0 record(s) of partition 0, as REWRITTEN by acme
+0 records of partition 0, as REWRITTEN by acme
+0 records of partition 0, as REWRITTEN by acme
 nothing"#;
     assert_eq!(shown[..7].join("\n"), expected);
 }

@@ -192,5 +192,5 @@ fn one_dishonest_signer_of_an_earlier_epoch_is_warned_of() {
     orders.certify(&[0, 1, 2]);
     let receipt = export(&genesis, &system, &orders, "orders", 0).unwrap();
     let story = verify(&receipt.to_text(), &genesis).unwrap().to_string();
-    assert!(story.contains("NOT FAULT TOLERANT: the partition has 1 replica(s)"), "{story}");
+    assert!(story.contains("NOT FAULT TOLERANT: the partition has 1 replica"), "{story}");
 }

@@ -157,7 +157,7 @@ fn old_rules_let_an_orderer_vouch_for_its_own_keys_only() {
 fn a_receipt_says_who_ordered_and_who_countersigned_when() {
     let good = by_acme(rooted(), None);
     let alone = good.story().to_string();
-    for said in ["Ordered by acme alone, on one node.", "NOT COUNTERSIGNED", "acme has chosen them"] {
+    for said in ["Sequenced by acme alone, on one node.", "NOT COUNTERSIGNED", "acme has chosen them"] {
         assert!(alone.contains(said), "{said} is not in\n{alone}");
     }
     let witnesses = [member(2, "globex"), member(3, "initech")];
@@ -192,7 +192,11 @@ fn a_receipt_says_who_ordered_and_who_countersigned_when() {
 
     good.check("valid.three-nodes", |draft| {
         draft.step_to([1, 11, 12].map(|node| member(node, "acme")).into(), &[0, 2], Vec::new());
-        assert!(draft.story().explain().contains("Ordered by acme alone, on 3 of its own nodes."), "{}", draft.story());
+        assert!(
+            draft.story().explain().contains("Sequenced by acme alone, on 3 of its own nodes."),
+            "{}",
+            draft.story()
+        );
     });
     good.check("statement.three-of-two-organisations", |draft| {
         draft.step_to(vec![member(1, "acme"), member(11, "acme"), member(2, "globex")], &[0, 2], Vec::new());
@@ -201,7 +205,7 @@ fn a_receipt_says_who_ordered_and_who_countersigned_when() {
         draft.evidence.leaves[0].1.leaf.height = 2;
         draft.step_to(rooted().members()[..4].to_vec(), &[0, 1, 2], Vec::new());
         let said =
-            "Ordered by acme alone, on one node, then by 4 organisations together (acme, globex, initech, umbrella).";
+            "Sequenced by acme alone, on one node, then by 4 organisations together (acme, globex, initech, umbrella).";
         assert!(draft.story().explain().contains(said), "{}", draft.story());
     });
 }
@@ -273,7 +277,7 @@ fn a_member_signs_without_a_step_that_names_it_and_approves_nobody() {
 }
 
 #[test]
-fn the_system_ledger_is_founded_anew_only_by_the_roots_of_a_quorum() {
+fn the_system_ledger_is_recreated_only_by_the_roots_of_a_quorum() {
     let (good, mut system) = (by_acme(rooted(), None), Chain::system(&rooted()));
     system.certify(&[0, 1, 2]);
     // Each consent is an organisation, the root that it names, and the root that signs.

@@ -352,6 +352,6 @@ async fn await_first(
         {
             Ok(())
         }
-        _ => Err(Refused::because(Refusal::QuorumUnavailable, "the producer's first batch is not ordered yet")),
+        _ => Err(Refused::because(Refusal::QuorumUnavailable, "the producer's first batch is not sequenced yet")),
     }
 }

@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
-use waybill_protocol::text::{grouped, size};
+use waybill_protocol::text::size;
 use waybill_types::Offset;
+use waybill_types::plural::{agreeing, count};
 
 /// All that the steps so far have covered. The next step starts from it, so the node keeps nothing in between.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,14 +96,17 @@ impl Progress {
 
     /// Says how far it has looked, and then each reason for which it has left something out.
     pub fn describe(&self) -> Vec<String> {
-        let Progress { partitions, partition, .. } = self;
+        let (partition, partitions) = (self.partition, count(self.partitions, "partition"));
         let extent = match &self.remaining {
-            _ if self.is_finished() => format!("to the end of all {partitions} partition(s)"),
-            Some(left) => format!("up to offset {} of partition {partition}, of {partitions} partition(s)", left.start),
-            None => format!("up to the start of partition {partition}, of {partitions} partition(s)"),
+            _ if self.is_finished() => format!(
+                "to the end of {}",
+                agreeing(self.partitions, "the only partition", &format!("all {partitions}"))
+            ),
+            Some(left) => format!("up to offset {} of partition {partition}, of {partitions}", left.start),
+            None => format!("up to the start of partition {partition}, of {partitions}"),
         };
-        let (matches, records) = (grouped(self.matches), grouped(self.records));
-        let searched = format!("{matches} match(es) in {records} record(s) ({}), searched {extent}.", size(self.bytes));
+        let (matches, records) = (count(self.matches, "match"), count(self.records, "record"));
+        let searched = format!("{matches} in {records} ({}), searched {extent}.", size(self.bytes));
         [searched].into_iter().chain(self.omitted.iter().map(Omitted::describe)).collect()
     }
 
@@ -120,15 +124,27 @@ impl Progress {
 impl Omitted {
     fn describe(&self) -> String {
         let Omitted { reason, offsets, partition, offset } = self;
+        let agree = |singular, plural| agreeing(*offsets, singular, plural);
         let why = match reason {
-            Omission::Deleted => "are deleted",
-            Omission::NotOurs => "were never delivered to your organisation, which cannot get them",
-            Omission::NotPulled => "of this lazy topic are still at their sender",
-            Omission::Unavailable => {
-                "cannot be fetched now. Their sender or your store may be offline, or a restore may await `--confirm`"
+            Omission::Deleted => agree("is deleted", "are deleted"),
+            Omission::NotOurs => agree(
+                "was never delivered to your organisation, which cannot get it",
+                "were never delivered to your organisation, which cannot get them",
+            ),
+            Omission::NotPulled => {
+                agree("of this lazy topic is still at its sender", "of this lazy topic are still at their sender")
             }
-            Omission::Withheld => "are withheld by a quarantine, a hold or the topic's contract",
-            Omission::Unreadable => "are no longer on your nodes, are damaged, or have lost their key",
+            Omission::Unavailable => {
+                "cannot be fetched now. The sender or your store may be offline, or a restore may await `--confirm`"
+            }
+            Omission::Withheld => agree(
+                "is withheld by a quarantine, a hold or the topic's contract",
+                "are withheld by a quarantine, a hold or the topic's contract",
+            ),
+            Omission::Unreadable => agree(
+                "is no longer on your nodes, is damaged, or has lost its key",
+                "are no longer on your nodes, are damaged, or have lost their key",
+            ),
             Omission::NoLedger => {
                 return "Not searched: the whole topic, since this node lacks its ledger.".into();
             }
@@ -138,7 +154,7 @@ impl Omitted {
                 );
             }
         };
-        format!("Not searched: {} offset(s) {why}. The first is {offset} in partition {partition}.", grouped(*offsets))
+        format!("Not searched: {} {why}. The first is {offset} in partition {partition}.", count(*offsets, "offset"))
     }
 }
 

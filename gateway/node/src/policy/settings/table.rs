@@ -156,7 +156,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 52] = [
         "log.message.timestamp.type",
         "CreateTime",
         &["CreateTime", "LogAppendTime"],
-        "Which timestamp records carry: the producer's, or that of the block in which the batch was ordered.",
+        "Which timestamp records carry: the producer's, or that of the block in which the batch was sequenced.",
     )
     .obeyed(),
     fraction(
@@ -215,7 +215,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 52] = [
     flag(
         "unclean.leader.election.enable",
         Some("unclean.leader.election.enable"),
-        "Without effect: what a quorum has not ordered is never served.",
+        "Without effect: what a quorum has not sequenced is never served.",
     ),
     setting(waybill_ledger::state_machine::CONTENT, None, Kind::String, "records", Allowed::OneOf(&["records", "files"]), "Whether the topic contains producers' records, or files. It is decided when the topic is created.").obeyed(),
     setting("waybill.contract", None, Kind::String, "", Allowed::Contract, "The contract that every batch must pass, as name@sha256. `waybill contract install` prints it.").obeyed(),
@@ -223,7 +223,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 52] = [
     setting("waybill.delivery.deadline.ms", None, Kind::Long, "-1", Allowed::AtLeast(-1), "How long a sender has to serve a batch that a reader has demanded; -1 for no deadline.").obeyed(),
     setting(HOLD_ON_ALERT, None, Kind::String, "none", Allowed::OneOf(&["none", "pulls", "writes", "both"]), "What an alert about a partner's unusual behaviour pauses, until an operator releases or revokes the partner.").obeyed(),
     setting(waybill_ledger::state_machine::MEMBERS, None, Kind::String, "apart", Allowed::OneOf(&["apart", "together"]), "In a network that hides its members: whether several of them may be parties of this topic, and so see each other.").obeyed(),
-    setting(waybill_ledger::state_machine::ORDERING, None, Kind::String, "network", Allowed::OneOf(&["network", "owner", "auto"]), "Who orders the batches: several organisations, the owner's own nodes, or the owner until the topic is shared. A network with too few organisations leaves it to the owner.").obeyed(),
+    setting(waybill_ledger::state_machine::ORDERING, None, Kind::String, "network", Allowed::OneOf(&["network", "owner", "auto"]), "Who sequences the batches: several organisations, the owner's own nodes, or the owner until the topic is shared. A network with too few organisations leaves it to the owner.").obeyed(),
     setting(PULL, None, Kind::String, "eager", Allowed::OneOf(&["eager", "lazy"]), "Whether partners pull every batch ahead, or only what their consumers ask for.").obeyed(),
     setting(waybill_ledger::state_machine::SCHEMAS, None, Kind::String, "", Allowed::Any, "The organisation whose schema registry serves the topic. The schemas that its records name are shared with the topic's readers.").obeyed(),
     free_list(KEY_SUBJECTS, "The subjects whose schemas record keys may name: by default the topic's name and -key. With none, record keys are not checked.").obeyed(),
@@ -237,7 +237,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 52] = [
         "network",
         Allowed::OneOf(&["network", "parties"]),
         "Who has the topic's metadata: every node of the network, or only those of the organisations that own, read or \
-         write it, and those that order it. The others then know how much there is, and nothing of what was sent to whom.",
+         write it, and those that sequence it. The others then know how much there is, and nothing of what was sent to whom.",
     )
     .obeyed(),
 ];

@@ -1,6 +1,8 @@
 //! Numbers with their nouns, for messages.
 
-use waybill_protocol::text::grouped;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 /// `1 record`, `2 lost batches`, `1,204 matches`. The noun must have a regular plural.
 pub fn count(value: impl TryInto<u64>, noun: &str) -> String {
@@ -12,6 +14,12 @@ pub fn count(value: impl TryInto<u64>, noun: &str) -> String {
 /// The words that follow a [`count`] of this value, such as `is` or `are`.
 pub fn agreeing<'a>(value: impl TryInto<u64>, singular: &'a str, plural: &'a str) -> &'a str {
     if matches!(value.try_into(), Ok(1)) { singular } else { plural }
+}
+
+/// `1,234,567`.
+pub fn grouped(value: u64) -> String {
+    let digits = value.to_string();
+    digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
