@@ -91,7 +91,7 @@ impl Hub {
                 .replace("127.0.0.1:9092", &machine.kafka())
                 .replace(SECOND_NODE, "waybill-hooli");
             let mut shell = Command::new("sh");
-            at_home(shell.args(["-c", &line]).env("PATH", &path), home.harness().path());
+            at_home(shell.args(["-c", &line]).env("PATH", &path).env_remove("LD_LIBRARY_PATH"), home.harness().path());
             shell
         });
     }

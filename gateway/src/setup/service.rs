@@ -154,7 +154,8 @@ impl Service {
         }
         let has_command = setting_in(&text_file::read(&config).map_err(failed(&config))?, KEY_COMMAND)
             .is_some_and(|it| !it.is_empty());
-        if !has_command && !self.is_set_up() {
+        let was_roots = self.is_set_up() && dir.path().canonicalize().ok() == self.dir().canonicalize().ok();
+        if !has_command && !was_roots {
             return Ok(());
         }
         Err(SetupError::Refused(format!(
