@@ -143,7 +143,7 @@ impl<'round> Cluster<'round> {
         let line = format!("backup {node}.backup --node {}", self.organisations.http(node));
         let ended = eventually("a complete backup", 3 * LIMIT, || {
             let ended = self.try_waybill(site, &line);
-            let must_pass = ["rewritten", "are not on this node"].iter().any(|reason| ended.stderr.contains(reason));
+            let must_pass = ["rewritten", "not on this node"].iter().any(|reason| ended.stderr.contains(reason));
             (!must_pass).then_some(ended)
         });
         print!("{}", ended.expect_success(&line).text());

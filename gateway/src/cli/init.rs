@@ -38,7 +38,7 @@ pub(super) struct InitArguments {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct JoinArguments {
-    /// The code from `waybill invite`, or a whole mail that has it. `-` reads it from standard input, where other users of the machine do not see it.
+    /// The code from `waybill invite`. `-` reads it, or a whole mail that has it, from standard input, where other users of the machine do not see it.
     #[arg(required = true)]
     code: Vec<String>,
     /// The directory for the root, the node's keys, its configuration and its data.

@@ -105,7 +105,7 @@ impl Output {
         }
         let Err(error) = done.and(printed) else { return ExitCode::SUCCESS };
         if self.is_json {
-            remark(&failure(&error).to_string())
+            remark(&harmless_json(failure(&error).to_string()))
         } else {
             complain(&error.to_string())
         }

@@ -1,11 +1,12 @@
 //! The options by which every command finds its node. None is needed if the machine has only one.
 
 use super::CliError;
-use super::client::{DEV_DATA_DIR, Target, find_dir, get_json};
+use super::client::{DEV_DATA_DIR, Target, find_dir, get_json, get_text};
 use super::remote::{LoginArguments, Purpose, Remote};
 use crate::dev::Endpoints;
 use crate::setup::NodeDir;
 use std::path::{Path, PathBuf};
+use waybill_admin::http::Publishing;
 use waybill_admin::status::Status;
 
 /// Where the help lists these options.
@@ -42,24 +43,45 @@ impl NodeArguments {
 
     /// The same, at the address that suits this purpose.
     pub async fn connect_for(&self, purpose: Purpose) -> Result<Remote, CliError> {
-        let has_own_login = self.dir.as_ref().is_some_and(|dir| NodeDir::new(dir).administrator_file().exists());
-        if self.login.is_given() || !self.names_port() || has_own_login {
-            // A password goes only where the user says, and never where an HTTP port points.
+        if !self.names_port() {
             return self.login.connect_for(purpose, self.dir.as_deref()).await;
         }
-        let listeners = match &self.node {
-            Some(port) => get_json::<Status>(&Target::Port(port.clone(), None), Status::PATH).await?.listeners,
-            None => {
-                let all = Endpoints::load(&self.data_dir).map_err(CliError::usage)?.organisations;
-                all.iter().filter(|it| it.trades).take(1).map(|it| it.kafka.to_string()).collect()
-            }
-        };
-        if listeners.is_empty() {
-            return Err(CliError::usage("that node has no Kafka listener: name one with --bootstrap-server"));
+        // A password goes only where the user says, and never where an HTTP port points.
+        if self.login.is_given() || self.dir.is_some() {
+            return Err(CliError::usage(
+                "this command goes to a Kafka listener: name the node with --dir or --bootstrap-server, without --node and --data-dir",
+            ));
         }
-        let login = LoginArguments { bootstrap_server: Some(listeners.join(",")), command_config: None };
-        login.connect_for(purpose, None).await
+        let Some(port) = self.node.clone().map(|port| Target::Port(port, None)) else {
+            let all = Endpoints::load(&self.data_dir).map_err(CliError::usage)?.organisations;
+            let listeners = all.iter().filter(|it| it.trades).take(1).map(|it| it.kafka.to_string());
+            return connect_anonymously(listeners.collect(), purpose).await;
+        };
+        let remote = connect_anonymously(get_json::<Status>(&port, Status::PATH).await?.listeners, purpose).await?;
+        // Through a tunnel, the address that a node advertises may be that of another node on this machine.
+        let (named, reached) = (identity(&port).await?, identity(&Target::User(remote.another())).await.ok());
+        if reached != Some(named) {
+            return Err(CliError::Usage(format!(
+                "the node at {port} sends clients to {}, where it cannot be recognised: name its listener with --bootstrap-server",
+                remote.server()
+            )));
+        }
+        Ok(remote)
     }
+}
+
+async fn connect_anonymously(listeners: Vec<String>, purpose: Purpose) -> Result<Remote, CliError> {
+    if listeners.is_empty() {
+        return Err(CliError::usage("that node has no Kafka listener: name one with --bootstrap-server"));
+    }
+    LoginArguments { bootstrap_server: Some(listeners.join(",")), command_config: None }
+        .connect_for(purpose, None)
+        .await
+}
+
+/// A node's number, and the organisations of its network with their roots' fingerprints.
+async fn identity(node: &Target) -> Result<(u32, String), CliError> {
+    Ok((get_json::<Status>(node, Status::PATH).await?.node, get_text(node, Publishing::PATH).await?))
 }
 
 impl DirArgument {

@@ -1,6 +1,7 @@
 //! Prints a list page by page, as columns or as lines of JSON.
 
 use super::Output;
+use super::output::harmless_json;
 use serde::Serialize;
 use std::io::{self, BufWriter, Write};
 use waybill_protocol::text::plain;
@@ -25,7 +26,7 @@ impl<const N: usize> Table<N> {
     pub fn print<T: Serialize>(&mut self, rows: Vec<T>, cells: fn(T) -> [String; N]) -> io::Result<()> {
         let mut out = BufWriter::new(io::stdout().lock());
         if self.is_json {
-            rows.iter().try_for_each(|row| writeln!(out, "{}", serde_json::to_string(row)?))?;
+            rows.iter().try_for_each(|row| writeln!(out, "{}", harmless_json(serde_json::to_string(row)?)))?;
             return out.flush();
         }
 

@@ -32,6 +32,7 @@ pub fn find_code(mail: &[u8]) -> Result<Code, MailError> {
         }
     }
     match &codes[..] {
+        [only] if has_damaged_beside(&readings[0], only) => Err(MailError::Several(2)),
         [only] => Ok(only.clone()),
         [] => Err(why_none(&readings[0]).into()),
         several => Err(MailError::Several(several.len())),
@@ -79,6 +80,26 @@ fn codes_in(words: &[String]) -> Vec<Code> {
     letters.match_indices(PREFIX).filter_map(code_at).collect()
 }
 
+/// Whether another code begins somewhere and is not whole. It may be the one that is meant, above a quoted older one.
+fn has_damaged_beside(words: &[String], found: &Code) -> bool {
+    let whole = found.to_string();
+    let is_of_another = |word: &str| {
+        let has_version =
+            word.strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with(|it: char| it.is_ascii_digit()));
+        has_version && word.len() >= DAMAGED_CHARS_MIN && !whole.starts_with(word) && !word.starts_with(&whole)
+    };
+    // Letters that look alike are read as the same, so a whole code can be spelt otherwise.
+    let is_whole = |at: usize| {
+        let mut letters = String::new();
+        let mut longer = words[at..].iter().map_while(|word| {
+            letters += word;
+            (letters.len() <= CODE_CHARS_MAX).then(|| letters.parse::<Code>().is_ok())
+        });
+        longer.any(|is_code| is_code)
+    };
+    (0..words.len()).any(|at| is_of_another(&words[at]) && !is_whole(at))
+}
+
 /// "Waybill is" would parse as a damaged code, so only a word that looks like one counts.
 fn why_none(words: &[String]) -> CodeError {
     let looks_like_code = |word: &&String| {
@@ -105,6 +126,15 @@ mod tests {
             code.address = address;
             code
         })
+    }
+
+    #[test]
+    fn a_quoted_code_is_not_taken_for_a_newer_one_that_is_cut_short() {
+        let mut newer: Code = CODE.parse().unwrap();
+        newer.address = "hooli.example:9094".into();
+        let newer = newer.to_string();
+        let mail = format!("{}\n\n> {CODE}", &newer[..newer.len() - 9]);
+        assert_eq!(find_code(mail.as_bytes()), Err(MailError::Several(2)));
     }
 
     fn quoted_printable(text: &str) -> String {

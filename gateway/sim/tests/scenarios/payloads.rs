@@ -33,7 +33,7 @@ fn a_loss_is_told_before_anybody_reads_and_one_command_lets_consumers_go_on() {
         sim.send("acme", "orders", "c=behind-the-hole");
         assert!(sim.alert("acme", "lost-payload")["organisation"].is_null());
         sim.shows("acme", "/metrics", "waybill_missing_batches{state=\"lost\"} 1");
-        ["/readyz", "/"].iter().for_each(|path| drop(sim.shows("acme", path, "are lost")));
+        ["/readyz", "/"].iter().for_each(|path| drop(sim.shows("acme", path, "lost, and consumers stop")));
         let table = sim.waybill("acme", "payload lost");
         assert!(
             table.lines().nth(1).is_some_and(|row| row.split_whitespace().eq(["orders", "0", "0-1", "1", "lost"])),
@@ -46,7 +46,7 @@ fn a_loss_is_told_before_anybody_reads_and_one_command_lets_consumers_go_on() {
         ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", "2:c=behind-the-hole"));
         sim.says("acme", "payload lost", "nothing is lost");
         sim.eventually("the warning ends", |sim| {
-            holds(!sim.get("acme", "/readyz").contains("are lost"), "it is there")
+            holds(!sim.get("acme", "/readyz").contains("lost, and consumers stop"), "it is there")
         });
     });
 }

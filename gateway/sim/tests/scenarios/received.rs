@@ -132,7 +132,7 @@ fn a_former_readers_backup_keeps_what_it_has_received_and_loses_what_is_erased()
 
         sim.lose_disk("acme");
         let said = sim.try_restore("acme", "--without globex --wait 5").result().expect("the restore");
-        assert_has(&said, &["1 of the backup's batches were received"]);
+        assert_has(&said, &["1 of the backup's batches was received"]);
         assert!(sim.is_on_disk("acme", "still-ours") && !sim.is_on_disk("acme", "erased-later"));
     });
 }
@@ -461,7 +461,7 @@ fn a_batch_that_was_rewritten_during_a_decline_is_pulled_again_afterwards() {
         sim.waybill("acme", "partner accept globex --topic invoices");
         stores(sim, "acme", "still-ours");
         sim.back_up("acme");
-        assert_has(&sim.restore("acme"), &["1 of the backup's batches were received"]);
+        assert_has(&sim.restore("acme"), &["1 of the backup's batches was received"]);
     });
 }
 

@@ -185,7 +185,7 @@ impl Consumer<'_> {
                 offsets,
                 is_read_committed: *isolation_level == Isolation::ReadCommitted,
                 // Our organisation signs for all that is fetched, whether it is printed or not.
-                is_one_batch: reading.is_lazy && count.is_some(),
+                is_one_batch: reading.is_lazy && (count.is_some() || *until_end),
             });
             let response = remote.retrying(async |remote| remote.post(Read::PATH, request.clone()).await).await?;
             let (Fetched { partitions, partition_count }, mut batches) = unpack(&response).ok_or_else(malformed)?;
