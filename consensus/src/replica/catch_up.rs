@@ -59,6 +59,8 @@ pub(crate) enum Fetched {
     Blocks(Box<Certified>),
     /// Its certificate is durable in our journal.
     Cut(Box<VerifiedCut>),
+    /// A peer has certified blocks, but they name a key that this node does not know yet, or a signature in them is forged.
+    Unverified,
 }
 
 /// Verified blocks, with the positions of their bodies in our journal.
@@ -129,19 +131,28 @@ pub(crate) fn serve_cut(global: &GlobalLedger, reader: &Reader) -> Option<Bytes>
 
 /// Fetches, verifies and journals blocks, or else a cut; none if no candidate could help.
 pub(crate) async fn fetch(peers: &Peers, journal: &Arc<Journal>, reader: &Reader, wanted: Wanted) -> Option<Fetched> {
-    let mut have_cut = Vec::new();
-    match fetch_blocks(peers, journal, &wanted, &mut have_cut).await {
-        Some(blocks) => Some(Fetched::Blocks(Box::new(blocks))),
-        None => fetch_cut(peers, journal, (reader, &wanted.scrutiny), wanted.tip.height + 1, have_cut).await,
+    let mut missed = Missed::default();
+    if let Some(blocks) = fetch_blocks(peers, journal, &wanted, &mut missed).await {
+        return Some(Fetched::Blocks(Box::new(blocks)));
     }
+    let cut = fetch_cut(peers, journal, (reader, &wanted.scrutiny), wanted.tip.height + 1, missed.have_cut).await;
+    cut.or(missed.has_unverified.then_some(Fetched::Unverified))
 }
 
-/// Adds to `have_cut` the candidates that say they have cut the blocks off.
+/// What the candidates that were of no help have answered.
+#[derive(Default)]
+struct Missed {
+    /// Those that say they have cut the blocks off.
+    have_cut: Vec<NodeId>,
+    /// Whether one has sent blocks that are [`Fetched::Unverified`].
+    has_unverified: bool,
+}
+
 async fn fetch_blocks(
     peers: &Peers,
     journal: &Arc<Journal>,
     wanted: &Wanted,
-    have_cut: &mut Vec<NodeId>,
+    missed: &mut Missed,
 ) -> Option<Certified> {
     let mut candidates = wanted.candidates.iter().map(|candidate| begin(peers, *candidate, wanted));
     let mut asked: FuturesUnordered<_> = candidates.next().into_iter().collect();
@@ -157,14 +168,15 @@ async fn fetch_blocks(
         };
         match begun {
             FirstAnswer::Range(candidate, range) => {
-                let fetched = tokio::time::timeout(RANGE_TIMEOUT, fetch_rest(peers, candidate, *range, wanted)).await;
+                let rest = fetch_rest(peers, candidate, *range, wanted, missed);
+                let fetched = tokio::time::timeout(RANGE_TIMEOUT, rest).await;
                 if let Ok(Some((blocks, certificate))) = fetched {
                     let bodies = blocks.iter().map(|block| fetched_record(block.header.height, block.body.clone()));
                     let positions = store(journal, wanted.ledger, bodies.collect()).await?;
                     return Some(Certified { blocks: blocks.into_iter().zip(positions).collect(), certificate });
                 }
             }
-            FirstAnswer::CutOff(candidate) => have_cut.push(candidate),
+            FirstAnswer::CutOff(candidate) => missed.have_cut.push(candidate),
             FirstAnswer::Refused => have_nothing += 1,
             FirstAnswer::Nothing => {}
         }
@@ -276,6 +288,7 @@ async fn fetch_rest(
     peer: NodeId,
     mut range: Range,
     wanted: &Wanted,
+    missed: &mut Missed,
 ) -> Option<(Vec<Block>, Certificate)> {
     let (blocks, certificate) = loop {
         match range.take_whole() {
@@ -287,6 +300,7 @@ async fn fetch_rest(
         match error {
             // Expected while a new node is still learning keys. `Scrutiny` raises an alert for a real forgery.
             VerifyError::Forged(_) => {
+                missed.has_unverified = true;
                 tracing::info!(ledger = %wanted.ledger, %peer, %error, "blocks were not accepted")
             }
             _ => tracing::warn!(ledger = %wanted.ledger, %peer, %error, "a peer sent invalid blocks"),

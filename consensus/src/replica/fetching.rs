@@ -18,6 +18,9 @@ use waybill_types::{Certificate, Height, Membership, NodeId};
 /// How long a node without a vote waits after nobody had any blocks.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The longest pause before blocks that could not be verified are fetched again. Forged ones stay so for ever.
+const UNVERIFIED_PAUSE_MAX: Duration = Duration::from_secs(600);
+
 /// Runs one fetch at a time. (A ledger that catches up while the replica votes ahead of it has another one, see `Ahead`.)
 pub(super) struct Fetching {
     peers: Peers,
@@ -33,6 +36,8 @@ pub(super) struct Fetching {
     announced_by: Option<NodeId>,
     /// When we last found that nobody had the announced blocks.
     misled_at: Option<Instant>,
+    /// How long to wait after the next blocks that cannot be verified.
+    unverified_pause: Duration,
     early: Early,
 }
 
@@ -56,6 +61,7 @@ impl Fetching {
             announced: 0,
             announced_by: None,
             misled_at: None,
+            unverified_pause: RETRY_INTERVAL,
             early: Early::default(),
         }
     }
@@ -134,6 +140,17 @@ impl Fetching {
     /// Nobody had any blocks.
     pub(super) fn retry_later(&mut self) {
         self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
+    }
+
+    /// A fetch has ended, perhaps with [`Fetched::Unverified`]. A new node may learn the missing key a moment later, and on an idle
+    /// ledger nobody would announce those blocks again.
+    pub(super) fn on_verdict(&mut self, is_unverified: bool) {
+        if is_unverified {
+            self.retry_by(Instant::now() + self.unverified_pause);
+            self.unverified_pause = UNVERIFIED_PAUSE_MAX.min(self.unverified_pause * 2);
+        } else {
+            self.unverified_pause = RETRY_INTERVAL;
+        }
     }
 
     /// Asks again at this time at the latest.

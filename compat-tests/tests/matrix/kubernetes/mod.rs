@@ -259,7 +259,6 @@ impl Story<'_> {
         for pod in 0..3 {
             let create = format!("exec waybill-{pod} -- waybill topic create offers-{pod}");
             assert!(acme.run(&create).contains("with 2 partitions"));
-            acme.run(&format!("exec waybill-{pod} -- waybill topic delete offers-{pod} --yes"));
         }
     }
 

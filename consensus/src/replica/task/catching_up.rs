@@ -108,6 +108,7 @@ impl Task {
     pub(super) fn on_fetched(&mut self, fetched: Option<Fetched>) {
         self.fetching.end();
         self.note_progress();
+        let is_unverified = matches!(fetched, Some(Fetched::Unverified));
         let progress = match fetched {
             Some(Fetched::Cut(cut)) => {
                 self.skip_to(*cut);
@@ -121,11 +122,12 @@ impl Task {
                 self.apply_fetched(*fetched);
                 true
             }
-            None => self.go_on_alone(),
+            Some(Fetched::Unverified) | None => self.go_on_alone(),
         };
         let progress = self.apply_early_pushes() || progress;
         if !self.voting.is_member() {
             self.on_copied(progress);
+            self.fetching.on_verdict(is_unverified);
         }
     }
 

@@ -42,7 +42,7 @@ impl Task {
                     && self.or_halt(self.recorder.note_certificate(&fetched.certificate)).is_some()
                     && self.certify(&fetched.certificate)
             }
-            None => self.apply_certified(),
+            Some(Fetched::Unverified) | None => self.apply_certified(),
         };
         self.prepare_flush();
         if self.take_over() {

@@ -109,6 +109,23 @@ fn topics_grow_back_to_three_replicas_and_survive_the_loss_of_each_disk_in_turn(
     });
 }
 
+/// A new node may fetch a partition before it knows the keys of dismissed nodes, and nobody announces an idle one again.
+#[test]
+fn a_node_that_replaces_another_copies_the_idle_topics_that_its_predecessors_have_written() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.grow_to_three("acme");
+        for topic in ["january", "february", "march", "april", "may", "june"] {
+            sim.create("acme", topic, &[]);
+            sim.send("acme-3", topic, "a=first");
+            sim.sleep(Duration::from_secs(2));
+            sim.replace("acme-3");
+            sim.wait_until_ready("acme-3");
+            sim.reads("acme-3", topic, "0:a=first");
+        }
+    });
+}
+
 #[test]
 fn a_topic_that_was_assigned_to_one_node_stays_there_when_another_is_replaced() {
     scenario(|sim| {
