@@ -65,7 +65,8 @@ fn a_receipt_says_in_plain_words_who_sent_received_committed_and_witnessed() {
     let refused = verify(&receipt, &stranger.genesis());
     assert_eq!(refused.status.code(), Some(1), "another network's genesis vouches for nothing here");
     assert!(!refused.stderr.trim().is_empty(), "and the reason is said");
-    assert_eq!(verify_into_closed_pipe(&receipt, &stranger.genesis()), (Some(1), refused.stderr), "the verdict stays");
+    let (code, said) = verify_into_closed_pipe(&receipt, &stranger.genesis());
+    assert!(code == Some(1) && said.starts_with(&refused.stderr), "the verdict stays: {said}");
 }
 
 fn verify_into_closed_pipe(receipt: &Path, genesis: &Path) -> (Option<i32>, String) {

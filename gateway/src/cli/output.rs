@@ -6,7 +6,7 @@
 //! - Any other command prints one object when it ends: `result` is what it would have [said](Output::say), beside its
 //!   [fields](Output::fields).
 //!
-//! A failure is the last line of standard error, `{"error": MESSAGE, "kind": KIND}`. On standard output, a script would take it for a
+//! After the usual message, a failure is also the last line of standard error, `{"error": MESSAGE, "kind": KIND}`. On standard output, a script would take it for a
 //! row of a list. What was done before it is still printed, and that object has `error` and `kind` too.
 
 use super::CliError;
@@ -104,10 +104,9 @@ impl Output {
             printed = print(harmless_json(Value::Object(self.fields.take()).to_string()));
         }
         let Err(error) = done.and(printed) else { return ExitCode::SUCCESS };
+        complain(&error.to_string());
         if self.is_json {
-            remark(&harmless_json(failure(&error).to_string()))
-        } else {
-            complain(&error.to_string())
+            remark(&harmless_json(failure(&error).to_string()));
         }
         error.exit_code()
     }
