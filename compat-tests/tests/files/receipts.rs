@@ -198,10 +198,8 @@ impl Story {
         self.as_user("acme", "file send notes note --wait").expect_success("send");
         self.await_records("globex", "notes", 1);
         let acme = self.organisations.http("acme");
-        fails(
-            self.run(&format!("receipt export --topic notes --with-content -o r --node {acme}")),
-            "--bootstrap-server",
-        );
+        // The HTTP port serves no content, so the command goes on to that node's listener, as a user.
+        self.run(&format!("receipt export --topic notes --with-content -o r --node {acme}")).expect_success("export");
         assert_eq!(http::get(&acme, "/v1/receipts/notes/0/1?format=3").expect("an answer").0, 400);
         for org in ["acme", "globex"] {
             set_read_acl(&self.organisations.kafka(org), "User:alice", "notes", true);

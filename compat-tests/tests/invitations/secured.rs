@@ -160,7 +160,14 @@ fn a_further_node_inherits_the_settings_and_a_partner_does_not() {
     assert_eq!(unsafe_kinds(&second.status()), ["no-backup"]);
     second.node().prints("accepting Kafka clients");
     assert!(logs_in(&second.kafka(), &first.path("node/tls/ca.pem"), "olga", "open sesame"));
-    second.refuses("file ls documents", "--command-config");
+    second.refuses("topic list", "--command-config");
+    // A password that is given to its commands changes nobody's, even if it is wrong.
+    for (password, is_right) in [("open says me", false), ("open sesame", true)] {
+        fs::write(second.path("password"), password).unwrap();
+        second.says("secure --password-file password");
+        assert!(!second.path("node/admin.pending").exists());
+        assert_eq!(second.run("topic list").status.success(), is_right);
+    }
 
     let globex = Machine::guest(&first.invite("globex"), false);
     let config = fs::read_to_string(globex.path("node/node.toml")).unwrap();

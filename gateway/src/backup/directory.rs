@@ -116,7 +116,7 @@ impl Directory {
         let kind = if matches!(self.config, Config::Node(_)) { "node" } else { "connector" };
         let dir = NodeDir::new(self.file.parent().unwrap_or(Path::new("")));
         match Service::of(&dir).filter(|_| kind == "node") {
-            Some(_) => format!("waybill install --dir {dir}"),
+            Some(_) => format!("waybill install --dir {dir} --backup DEST"),
             None => format!("waybill {kind} --config {}", self.file.display()),
         }
     }

@@ -227,7 +227,7 @@ impl Restore {
         catch_up.finish().await?;
         self.dir.remember();
         if directory.process().root.is_none() {
-            say("The node runs without its root: joins and changes wait for `waybill approve --root`, unless you set root.dir.".into());
+            say("The node runs without its root: joins and changes wait for `waybill approve ORG --root DIR`, unless you set root.dir.".into());
         }
         if source.kept.is_empty() {
             say("Back the node up before it takes records: no backup knows of its gaps yet.".into());

@@ -70,6 +70,9 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let started = start(&service, account, destination.as_deref(), &data, out);
     secure::tell(&dir, &secured, out);
     started?;
+    if dir.has_pending_password() {
+        complain("warning: the new password works only once most of your nodes run. Until then, an earlier one does");
+    }
     // The service may have variables that this command lacks.
     secure::report(&dir.load().map(|config| config.weaknesses()).unwrap_or_default(), out);
     Ok(())

@@ -82,6 +82,11 @@ impl NodeDir {
         self.0.join(ADMINISTRATOR_FILES[0])
     }
 
+    /// Whether the node has yet to give the administrator the password in that file.
+    pub fn has_pending_password(&self) -> bool {
+        self.0.join(PENDING).exists()
+    }
+
     /// The login in that file.
     pub(super) fn administrator(&self) -> Option<Login> {
         let mut found = properties::parse(&text_file::read(&self.administrator_file()).ok()?).ok()?;

@@ -66,11 +66,12 @@ pub struct Securing {
     /// The administrator, who becomes a super user. By default `admin`, unless the node has a super user with a name.
     #[arg(long, value_name = "USER", value_parser = user_name)]
     pub admin: Option<String>,
-    /// A file with the administrator's password. By default a new administrator gets a random one.
+    /// A file with the administrator's password: for a new one, who would otherwise get a random one, or for commands on this machine.
+    /// It replaces the password of an existing administrator only with --new-password.
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// Give the administrator another random password, because theirs is lost or known to others.
-    #[arg(long, conflicts_with = "password_file")]
+    /// Give the administrator another password, on all your nodes. It is random, unless there is a --password-file.
+    #[arg(long)]
     pub new_password: bool,
 }
 
@@ -148,11 +149,11 @@ impl Securing {
             (None, _, None) => {}
         }
         // Whoever had the password or the CA's key could read the token too.
-        if before.process.http.token_file.is_none() || self.new_password || self.new_ca {
+        if before.process.http.token_file.is_none() || self.new_password && given.is_none() || self.new_ca {
             dir.make_token()?;
         }
         let changed = given.or(new_password.clone()).map(|password| Login { user: user.clone(), password });
-        if let Some(login) = &changed {
+        if let Some(login) = changed.as_ref().filter(|_| needs_one) {
             dir.leave_note(login)?;
         }
         if let Some(login) = changed.or(known) {
@@ -180,6 +181,12 @@ impl Securing {
         let open = before.listeners.iter().map(|listener| &listener.advertised.host).find(|host| !is_loopback(host));
         let earlier_host = earlier.as_ref().map(|listener| &listener.advertised.host);
         let host = self.host.as_ref().or(earlier_host).or(open).cloned().unwrap_or_else(|| default_host(address));
+
+        // Clients that still use the earlier name must find it in the certificate.
+        let names = &before.process.web_hosts;
+        if let Some(earlier) = earlier_host.filter(|it| **it != host && !is_loopback(it) && !names.contains(it)) {
+            wanted.insert("web.hosts".into(), [&names[..], std::slice::from_ref(earlier)].concat().join(","));
+        }
 
         let mut free = FreePorts::of_machine();
         free.avoid(before);
