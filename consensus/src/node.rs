@@ -333,6 +333,13 @@ impl Node {
         self.0.network.organisation_size()
     }
 
+    /// Whether most of the organisation ledger's voters respond. A node that has never run is no voter yet.
+    pub fn reaches_organisation_majority(&self) -> bool {
+        let voters = self.0.groups.organisation.members();
+        let responding = voters.iter().filter(|id| u32::try_from(**id).is_ok_and(|id| self.responds(NodeId(id))));
+        voters.is_empty() || 2 * responding.count() > voters.len()
+    }
+
     /// Watches the leader and term of the organisation ledger's Raft group.
     pub fn organisation_status(&self) -> raft::StatusWatch {
         self.0.groups.organisation.watch()

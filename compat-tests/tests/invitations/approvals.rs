@@ -40,6 +40,7 @@ fn a_core_of_two_approves_across_restarts_and_absences() {
     globex.start();
     acme.shows("Waiting for others");
     let status = globex.shows(&format!("to agree: waybill approve initech {words}"));
+    assert!(status.contains(" --root DIR\n") && globex.says("invite stark").contains("approve --root DIR"), "{status}");
     assert!(status.contains("initech joins as a member") && status.contains("proposed by acme"), "{status}");
 
     globex.refuses("approve initech", "name its directory with --root");

@@ -11,7 +11,14 @@ fn an_organisation_grows_to_three_nodes_and_removes_one() {
     let globex = Machine::guest(&first.invite("globex"), false);
     first.trade(("globex", &globex), "orders");
     first.refuses("invite acme --core", "an additional node has the role of acme");
-    let second = Machine::guest(&first.invite("acme"), true);
+    let mut second = Machine::guest(&first.invite("acme"), true);
+
+    // One of two is no majority. A command waits for a node that is being started.
+    second.kill();
+    first.shows("no majority of our own nodes is connected");
+    let listing = second.spawn("access");
+    second.start();
+    listing.ends(0, "");
 
     // The second invites, and the first has the root.
     let mut third = Machine::default();

@@ -72,6 +72,15 @@ fn three_commands_give_a_secured_service_that_others_join_and_a_tutorials_node_m
     assert_eq!(machine.run("waybill config check --dir /etc/waybill 2>&1"), "node 1 of acme in network acme\n");
     machine.run("waybill restore /mnt/backup/acme --root /root/acme-root --check");
 
+    // Root recovers a node with a key that the service cannot read, and leaves nothing that the service cannot use.
+    machine.run(
+        "mv /etc/waybill-globex/root /root/globex-root; chown -R root /root/globex-root; systemctl stop waybill-node@globex
+        waybill recover --dir /etc/waybill-globex --root /root/globex-root --was-reset --yes",
+    );
+    let foreign = machine.run("find /etc/waybill-globex /var/lib/waybill-globex ! -user waybill");
+    assert_eq!(foreign, "/etc/waybill-globex/node.toml\n");
+    machine.run("systemctl start waybill-node@globex");
+
     // Repeated, it keeps the password. A node that cannot start says why.
     machine.run("echo WAYBILL_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true >>/etc/default/waybill");
     assert!(machine.run("waybill install --dir /etc/waybill 2>&1").contains("that have no ACL"));

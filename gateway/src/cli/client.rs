@@ -18,9 +18,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::error::Error;
 use std::fmt;
+use std::io::{self, ErrorKind::ConnectionRefused};
 use std::path::Path;
 use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
 use waybill_admin::http::Token;
+use waybill_admin::status::Status;
 use waybill_tasks::Tasks;
 use waybill_transport::TcpStream;
 use waybill_transport::http::client;
@@ -28,6 +31,9 @@ use waybill_transport::http::client;
 pub(super) const DEV_DATA_DIR: &str = "./waybill-data";
 /// Until the response's headers have come. Its body may take any time.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a closed port is tried, since a script may have started the node a moment ago.
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const START_PAUSE: Duration = Duration::from_millis(100);
 
 /// Which node of a `waybill dev` network is asked when none is named.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +106,12 @@ impl NodeArguments {
         let dir =
             find_dir(self.dir.as_deref())?.ok_or_else(|| CliError::usage("name the node's directory with --dir"))?;
         Ok((dir.load()?, self.port_of(&dir)?))
+    }
+
+    /// Whether this names a node of this machine that cannot sign for its organisation.
+    pub(super) fn has_root_offline(&self) -> bool {
+        let config = self.found_dir().ok().flatten().and_then(|dir| dir.load().ok());
+        config.is_some_and(|config| config.process.online_root().is_none())
     }
 
     /// The HTTP port of a node's or a connector's directory, unless another address is given.
@@ -253,9 +265,21 @@ async fn ask_port(
     body: Bytes,
 ) -> Result<Response<Incoming>, AskError> {
     let path = PathAndQuery::try_from(path).map_err(|error| AskError::InvalidPath(path.to_owned(), error))?;
-    let asked = request((address, token), method, path, body);
-    let answered = tokio::time::timeout(TIMEOUT, asked).await.unwrap_or_else(|_| Err("no answer in time".into()));
-    answered.map_err(|cause| AskError::Unreachable(address.to_owned(), cause.to_string()))
+    // That the node is down is an answer to `waybill status`.
+    let deadline = Instant::now() + if path == Status::PATH { Duration::ZERO } else { START_TIMEOUT };
+    loop {
+        let asked = request((address, token), method.clone(), path.clone(), body.clone());
+        let cause = match timeout(TIMEOUT, asked).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(cause)) => cause,
+            Err(_) => "no answer in time".into(),
+        };
+        let is_closed = cause.downcast_ref().is_some_and(|error: &io::Error| error.kind() == ConnectionRefused);
+        if !is_closed || Instant::now() >= deadline {
+            return Err(AskError::Unreachable(address.to_owned(), cause.to_string()));
+        }
+        sleep(START_PAUSE).await;
+    }
 }
 
 /// Sends one request to a node's HTTP port, on a connection of its own and without a time limit.

@@ -110,9 +110,7 @@ pub(super) enum AskError {
     /// The operator has given a name that cannot stand in this path.
     #[error("{0}: {1}")]
     InvalidPath(String, hyper::http::uri::InvalidUri),
-    #[error(
-        "{0} does not answer: {1}. Check that the node runs, and that --node is the host:port of its http.listener"
-    )]
+    #[error("{0} does not answer: {1}. Check that the node runs, and that this is its http.listener")]
     Unreachable(String, String),
     /// The node has answered with this status and reason.
     #[error("{1}")]

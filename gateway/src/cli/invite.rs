@@ -6,7 +6,6 @@ use super::output::remark;
 use super::{CliError, NodeArguments, Output, runtime};
 use crate::credentials::NodeKeys;
 use serde_json::json;
-use std::time::{Duration, Instant};
 use waybill_admin::commands::Draft;
 use waybill_admin::http::{Hex, InvitationCommand, Inviter};
 use waybill_consensus::wall_ms;
@@ -15,9 +14,6 @@ use waybill_identity::invitation::VALID_MS_MAX;
 use waybill_types::OrgId;
 use waybill_types::calendar::{parse_utc, utc};
 use waybill_types::network::Role;
-
-/// A script may have started the node a moment ago.
-const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -66,6 +62,8 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out
     ));
     if inviting.identity.is_none() {
         remark("A login cannot sign for the root, so the guest will wait for your `waybill approve`.");
+    } else if node.has_root_offline() {
+        remark("The root is not on this machine, so the guest will wait for your `waybill approve --root DIR`.");
     }
     Ok(())
 }
@@ -90,15 +88,7 @@ impl Inviting {
                 .map_err(|error| CliError::Usage(format!("inviting requires the node's keys: {error}")))?;
             (Some(identity), address)
         };
-        let deadline = Instant::now() + START_TIMEOUT;
-        loop {
-            match get_json(&address, InvitationCommand::PATH).await {
-                Err(_) if identity.is_some() && Instant::now() < deadline => {
-                    tokio::time::sleep(START_TIMEOUT / 50).await
-                }
-                answer => return Ok(Inviting { inviter: answer?, address, identity }),
-            }
-        }
+        Ok(Inviting { inviter: get_json(&address, InvitationCommand::PATH).await?, address, identity })
     }
 
     /// Makes a code that lasts until `expires_ms`, or for a week. Returns it with the node's note for the operator.

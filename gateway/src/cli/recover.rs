@@ -14,7 +14,7 @@ use super::backup::{TakeoverArguments, run_with_node};
 use super::client::{Preferred, get_json, post_json};
 use super::{CliError, NodeArguments, Output};
 use crate::backup::{Plan, Recover, Restore};
-use crate::setup::{Listening, NodeDir};
+use crate::setup::{Listening, NodeDir, become_owner};
 
 /// The problems that only a stopped node can be rid of, each with what is done then.
 const NEED_A_STOP: [(Kind, &str); 5] = [
@@ -69,6 +69,9 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
         return super::runtime()?.block_on(ask_node(&arguments, out));
     };
 
+    if let Some(config) = &config {
+        become_owner(&config.data_dir).map_err(|error| CliError::file(&config.data_dir, error))?;
+    }
     let root = arguments.root.or(config.and_then(|config| config.root)).unwrap_or_else(|| dir.root());
     let restore = Restore { leaves_out_members: true, ..arguments.takeover.restore(root, dir, arguments.listening)? };
     let recover = Recover {

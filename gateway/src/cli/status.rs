@@ -36,7 +36,10 @@ pub(super) fn run(Arguments { node }: &Arguments, out: &Output) -> Result<(), Cl
             all["running"] = true.into();
             out.document(format_args!("{all:#}"))
         }
-        (Ok(status), false) => out.say(format_args!("{}", Report::of(&status, &address, &flags(node)).0.trim_end())),
+        (Ok(status), false) => {
+            let Report(text) = Report::of(&status, &address, &flags(node), node.has_root_offline());
+            out.say(text.trim_end())
+        }
         (Err(reason), true) => out
             .document(format_args!("{:#}", json!({ "running": false, "reason": reason.to_string() })))
             .and(Err(reason)),
@@ -84,7 +87,7 @@ fn flags(node: &NodeArguments) -> String {
 struct Report(String);
 
 impl Report {
-    fn of(status: &Status, address: &Target, flags: &str) -> Self {
+    fn of(status: &Status, address: &Target, flags: &str, is_root_offline: bool) -> Self {
         let Status { organisation: we, node, network, organisations, .. } = status;
         let organisations = count(*organisations, "organisation");
         let place = match status.role.as_deref() {
@@ -119,10 +122,10 @@ impl Report {
         report.section("Unsafe for production", super::secure::describe(&status.weaknesses));
         let (ours, others): (Vec<_>, Vec<_>) = status.approvals.iter().partition(|approval| approval.needs_us);
         let (to_us, from_us): (Vec<_>, Vec<_>) = status.requests.iter().partition(|request| request.owner == *we);
-        let mut for_us: Vec<_> = ours.into_iter().map(|it| approval(it, flags)).collect();
+        let mut for_us: Vec<_> = ours.into_iter().map(|it| approval(it, flags, is_root_offline)).collect();
         for_us.extend(to_us.into_iter().map(|it| request(it, flags)));
         for_us.extend(status.unanswered.iter().map(|it| unanswered(it, flags)));
-        let mut for_others: Vec<_> = others.into_iter().map(|it| approval(it, flags)).collect();
+        let mut for_others: Vec<_> = others.into_iter().map(|it| approval(it, flags, is_root_offline)).collect();
         for_others.extend(from_us.iter().map(|it| format!("our request for {}.{} waits for {0}", it.owner, it.topics)));
         for_others.extend(
             status.grants.iter().map(|PendingGrant { change, waits_for }| format!("{change}: waits for {waits_for}")),
@@ -240,13 +243,14 @@ fn some_of(names: &[String]) -> String {
     }
 }
 
-fn approval(approval: &Approval, flags: &str) -> String {
+fn approval(approval: &Approval, flags: &str, is_root_offline: bool) -> String {
     let Approval { organisation, change, words, proposed_by, waits_for, needs_us, .. } = approval;
     let said = format!("{change}\n  proposed by {proposed_by}; waits for {waits_for}\n  words: {words}");
     // Approving takes the node's directory, or else the root and the genesis.
     let flags = match flags.split(' ').nth(1) {
         Some("--node") => " --dir DIR".to_owned(),
         Some("--bootstrap-server" | "--command-config") => format!("{flags} --root DIR --genesis FILE"),
+        _ if is_root_offline => format!("{flags} --root DIR"),
         _ => flags.to_owned(),
     };
     if *needs_us { format!("{said}\n  to agree: waybill approve {organisation} {words}{flags}") } else { said }
@@ -296,7 +300,7 @@ mod tests {
             invitations: (0..100).map(invited).collect(),
             ..Status::default()
         };
-        let Report(text) = Report::of(&status, &Target::Port("127.0.0.1:9096".into(), None), "");
+        let Report(text) = Report::of(&status, &Target::Port("127.0.0.1:9096".into(), None), "", false);
         assert!(text.lines().count() < 22 && !text.contains("Problems"), "{text}");
         for expected in [
             "notary  node 3       core    NOT CONNECTED: the port is closed",

@@ -78,6 +78,13 @@ impl NodeConfig {
     }
 }
 
+impl ProcessConfig {
+    /// The directory of the organisation's root, unless that is offline.
+    pub fn online_root(&self) -> Option<&Path> {
+        self.root.as_deref().filter(|root| key_file::keys_in(root).is_ok_and(|keys| !keys.is_empty()))
+    }
+}
+
 impl Review for ProcessConfig {
     fn weaknesses(&self) -> Vec<Weakness> {
         let mut found = Vec::new();
@@ -89,8 +96,7 @@ impl Review for ProcessConfig {
             let remedy = if self.file.ends_with("connector.toml") { "set http.token.file" } else { SECURE };
             found.push(weakness("open-http-port", text, remedy));
         }
-        if let Some(root) = self.root.as_ref().filter(|root| key_file::keys_in(root).is_ok_and(|keys| !keys.is_empty()))
-        {
+        if let Some(root) = self.online_root() {
             let text =
                 format!("the root key is on this machine, in {}. No backup can be read without it", root.display());
             found.push(weakness("root-online", text, "move that directory to another medium, and keep a second copy"));

@@ -56,7 +56,7 @@ pub enum CredentialsError {
     #[error("{} has no keys of a node: name the right directory, or make them with `waybill node init`", .0.display())]
     NoKeys(PathBuf),
     /// A directory that should hold an organisation's root does not.
-    #[error("{} has no root of an organisation: give --root the directory that `waybill org init` made, or your copy of the first node's `root`", .0.display())]
+    #[error("{} has no root of an organisation: give --root your copy of the first node's `root`, or the directory that `waybill org init` made", .0.display())]
     NoRoot(PathBuf),
     /// A key file is damaged.
     #[error("{} is not a valid key: restore the file from its backup", .0.display())]

@@ -16,17 +16,20 @@
 //! | `further` | the configuration of a node that inherits another's settings |
 //! | [`securing`], [`administrator`] | TLS, logins, and the first user |
 //! | [`moving`], [`service`] | a node under systemd |
+//! | `owner` | root's work on the files of a service |
 //! | `known` | the directories that commands find by themselves |
 
 pub mod administrator;
 mod further;
 mod known;
 pub mod moving;
+mod owner;
 mod ports;
 pub mod securing;
 pub mod service;
 
 pub use further::Further;
+pub use owner::become_owner;
 pub use ports::{Listening, Ports, client_host, node_address};
 
 use crate::config::{KEY_COMMAND, Mistakes, NodeConfig, names_key_file, readers_of};

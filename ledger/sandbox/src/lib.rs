@@ -1,4 +1,4 @@
-//! Runs contracts: WebAssembly, deterministic and within fixed limits. `docs/guides/contracts.md` describes the ABI.
+//! Runs contracts: WebAssembly, deterministic and within fixed limits. `docs/reference/contracts.md` describes the ABI.
 //!
 //! # Invariants
 //! - Whether a module loads depends only on its bytes and the [`Runtime`].

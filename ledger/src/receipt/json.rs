@@ -1,4 +1,4 @@
-//! Renders a [`Story`] as JSON. `docs/concepts/receipts.md` lists the fields.
+//! Renders a [`Story`] as JSON. `docs/reference/receipts.md` lists the fields.
 
 use super::{Event, Level, Orderers, Party, Story};
 use crate::witness::Countersignature;

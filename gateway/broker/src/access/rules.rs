@@ -291,7 +291,9 @@ fn check_names(ledgers: &Ledgers, rule: &Grant) -> Result<(), Failure> {
     let reason = if *partner == ledgers.org {
         format!("{partner} is the owner itself, and may do everything")
     } else if nodes.is_empty() {
-        format!("there is no organisation {partner} in the network")
+        format!(
+            "there is no organisation {partner} in the network. Your own users get ACLs, on the web page or with kafka-acls.sh"
+        )
     } else if nodes.iter().all(|node| node.connector_address.is_none()) {
         format!("{partner} only witnesses: it has no connector, and can neither read nor write")
     } else {

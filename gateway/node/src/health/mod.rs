@@ -132,6 +132,7 @@ impl Monitor {
             is_alone.then(|| Problem::removed(node.org())),
             (!away.is_empty()).then(|| Problem::peers_away(&away)),
             (!is_alone && self.lacks_quorum(&peers)).then(Problem::no_quorum),
+            (!node.reaches_organisation_majority()).then(Problem::no_majority),
             (!unwritable.is_empty()).then(|| Problem::unwritable(&unwritable, node.org())),
             (!wrong_clocks.is_empty()).then(|| Problem::peer_clocks(&wrong_clocks)),
             (halted_partitions > 0).then(|| Problem::partitions_halted(halted_partitions)),

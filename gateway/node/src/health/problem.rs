@@ -58,6 +58,8 @@ pub enum Kind {
     PeersAway,
     /// Too few are connected to order anything on the system ledger.
     NoQuorum,
+    /// Too few of its organisation's nodes are connected to write the organisation ledger.
+    NoMajority,
     /// Partitions cannot be written.
     Unwritable,
     /// Other nodes' clocks are off.
@@ -265,6 +267,12 @@ impl Problem {
         let text = "too few nodes are connected for a quorum of the system ledger: changes that concern other organisations wait \
                     until more are back";
         Self::new(Kind::NoQuorum, text)
+    }
+
+    pub(super) fn no_majority() -> Self {
+        let text = "no majority of our own nodes is connected: consumer groups, new producers, and changes of users and ACLs wait \
+                    until more are back";
+        Self::new(Kind::NoMajority, text)
     }
 
     pub(super) fn unwritable(all: &[Unwritable], we: &OrgId) -> Self {

@@ -264,8 +264,7 @@ fn copy_ledgers(data: &Path, scratch: &Path) -> Result<(), Failure> {
     fs::create_dir_all(scratch)?;
     if fs::metadata(scratch)?.uid() != fs::metadata(data)?.uid() {
         return Err(format!(
-            "run this as the user that owns {}, or the node could not read its new files. For the service, begin \
-             with `runuser -u waybill --`, and let that user read the root's directory",
+            "run this as root, or as the user that owns {}: the node could not read its new files otherwise",
             data.display()
         )
         .into());

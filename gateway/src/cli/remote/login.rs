@@ -60,7 +60,11 @@ pub(super) async fn is_silent(config: &Config, server: &Address) -> bool {
 async fn greet(config: &Config, server: &Address) -> Result<Box<dyn Socket>, RemoteError> {
     let stream = match config.route {
         Route::Direct => TcpStream::connect(&server.to_string()).await.map_err(|error| {
-            Unavailable(format!("cannot be reached ({error}): start the node, or name another with --bootstrap-server"))
+            let remedy = match error.kind() {
+                std::io::ErrorKind::ConnectionRefused => "start the node",
+                _ => "check that address and its DNS name",
+            };
+            Unavailable(format!("cannot be reached ({error}): {remedy}, or name another with --bootstrap-server"))
         })?,
         Route::Environment => dial(&server.to_string(), config.route, TIMEOUT).await.map_err(|error| {
             let reason = format!("cannot be reached: {error}");

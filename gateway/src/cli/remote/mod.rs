@@ -7,6 +7,7 @@ mod token;
 mod trust;
 
 use super::CliError;
+use super::client::{START_PAUSE, START_TIMEOUT};
 use super::output::complain;
 use super::place::HEADING;
 use bytes::Bytes;
@@ -82,8 +83,15 @@ impl LoginArguments {
     /// Logs in at the first server that answers. Where none is named, `dir` says which node is meant, and `purpose` which of its addresses.
     pub async fn connect_for(&self, purpose: Purpose, dir: Option<&Path>) -> Result<Remote, CliError> {
         let mut remote = Remote::new(Config::load(self, dir, purpose)?);
-        remote.link = Some(remote.dial().await?);
-        Ok(remote)
+        let deadline = tokio::time::Instant::now() + if self.is_given() { Duration::ZERO } else { START_TIMEOUT };
+        loop {
+            match remote.dial().await {
+                Err(RemoteError::Unavailable(_)) if tokio::time::Instant::now() < deadline => {
+                    tokio::time::sleep(START_PAUSE).await
+                }
+                dialled => return Ok(Remote { link: Some(dialled?), ..remote }),
+            }
+        }
     }
 
     /// Like [`connect_for`](Self::connect_for), but the first request logs in.

@@ -28,7 +28,7 @@ fn it_follows_no_redirect() {
 
 #[test]
 fn it_says_why_there_is_no_answer() {
-    let remedy = "Check that the node runs, and that --node is the host:port of its http.listener";
+    let remedy = "Check that the node runs, and that this is its http.listener";
     // A connection's own port is taken, and nobody listens on it.
     let held = listener();
     let connection = super::connect(held.local_addr().expect("an address"));

@@ -1,0 +1,24 @@
+//! Root's work on the files of a node that runs as another user.
+
+use rustix::process::{Gid, Uid, geteuid};
+use rustix::thread::{self, CapabilitySet, CapabilitySets};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// If this is root, makes it the owner of a directory, so that the node can use what it writes, even after an interruption.
+/// It can still open every file, such as a root key that only root may read. Programs that it starts cannot.
+///
+/// This holds for the calling thread, and for those that it starts afterwards.
+pub fn become_owner(dir: &Path) -> io::Result<()> {
+    let found = dir.metadata().ok().filter(|found| found.uid() != 0 && geteuid().is_root());
+    let Some(found) = found else { return Ok(()) };
+    let (user, group) = (Uid::from_raw(found.uid()), Gid::from_raw(found.gid()));
+    let kept = thread::capabilities(None)?.permitted & CapabilitySet::DAC_OVERRIDE;
+    thread::set_keep_capabilities(true)?;
+    thread::set_thread_groups(&[])?;
+    thread::set_thread_res_gid(group, group, group)?;
+    thread::set_thread_res_uid(user, user, user)?;
+    let sets = CapabilitySets { effective: kept, permitted: kept, inheritable: CapabilitySet::empty() };
+    Ok(thread::set_capabilities(None, sets)?)
+}
