@@ -22,6 +22,14 @@ case "$*" in
 esac
 "#;
 
+/// Commands that need a node's files find those of `waybill dev`, or say what to do.
+const BESIDE_DEV: &str = "
+```console
+$ waybill receipt verify order.receipt
+$ waybill status --dir waybill-data/acme 2>&1 | grep 'belongs to `waybill dev`'
+```
+";
+
 #[test]
 fn no_other_page_for_getting_started_has_commands() {
     let pages = super::repository().join("docs/getting-started").read_dir().unwrap().map(Result::unwrap);
@@ -44,7 +52,8 @@ fn the_readme_and_the_tour_work_in_a_checkout() {
             fs::write(checkout.join("LICENSE"), read("LICENSE")).unwrap();
             fs::write(checkout.join("cargo"), CARGO).unwrap();
             fs::set_permissions(checkout.join("cargo"), fs::Permissions::from_mode(0o755)).unwrap();
-            let printed = transcript::run(&read(page), |_, line| shell("acme", checkout, checkout, line));
+            let text = read(page) + if page == "README.md" { BESIDE_DEV } else { "" };
+            let printed = transcript::run(&text, |_, line| shell("acme", checkout, checkout, line));
             assert!(printed.contains("one book") && printed.contains("received "), "{page}: {printed}");
         }
     });

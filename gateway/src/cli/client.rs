@@ -134,6 +134,15 @@ impl NodeArguments {
 
 /// The directory that is named, or else the current one, the only one that this user has set up, or the system's.
 pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, CliError> {
+    let is_of_dev = |dir: &&Path| {
+        !dir.join("node.toml").exists() && dir.ancestors().take(2).any(|dir| Endpoints::load(dir).is_ok())
+    };
+    if let Some(dir) = named.filter(is_of_dev) {
+        return Err(CliError::Usage(format!(
+            "{} belongs to `waybill dev`: leave out --dir, or name one of its nodes with --node or --bootstrap-server",
+            dir.display()
+        )));
+    }
     if let Some(dir) = named.map(NodeDir::new).or_else(|| Some(NodeDir::new(".")).filter(NodeDir::is_finished)) {
         return Ok(Some(dir));
     }

@@ -109,7 +109,7 @@ pub(super) enum Command {
     ///
     /// A later run brings that copy up to date. Only the organisation's root can read it.
     Backup(backup::BackupArguments),
-    /// Test a backup, or create a lost node's successor from it.
+    /// Test a backup with --check. To replace a lost node, begin with `recover`.
     ///
     /// The successor is made in the directory --dir.
     Restore(backup::RestoreArguments),

@@ -23,7 +23,7 @@ pub(super) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum GroupCommand {
-    /// List consumer groups and share groups, with their lag.
+    /// List consumer groups and share groups, with their lag as of a few seconds ago.
     #[command(after_help = "Examples:
   waybill group list
   waybill group list --json")]

@@ -93,8 +93,13 @@ impl DirArgument {
 
     /// The genesis file that is named, or else the node's.
     pub fn genesis(&self, named: Option<&Path>) -> Result<PathBuf, CliError> {
+        let has_only_dev = || {
+            let has_no_node = find_dir(self.dir.as_deref()).is_ok_and(|dir| dir.is_none());
+            has_no_node && Endpoints::load(Path::new(DEV_DATA_DIR)).is_ok()
+        };
         match named {
             Some(named) => Ok(named.to_owned()),
+            None if has_only_dev() => Ok(Path::new(DEV_DATA_DIR).join("genesis.json")),
             None => Ok(self.find("the network's genesis file with --genesis")?.load()?.process.genesis),
         }
     }

@@ -72,10 +72,7 @@ const ADVICE: &[(&str, &str)] = &[
         "ssl.protocol ssl.enabled.protocols ssl.cipher.suites",
         "listeners accept TLS 1.2 and 1.3, with a fixed set of cipher suites",
     ),
-    (
-        "*sasl.jaas.config",
-        "create users with `kafka-configs --entity-type users`, or set sasl.oauthbearer.jwks.endpoint.url",
-    ),
+    ("*sasl.jaas.config", "create users with `waybill password`, or set sasl.oauthbearer.jwks.endpoint.url"),
     (
         "sasl.kerberos.* delegation.token.*",
         "Kerberos and delegation tokens are not supported: see sasl.enabled.mechanisms",
@@ -102,7 +99,7 @@ pub(super) fn advice(name: &str) -> Option<String> {
     let of_topics = TOPIC_SETTINGS.iter().find(|it| it.broker_name == Some(in_ms.as_deref().unwrap_or(name)));
     match of_topics.or(topic_setting(name)) {
         Some(setting) if setting.obeyed => Some(format!(
-            "set {0} on each topic, as in `kafka-topics --create --config {0}=VALUE`{1}",
+            "set {0} on each topic, as in `waybill topic create TOPIC --set {0}=VALUE`{1}",
             setting.name,
             if setting.name == "retention.ms" { ". By default, records are kept forever" } else { "" }
         )),

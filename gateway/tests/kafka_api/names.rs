@@ -106,7 +106,7 @@ fn lists_show_each_topic_once_and_an_answer_has_one_name_for_one_id() {
 fn kafkas_internal_topics_cannot_be_created() {
     let refused = create(&mut Client::connect(acme()), creatable("__consumer_offsets"));
     assert_eq!(refused.error_code, code::INVALID_TOPIC);
-    assert!(refused.error_message.is_some_and(|reason| reason.contains("kafka-consumer-groups")));
+    assert!(refused.error_message.is_some_and(|reason| reason.contains("waybill group")));
 }
 
 #[test]

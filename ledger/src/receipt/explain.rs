@@ -79,7 +79,7 @@ fn sentences(event: &Event) -> Vec<String> {
         }
         // An erasure may concern other records of the batch than the story's, so these name their offsets.
         (LedgerEntry::Erase(erase), _) => {
-            vec![format!("{org} had ordered {} erased: {:?}.", offsets(erase.first, erase.last), erase.reason)]
+            vec![format!("{org} had demanded the erasure of {}: {:?}.", offsets(erase.first, erase.last), erase.reason)]
         }
         (LedgerEntry::Destroy(destroy), _) => match (&destroy.kept, offsets(destroy.first, destroy.last)) {
             (Some(reason), erased) => {

@@ -311,7 +311,7 @@ impl Reader {
         acme.says("payload erase --topic erased --partition 0 --offsets 1 --reason asked");
         companies.export("receipt export --topic erased", "reserved.html", "globex had compared the rewritten batch");
         says("erased", &[RESERVED, BOTH_SIGNED, "acme has since removed records"]);
-        companies.export("receipt export --topic erased", "reserved.html", "acme had ordered offset 1 erased");
+        companies.export("receipt export --topic erased", "reserved.html", "acme had demanded the erasure of offset 1");
 
         companies.share("txn", &[]);
         let producer = transactions::producer(&acme.kafka(), "clerk");

@@ -25,6 +25,7 @@ fn a_topic_is_created_changed_shared_and_deleted() {
     assert!(created.contains("flush.ms has no effect"), "{created}");
     assert_eq!((topics(&acme.kafka())["orders"], setting("retention.ms")), (2, "90000000".into()));
     acme.refuses("topic create orders", "exists");
+    acme.refuses("topic alter orders --partitions 2", "already has 2 partitions.");
     assert_eq!(json_of(&acme, "topic create --topic orders --partitions 9 --if-not-exists")["created"], false);
     acme.refuses("topic create other --set retention.hours=1", "unknown topic setting");
     acme.refuses("topic create other --set compact", "write NAME=VALUE");

@@ -38,7 +38,7 @@ pub enum KeyError {
     #[error("there is no such access key")]
     Unknown,
     /// A key's user must exist.
-    #[error("there is no such user with a password: create one with `kafka-configs --entity-type users`")]
+    #[error("there is no such user with a password: create one with `waybill password`")]
     NoUser,
     /// A limit is reached.
     #[error("a user can have {KEYS_PER_USER_MAX} access keys, and an organisation {KEYS_MAX}: revoke one")]

@@ -94,16 +94,16 @@ impl Topics {
         }
         let now = topic.partitions.len();
         let invalid = |reason: String| Failure::new(Refusal::InvalidPartitions, reason);
+        let partitions = waybill_types::plural::count(now, "partition");
         let count = match usize::try_from(count) {
             Ok(count) if count > PARTITIONS_MAX as usize => {
                 return Err(invalid(format!("a topic has at most {PARTITIONS_MAX} partitions")));
             }
             Ok(count) if count > now => count,
-            Ok(count) if count == now => return Err(invalid(format!("Topic already has {now} partition(s)."))),
+            Ok(count) if count == now => return Err(invalid(format!("Topic already has {partitions}."))),
             _ => {
                 let name = &topic.name;
-                let reason =
-                    format!("The topic {name} currently has {now} partition(s); {count} would not be an increase.");
+                let reason = format!("The topic {name} currently has {partitions}; {count} would not be an increase.");
                 return Err(invalid(reason));
             }
         };

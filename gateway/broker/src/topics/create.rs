@@ -143,7 +143,7 @@ impl Topics {
         }
         if INTERNAL.contains(&name) {
             let reason = format!(
-                "{name} is internal to Kafka, and does not exist here: `kafka-consumer-groups` describes consumer groups"
+                "{name} is internal to Kafka, and does not exist here: `waybill group` describes consumer groups"
             );
             return Err(Failure::new(Refusal::InvalidTopic, reason));
         }

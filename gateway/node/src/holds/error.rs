@@ -49,7 +49,7 @@ pub enum HoldError {
     /// A hold on pulls would come too late for every batch.
     #[error(
         "{partner} pulls every batch of {topic} ahead, so pulls can be put on hold only after \
-         `kafka-configs --alter --topic {topic} --add-config waybill.pull=lazy`"
+         `waybill topic alter {topic} --set waybill.pull=lazy`"
     )]
     NotLazy {
         /// Whom the command names.

@@ -40,7 +40,7 @@ pub enum OrderError {
     Rejected,
     /// The same at a hidden member, which does not know all numbers.
     #[error(
-        "the core refuses it, probably since a hidden member's node has the new node's number: decline it, and make the node anew"
+        "the core refuses it, probably since a hidden member's node has the new node's number: decline it, and create the node again"
     )]
     NumberTaken,
 }

@@ -38,7 +38,7 @@ pub(super) struct Arguments {
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
     /// A setting for the topic, if it is created. May be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long = "set", alias = "config", value_name = "KEY=VALUE", value_parser = pair)]
     config: Vec<(String, String)>,
     /// Metadata to send with every file. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
@@ -88,7 +88,7 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
         // The setting may be the one that protects the files.
         let settings = prepared.differing.join(", ");
         return Err(CliError::Usage(format!(
-            "topic {topic} exists without {settings}: change it with kafka-configs, or leave --config out"
+            "topic {topic} exists without {settings}: change it with `waybill topic alter`, or leave --set out"
         )));
     }
     let progress = Progress::new(inputs.iter().map(|input| input.size).sum());

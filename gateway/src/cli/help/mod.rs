@@ -16,13 +16,24 @@ const FIRST_SCREEN_END: &str = "`waybill commands` lists all the others, and `wa
 /// All commands, with their examples and the first screen.
 pub(super) fn tree() -> Command {
     let tree = Cli::command().mut_subcommands(|command| match entries().find(|it| it.name == command.get_name()) {
-        Some(entry) => command.after_help(examples(entry.examples)),
+        Some(entry) => command.after_help(examples(entry.examples)).mut_subcommands(|it| with_examples(it, entry)),
         None => command,
     });
     let first = grouped(&tree, |entry| entry.is_on_first_screen);
     let template =
         format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{first}{{after-help}}\n\n{FIRST_SCREEN_END}");
     tree.help_template(template).after_help(examples(FIRST_EXAMPLES))
+}
+
+/// A subcommand without examples of its own gets those of its parent that use it.
+fn with_examples(subcommand: Command, parent: &Entry) -> Command {
+    let call = format!("waybill {} {} ", parent.name, subcommand.get_name());
+    let own = Vec::from_iter(parent.examples.iter().copied().filter(|line| format!("{line} ").contains(&call)));
+    if own.is_empty() || subcommand.get_after_help().is_some() {
+        subcommand
+    } else {
+        subcommand.after_help(examples(&own))
+    }
 }
 
 /// `waybill commands`.
@@ -100,6 +111,16 @@ mod tests {
             let parsed = crate::cli::parse(words(example).into_iter().map(Into::into).collect());
             assert!(parsed.is_ok(), "{example}: {}", parsed.unwrap_err());
         }
+    }
+
+    #[test]
+    fn a_subcommand_shows_only_the_examples_that_use_it() {
+        let tree = tree();
+        let get = tree.find_subcommand("file").and_then(|file| file.find_subcommand("get")).unwrap();
+        assert_eq!(
+            get.get_after_help().unwrap().to_string(),
+            examples(&["waybill file get documents invoice.pdf -o ."])
+        );
     }
 
     #[test]

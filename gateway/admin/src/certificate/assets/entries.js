@@ -36,7 +36,7 @@ const ENTRIES = {
   5: ["refused it", (data) => void [data.org(), data.take(8 + 2)]],
   7: ["created the topic", skipTopic],
   9: ["changed the replicas", skipReconfigure],
-  11: ["ordered it erased", (data) => void [data.range(), data.blob(), data.bool()]],
+  11: ["demanded its erasure", (data) => void [data.range(), data.blob(), data.bool()]],
   12: ["said what became of its copies", (data) => void [data.range(), data.bool() && data.blob()]],
   13: ["removed records from the batch", readRewrite],
   14: ["ended its transaction", readMarker],
