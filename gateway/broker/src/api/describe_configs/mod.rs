@@ -32,6 +32,9 @@ pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const GROUP: i8 = 32;
 
+/// How many groups one request gets described. Any name has settings, so a few bytes could otherwise ask for kilobytes.
+const GROUPS_MAX: usize = 20_000;
+
 /// The source of a value, with Kafka's numeric codes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i8)]
@@ -114,11 +117,16 @@ pub fn handle(
             it.configuration_keys.clone().unwrap_or_default(),
         )
     });
+    let mut groups = 0;
     let results = resources.iter().map(|resource| {
+        groups += usize::from(resource.resource_type == GROUP);
         let name = resource.resource_name.as_str();
         let settings = match resource.resource_type {
             TOPIC => topic::describe(session, name, ledgers.system().rules()),
             BROKER => broker::describe(session, (ledgers, node), name),
+            GROUP if groups > GROUPS_MAX => {
+                Err((Refusal::InvalidRequest, format!("ask for at most {GROUPS_MAX} groups at a time")))
+            }
             GROUP => group::describe(session, (ledgers, node), GroupId(resource.resource_name.clone())),
             other => Err((Refusal::InvalidRequest, format!("resources of type {other} have no settings"))),
         };
