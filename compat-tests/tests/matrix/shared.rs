@@ -4,7 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::thread;
 
-use waybill_compat_tests::librdkafka::{create_topic, topics};
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use waybill_compat_tests::librdkafka::{config, create_topic, topics};
 use waybill_compat_tests::network::{Data, Network, Secured};
 use waybill_compat_tests::records::Read;
 use waybill_compat_tests::turn;
@@ -92,7 +93,7 @@ impl Partners {
         self.company(organisation).map_or_else(|| self.dev().secured(organisation), |company| &company.secured)
     }
 
-    /// Creates a topic at acme that globex may read, and waits until globex knows of it.
+    /// Creates a topic at acme that globex may read, and waits until globex serves it.
     pub fn share(&self, topic: &str, partitions: i32, settings: &[(&str, &str)]) {
         create_topic(self.kafka("acme"), topic, partitions, settings).expect("a new topic");
         // `waybill dev` shares every topic by default.
@@ -100,6 +101,13 @@ impl Partners {
             acme.machine.says(&format!("access grant globex {topic}"));
         }
         eventually(&format!("globex knows {topic}"), LIMIT, || topics(self.kafka("globex")).remove(topic));
+        // As in Kafka, a partition is listed a moment before it is served, and sarama's consumer then gives up.
+        let client: BaseConsumer = config(self.kafka("globex"), &[]).create().expect("a client");
+        for partition in 0..partitions {
+            eventually(&format!("globex serves {topic}"), LIMIT, || {
+                client.fetch_watermarks(topic, partition, LIMIT).ok()
+            });
+        }
     }
 
     fn company(&self, organisation: &str) -> Option<&Company> {
