@@ -215,6 +215,8 @@ impl Runner<'_> {
         }
         command.arg(&test.executable).args(["--exact", &test.path, "--test-threads=1"]);
         command.env_remove("RUST_LOG").env("RUST_BACKTRACE", "0").env_remove("LD_LIBRARY_PATH");
+        // With ours, j4rs would search all of our target directory for its jars.
+        command.env_remove("OUT_DIR");
         command.envs(self.environment.iter().map(|(key, value)| (key, value))).current_dir(&self.suite.source);
         // The limit of `run` is a failure of the whole story; that of `timeout` is one of the test.
         let done = command::run(&mut command, b"", TEST_LIMIT * 2);
