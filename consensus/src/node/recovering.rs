@@ -1,6 +1,6 @@
 //! What a [`Node`] offers for noticing accidents, and for the way back from them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -8,7 +8,7 @@ use waybill_ledger::partition::applied_heights;
 use waybill_ledger::rebuild;
 use waybill_storage::table::TableError;
 use waybill_tasks::BoxFuture;
-use waybill_types::{LedgerId, Offset};
+use waybill_types::{Height, LedgerId, Offset};
 
 use super::start::{self, Mode};
 use super::{Diverged, History, Node, NodeError, NodeParts, Parts, Plan, Stop, Superseded, Time, Waits};
@@ -25,18 +25,21 @@ impl Node {
         Box::pin(start::start(parts, Mode::Alone, None))
     }
 
-    /// Waits until such a node has certified what it can by itself, and has all certified blocks in its archive.
-    pub fn settle(&self) -> BoxFuture<'_, Result<(), TableError>> {
+    /// Waits until such a node has certified what it can by itself, and has all certified blocks in its archive. Returns
+    /// how far the ledgers have come that it sequences alone. It may add to those later.
+    pub fn settle(&self) -> BoxFuture<'_, Result<BTreeMap<LedgerId, Height>, TableError>> {
         Box::pin(async {
             let (mut before, mut since) = (None, Instant::now());
             loop {
                 sleep(LOOK_EVERY).await;
                 let archived: HashMap<_, _> = applied_heights(&self.0.storage.archive)?.into_iter().collect();
                 let mut blocks_left = u64::from(self.has_unstarted());
+                let mut heights = BTreeMap::new();
                 for replica in self.replicas() {
                     let progress = *replica.progress.borrow();
                     let is_alone = progress.member && replica.membership().size() == 1;
                     let wanted = if is_alone { progress.executed } else { progress.stable };
+                    heights.extend(is_alone.then_some((replica.ledger, wanted)));
                     let kept = archived
                         .get(&replica.ledger)
                         .copied()
@@ -51,7 +54,7 @@ impl Node {
                 if before.replace(blocks_left) != Some(blocks_left) {
                     since = Instant::now();
                 } else if blocks_left == 0 || since.elapsed() > SETTLED_AFTER {
-                    return Ok(());
+                    return Ok(heights);
                 }
             }
         })

@@ -1,6 +1,6 @@
 //! Starts a copy of a node's ledgers without links, and asks its peers and its backup whether the node is outdated.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -10,14 +10,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
-use waybill_consensus::node::{Node, NodeError, NodeParts, REWINDS_FILE, Seeding, ShownBy, Superseded, Survey};
+use waybill_consensus::node::{
+    Node, NodeError, NodeParts, REWINDS_FILE, Rewinds, Seeding, ShownBy, Superseded, Survey,
+};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_node::backup::{Index, RestoreCatchUp, RestoreState, describe};
 use waybill_storage::files;
 use waybill_storage::journal::OpenError;
 use waybill_types::takeover::GAP;
-use waybill_types::{LedgerId, NodeId};
+use waybill_types::{Height, LedgerId, NodeId};
 
 use super::{Case, Plan};
 use crate::backup::Failure;
@@ -50,22 +52,26 @@ pub(super) struct NodeCopy {
     pub answered: BTreeSet<NodeId>,
     /// The ledgers whose lost blocks the backup has supplied.
     pub completed: BTreeSet<LedgerId>,
+    settled: Settled,
 }
+
+/// The heights of the ledgers that the copy sequences alone, when it had executed what the disk has.
+type Settled = BTreeMap<LedgerId, Height>;
 
 impl Examination {
     pub async fn begin(case: Case<'_>, backup: Option<&Source>, plan: &mut Plan) -> Result<Self, Failure> {
         let data = &case.directory.process().data_dir;
         copy_ledgers(data, &case.scratch())?;
         let mut has_lost_votes = false;
-        let mut node = match start(case).await? {
-            Ok(node) => node,
+        let (mut node, mut settled) = match start(case).await? {
+            Ok(started) => started,
             Err(error) => {
                 let reason = error.to_string().replace(&*case.scratch().to_string_lossy(), &data.to_string_lossy());
                 plan.found.push(format!("This node has lost a part of its journal: {reason}."));
                 has_lost_votes = true;
                 drop_damaged_journal(case, &error).await?;
                 match start(case).await? {
-                    Ok(node) => node,
+                    Ok(started) => started,
                     Err(_) => return Ok(Examination { copy: None, needs_successor: true, backup_is_newer: true }),
                 }
             }
@@ -75,7 +81,7 @@ impl Examination {
             node.shutdown().await;
             drop(node);
             backup.seed(&case.scratch(), |ledger| completed.contains(&ledger)).await?;
-            node = start(case).await??;
+            (node, settled) = start(case).await??;
         }
         incomplete(&node).iter().for_each(|replica| _ = completed.remove(&replica.ledger));
 
@@ -83,7 +89,7 @@ impl Examination {
         let port = case.directory.port(prepared.ports).await?;
         let identity = Arc::new(prepared.identity);
         let survey = Survey::start(&node, identity.clone(), port)?;
-        let mut copy = NodeCopy { node, identity, survey, answered: BTreeSet::new(), completed };
+        let mut copy = NodeCopy { node, identity, survey, answered: BTreeSet::new(), completed, settled };
         let mut shown_reset_by = copy.ask_peers(plan).await;
         let statement = backup.and_then(|backup| backup.index.statement.as_ref());
         let backup_is_newer = statement.is_some_and(|statement| copy.node.history().is_of_another_instance(statement));
@@ -216,9 +222,16 @@ impl NodeCopy {
         node.roster().nodes_of(node.org()).iter().map(|other| other.id).filter(|other| *other != node.id()).collect()
     }
 
-    /// Frees its port and its directory.
-    pub async fn close(self) {
+    /// Frees its port and its directory. Returns the rewinds that take back the blocks which it has added since it settled: nobody has
+    /// seen them, and a partner or the backup may have others of the same heights.
+    pub async fn close(self) -> Rewinds {
+        let replicas = self.node.replicas();
         self.node.shutdown().await;
+        let added = |replica: &ReplicaHandle| {
+            let settled = *self.settled.get(&replica.ledger)?;
+            (replica.reader.executed_height() > settled).then_some((replica.ledger, settled))
+        };
+        replicas.iter().filter_map(added).collect()
     }
 }
 
@@ -230,13 +243,13 @@ pub(super) fn incomplete(node: &Node) -> Vec<ReplicaHandle> {
 }
 
 /// The inner error is damage to the journal.
-async fn start(case: Case<'_>) -> Result<Result<Node, NodeError>, Failure> {
+async fn start(case: Case<'_>) -> Result<Result<(Node, Settled), NodeError>, Failure> {
     match Node::start_alone(NodeParts { dir: case.scratch(), preallocate: false, ..case.directory.parts_alone()? })
         .await
     {
         Ok(node) => {
-            node.settle().await?;
-            Ok(Ok(node))
+            let settled = node.settle().await?;
+            Ok(Ok((node, settled)))
         }
         Err(error) if error.is_damage() => Ok(Err(error)),
         Err(error) => Err(error.into()),

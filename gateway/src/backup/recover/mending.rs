@@ -186,7 +186,7 @@ async fn set_time_back(case: Case<'_>) -> Result<(), Failure> {
         for step in node.plan_time_steps().into_iter().filter_map(|(_, step)| step.ok()) {
             node.take_over(Takeover { signature: root.sign(&step.signed().0), ..step }).await?;
         }
-        Ok(node.settle().await?)
+        Ok(node.settle().await.map(drop)?)
     };
     let stepped = stepped.await;
     node.shutdown().await;

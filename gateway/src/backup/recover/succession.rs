@@ -86,7 +86,7 @@ pub(super) async fn replace(
         ));
     }
 
-    let Comparison { branches, rewinds, unusable } = match &copy {
+    let Comparison { branches, mut rewinds, unusable } = match &copy {
         Some(copy) => compare(copy, backup.as_ref(), backup_is_newer && handover.kept.is_empty(), &mut plan).await?,
         None => Comparison::default(),
     };
@@ -103,7 +103,9 @@ pub(super) async fn replace(
         if asked.is_confirmed && !branches.is_empty() {
             keep_branches(case, &copy, &branches).await?;
         }
-        copy.close().await;
+        for (ledger, settled) in copy.close().await {
+            rewinds.entry(ledger).and_modify(|last| *last = settled.min(*last)).or_insert(settled);
+        }
     }
     drop(branches);
 
