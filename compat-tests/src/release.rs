@@ -25,7 +25,7 @@ pub const SECOND: Release = Release { rules: "0.2", commit: "60d15d8" };
 pub const THIRD: Release = Release { rules: "0.3", commit: "fb9d5ae" };
 
 /// The newest rules of the program under test.
-pub const NEWEST_RULES: &str = "0.4";
+pub const NEWEST_RULES: &str = "0.5";
 
 /// Long enough to compile everything beside other tests.
 const BUILD_LIMIT: Duration = Duration::from_secs(1800);

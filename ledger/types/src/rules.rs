@@ -10,6 +10,7 @@
 //! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
 //! | 0.3 | takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted entries append nothing; owners order their own topics, on one node or three, and keep private ones at home; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of files, and access keys for S3; schema topics; unsigned votes among one owner's replicas; rarer checkpoints on busy nodes |
 //! | 0.4 | organisations accept and decline what partners share, and reserve names; limits on what one organisation adds to the system ledger; retention is checked against the block's time; takeovers with a non-default gap or an earlier time; producer ids follow the clock; partitions grow to three replicas unasked; deleted records can be erased; nodes keep dropped files for sinks; receivers sign for commitments; cards; hidden members, and offers with an addressee; more organisations, grants and readers; share groups; a change of the network that could be a replay must name a role |
+//! | 0.5 | nothing so far |
 //!
 //! # How a ledger switches to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
@@ -40,12 +41,14 @@ impl Rules {
     pub const SECOND: Rules = Rules { major: 0, minor: 2 };
     /// The rules of release 0.3.
     pub const THIRD: Rules = Rules { major: 0, minor: 3 };
+    /// The rules of release 0.4.
+    pub const FOURTH: Rules = Rules { major: 0, minor: 4 };
     /// The newest rules that this build supports.
-    pub const NEWEST: Rules = Rules::FOURTH;
+    pub const NEWEST: Rules = Rules::FIFTH;
     /// All rules that this build supports, in ascending order.
-    const KNOWN: [Rules; 4] = [Rules::FIRST, Rules::SECOND, Rules::THIRD, Rules::FOURTH];
+    const KNOWN: [Rules; 5] = [Rules::FIRST, Rules::SECOND, Rules::THIRD, Rules::FOURTH, Rules::FIFTH];
 
-    pub(crate) const FOURTH: Rules = Rules { major: 0, minor: 4 };
+    pub(crate) const FIFTH: Rules = Rules { major: 0, minor: 5 };
 
     /// Two organisations may own topics of the same name.
     pub fn names_belong_to_organisations(self) -> bool {
@@ -440,7 +443,7 @@ mod tests {
 
     #[test]
     fn rules_are_written_as_releases_are() {
-        assert_eq!(["0.1", "0.2", "0.3", "0.4"].map(str::parse), Rules::KNOWN.map(Ok));
+        assert_eq!(["0.1", "0.2", "0.3", "0.4", "0.5"].map(str::parse), Rules::KNOWN.map(Ok));
         for text in ["", "0", "0.2.0", "0.02", "+0.2", "0.256", " 0.2"] {
             let refused = text.parse::<Rules>().unwrap_err();
             assert!(refused.contains("named after a release"), "{refused}");
