@@ -11,7 +11,7 @@ pub use stores::Stores;
 
 use crate::backup::{self, Exported};
 use crate::deliver::{Delivery, Lack};
-use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, Reporter};
+use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, Reporter, Signer};
 use crate::in_place::Recipe;
 use crate::inbox::{self, Inbox};
 use crate::intake::Intake;
@@ -43,7 +43,7 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::entry::Rewrite;
-use waybill_types::{Commitment, Digest, Height, LedgerId, NodeId, Offset, OrgId};
+use waybill_types::{Commitment, Digest, Height, LedgerId, NodeId, Offset, OrgId, Salt};
 
 /// The connector of one node.
 #[derive(Debug)]
@@ -80,14 +80,21 @@ impl Connector {
         let outbox = outbox.reporting_to(ledgers.findings());
         let tally = Arc::new(Tally::new(stores.inbox.clone(), ledgers.clone(), stores.progress.stored.clone()));
         let inbox = Inbox::new(stores.inbox, options.cache_bytes_limit).reporting_to(ledgers.findings(), node);
-        let (evidence, events) = Evidence::queue(options.evidence.queue_limit);
+        let (evidence, events, receipts) = Evidence::queues(options.evidence.queue_limit);
+        let batch_limit = options.evidence.batch_limit.clamp(1, BATCHES_PER_RECEIVE_MAX);
         let reporter = Reporter {
-            receiver: context.identity.org.clone(),
             ledgers: ledgers.clone(),
             requests: stores.requests.clone(),
             served: stores.progress.served.clone(),
             linger: options.evidence.linger,
-            batch_limit: options.evidence.batch_limit.clamp(1, BATCHES_PER_RECEIVE_MAX),
+            batch_limit,
+        };
+        let signer = Signer {
+            receiver: context.identity.org.clone(),
+            ledgers: ledgers.clone(),
+            notes: stores.progress.owed.clone(),
+            linger: options.evidence.linger,
+            batch_limit,
         };
         let keyring = Keyring::new(&context.identity, stores.keys, ledgers.clone());
         let (org, decided) = (context.identity.org.clone(), Some(stores.progress.decided.clone()));
@@ -100,15 +107,18 @@ impl Connector {
         let (port, reporting) =
             (Port::new(&context, delivery.clone(), intake.clone(), options.serve), context.tasks.group());
         let stages = [port.tasks().clone(), delivery.tasks.clone()];
-        // The queue of evidence closes only when nothing adds to it any more, also if all tasks are stopped at once.
-        let stop = reporting.clone();
-        let closing = async move {
-            stop.stopping().await;
-            for stage in stages {
-                stage.shutdown().await;
+        // The queues of evidence close only when nothing adds to them any more, also if all tasks are stopped at once.
+        let closing = || {
+            let (stop, stages) = (reporting.clone(), stages.clone());
+            async move {
+                stop.stopping().await;
+                for stage in stages {
+                    stage.shutdown().await;
+                }
             }
         };
-        reporting.graceful("evidence", reporter.drive(events, closing));
+        reporting.graceful("evidence", reporter.drive(events, closing()));
+        reporting.graceful("evidence", signer.drive(receipts, closing()));
         Arc::new(Connector {
             intake,
             rewrites: Rewrites::new(delivery.clone(), stores.progress.rewriting.clone()),
@@ -364,6 +374,11 @@ impl Connector {
         self.delivery.storage.close_proposals(ledger, node, below)
     }
 
+    /// Resolves when what consumers have got so far is stored, or has failed to be.
+    pub fn await_writes(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.delivery.storage.await_writes())
+    }
+
     /// Resolves when no write that began earlier can still take effect. Later ones obey the ledgers as they are now.
     pub fn settle(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.delivery.storage.settle())
@@ -434,6 +449,18 @@ impl Connector {
 
 /// Receipts.
 impl Connector {
+    /// Signs for those of these partners' batches that the inbox has. Pulls none, and so needs no grant. They must fit into memory
+    /// together.
+    pub fn sign_for_stored<'a>(&'a self, batches: &'a [Arc<BatchEntry>]) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(self.delivery.sign_for_stored(batches))
+    }
+
+    /// Signs again for those of these rewritten batches that the inbox has. The caller has checked each, and gives its new salt.
+    /// Resolves when the signatures would survive a crash, and does not wait for their ledger.
+    pub fn sign_for_rewrites(&self, checked: Vec<(Arc<BatchEntry>, Salt)>) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.delivery.sign_for_rewrites(checked))
+    }
+
     /// Whether `salts` is the right digest for these batches of ours, which must be in offset order. `None` if we cannot be certain.
     pub fn check_receive<'a>(
         &'a self,

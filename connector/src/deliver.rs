@@ -3,6 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `flights` | one fetch for all who want a batch |
+//! | `landing` | handing a pulled payload to its waiters, storing it, and signing for it |
 //! | `obtain` | getting batches before a consumer asks |
 //! | `divert` | pulling from another node of the sender when the holder is slow or down |
 //! | `restore` | getting our own payloads from our other nodes, or from their receivers |
@@ -13,19 +14,21 @@
 mod divert;
 mod flights;
 mod keys;
+mod landing;
 mod obtain;
 mod own_copies;
 mod received;
 mod restore;
 mod unseal;
 
+pub use landing::STORE_EVERY;
 pub use obtain::Lack;
 pub use own_copies::OwnCopy;
 pub(crate) use unseal::Seal;
 
-use crate::evidence::{Event, Evidence, Receipt};
+use crate::evidence::Evidence;
 use crate::inbox::{self, Lookup};
-use crate::model::{BatchRef, DeliverError, Fate, NetworkContext, NodeLedgers, PullError, Verified, read_groups};
+use crate::model::{BatchRef, DeliverError, NetworkContext, NodeLedgers, PullError, Verified, read_groups};
 use crate::options::Options;
 use crate::pull::{Pulled, Puller};
 use crate::storage::Storage;
@@ -34,20 +37,13 @@ use crate::store::StoreError;
 use crate::verified_store::{Expected, VerifiedStore};
 use flights::{FlightGuard, Flights, Waiting};
 use keys::KeyQueues;
-use metrics::counter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::Tasks;
-use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
-
-/// While their receipts are deferred, small batches are stored at this interval, so that they share a sync.
-pub const STORE_EVERY: Duration = Duration::from_millis(200);
-/// A larger batch takes longer to write than to sync.
-const SMALL_BATCH_BYTES: u32 = 16 << 10;
 
 /// Why batches are fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -338,14 +334,14 @@ impl Delivery {
         let mut missing = Vec::new();
         for group in read_groups(group, |(batch, _)| batch.size_bytes) {
             let lookups = group.iter().map(|(batch, _)| self.lookup(batch, batch.commitment)).collect();
-            let payloads = self.storage.inbox.read_all(lookups).await;
+            let payloads = self.storage.read_stored(lookups).await;
             for ((batch, flight), payload) in group.into_iter().zip(payloads) {
                 match payload {
-                    Ok(Some(payload)) => {
+                    Ok(Some((payload, possession))) => {
                         flight.resolve(Ok(payload.clone()));
                         drop(flight);
                         if cause == Cause::Ahead {
-                            self.acknowledge(&batch, &payload).await;
+                            self.acknowledge(&batch, &payload, possession).await;
                         }
                     }
                     Ok(None) if batch.size_bytes as usize > self.batch_bytes_limit => {
@@ -384,76 +380,6 @@ impl Delivery {
             }
         };
         self.pull_from_best(&wanted, deadline, hand_over).await;
-    }
-
-    /// Gives a pulled payload to its waiters, and has it stored if its sender's budget allows.
-    fn land(self: &Arc<Self>, batch: BatchRef, pulled: Pulled, flight: FlightGuard, cause: Cause) {
-        let is_admitted = self.storage.admit(&batch, &pulled.payload);
-        flight.resolve(Ok(pulled.payload.clone()));
-        if is_admitted {
-            self.tasks.job("inbox-write", self.clone().keep(batch, pulled, flight, cause));
-        } else if batch.sealing == Some(Sealing::KeyOnReceipt) && cause == Cause::Asked {
-            // Nothing else is signed for without being stored, but here the consumer gets no key otherwise.
-            let this = self.clone();
-            self.tasks.job("inbox-write", async move {
-                this.acknowledge(&batch, &pulled.payload).await;
-                drop(pulled.hold);
-            });
-        }
-    }
-
-    /// Stores a pulled payload, which waiters already have. The flight ends only once it is in the inbox, so that it is
-    /// not pulled twice, and only durable payloads are acknowledged. The hold is released last, so that a backlog of
-    /// reports stops further pulls.
-    async fn keep(self: Arc<Self>, batch: BatchRef, pulled: Pulled, flight: FlightGuard, cause: Cause) {
-        counter!("waybill_connector_pulled_payloads_total").increment(1);
-        let may_wait = cause == Cause::Asked && batch.size_bytes <= SMALL_BATCH_BYTES;
-        let awaited = match may_wait.then(|| self.ledgers.defer(batch.ledger, batch.first)).flatten() {
-            Some(due) => timeout_at(waybill_tasks::next_tick(STORE_EVERY), due).await.ok(),
-            None => None,
-        };
-        // Otherwise a sender could get our earlier copy removed without a check, by delivering it again.
-        if !batch.former.is_empty() && self.storage.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
-            return self.storage.refund(&batch);
-        }
-        // Our own batches come this way only in a gateway, whose inbox is its cache.
-        let kept = match batch.sender == self.org {
-            true => self.storage.inbox.keep(&batch.sender, &pulled.payload, None).await.map(|()| Fate::Kept),
-            false => self.storage.keep_ordered(&batch, &pulled.payload).await,
-        };
-        drop(flight);
-        if kept != Ok(Fate::Kept) {
-            self.storage.refund(&batch);
-        }
-        match kept {
-            // The current payload is pulled and acknowledged instead.
-            Ok(Fate::Rewritten) => {}
-            Ok(Fate::Declined) => {}
-            Ok(_) => self.acknowledge(&batch, &pulled.payload).await,
-            // It is pulled again later. A full disk or an unavailable store has its own metrics and alerts, and
-            // would flood the log here.
-            Err(error @ StoreError::Unavailable(_)) => {
-                tracing::debug!(%error, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
-            }
-            Err(error) => {
-                tracing::error!(parent: &self.ledgers.span_of(batch.ledger), %error, ledger = %batch.ledger, offset = batch.first,
-                    "failed to store a payload in the inbox");
-            }
-        }
-        if let Some(awaited) = awaited {
-            self.evidence.note(Event::Awaited(batch.ledger, Arc::new(awaited.into()))).await;
-        }
-        drop(pulled.hold);
-    }
-
-    /// Our own batches need no receipt. With `key-on-pull`, the receipt waits until the key is stored too.
-    async fn acknowledge(self: &Arc<Self>, batch: &BatchRef, payload: &Verified) {
-        if batch.sealing.is_some() {
-            self.fetch_key(Seal::new(&batch.sender, batch, payload), true);
-        }
-        if batch.sender != self.org && batch.sealing != Some(Sealing::KeyOnPull) {
-            self.evidence.note(Event::Received(Receipt::new(batch, payload.commitment(), payload.salt()))).await;
-        }
     }
 }
 

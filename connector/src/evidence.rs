@@ -3,31 +3,42 @@
 //!
 //! Events are collected briefly, or until their ledger's evidence is due. They are merged into ranges and reported in batches. If a
 //! ledger records only the digest of a signed pull request, the request is made durable here before its `Retrieve` is reported.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `receipt` | what we sign for one payload, and the ledger entries for many |
+//! | `signer` | collects receipts, and submits them until their ledger has them |
+//! | `owed` | the entries that are not on their ledgers yet, in memory and on disk |
+//! | `acknowledged` | which batches need no second receipt |
+//! | `deferred`, `refusals` | the sender's events that wait, and the refusals that are not repeated |
 
-use crate::model::{BatchRef, NodeLedgers};
+use crate::model::NodeLedgers;
 use crate::request::SignedPullRequest;
 use crate::store::{Notes, Record, Store};
 use deferred::{Deferred, Due};
 use futures_util::future::join_all;
 use metrics::counter;
-use parking_lot::Mutex;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
-use waybill_types::entry::{Receive, Refuse, Retrieve};
-use waybill_types::receive::{BatchesRoot, ReceivedBatch};
+use waybill_types::entry::{Refuse, Retrieve};
 use waybill_types::{Commitment, Digest, LedgerEntry, LedgerId, Offset, OrgId, Salt};
 
 mod acknowledged;
 mod deferred;
+mod owed;
+mod receipt;
 mod refusals;
+mod signer;
 
-use acknowledged::Acknowledged;
+pub(crate) use receipt::{Receipt, join};
+pub(crate) use signer::{Signer, ToSigner};
+
 use refusals::RecentRefusals;
 use waybill_tasks::contain;
 
@@ -45,76 +56,40 @@ pub fn receive_digest<'s>(receiver: &OrgId, salts: impl IntoIterator<Item = &'s 
     hasher.finish()
 }
 
-/// What we sign for one payload.
+/// Something that happened to a payload of ours.
 #[derive(Clone, Debug)]
-pub(crate) struct Receipt {
-    pub ledger: LedgerId,
-    pub batch: ReceivedBatch,
-    /// How often the batch had been rewritten when it had this payload.
-    pub revision: u32,
-    pub salt: Salt,
-}
-
-impl Receipt {
-    /// For the payload of `batch` that has this commitment and salt.
-    pub fn new(batch: &BatchRef, commitment: Commitment, salt: Salt) -> Self {
-        let revision = batch.payloads().position(|payload| payload == commitment).unwrap_or(batch.revision());
-        let received = ReceivedBatch { sender: batch.sender.clone(), first: batch.first, last: batch.last, commitment };
-        Receipt { ledger: batch.ledger, batch: received, revision: revision as u32, salt }
-    }
-
-    /// Whether one `Receive` can have both.
-    fn is_followed_by(&self, next: &Receipt) -> bool {
-        (self.ledger, &self.batch.sender, self.revision) == (next.ledger, &next.batch.sender, next.revision)
-            && self.batch.last.checked_add(1) == Some(next.batch.first)
-    }
-}
-
-/// Merges receipts into as few entries as can have them. They must be in the order of their ledgers and offsets.
-pub(crate) fn join(receiver: &OrgId, receipts: &[Receipt], ledgers: &dyn NodeLedgers) -> Vec<(LedgerId, LedgerEntry)> {
-    let runs = receipts.chunk_by(Receipt::is_followed_by).flat_map(|run| run.chunks(BatchesRoot::COUNT_MAX));
-    let receive = |run: &[Receipt]| {
-        let (Receipt { ledger, revision, batch: oldest, .. }, newest) = (&run[0], &run[run.len() - 1].batch);
-        let salts = receive_digest(receiver, run.iter().map(|receipt| &receipt.salt));
-        let root = || BatchesRoot::new(*revision, run.iter().map(|receipt| &receipt.batch));
-        let batches = ledgers.records_commitments(*ledger).then(root);
-        (*ledger, LedgerEntry::Receive(Receive { first: oldest.first, last: newest.last, salts, batches }))
-    };
-    runs.map(receive).collect()
-}
-
-/// Something that happened to a payload.
-#[derive(Clone, derive_more::Debug)]
 pub(crate) enum Event {
-    /// A batch of another organisation is verified and durable here.
-    Received(Receipt),
     /// Batches of ours were served to `request.receiver`, all of `first..=last`.
     Retrieved { first: Offset, last: Offset, request: Arc<SignedPullRequest> },
     /// An organisation was refused one of our batches.
     Refused { ledger: LedgerId, to: OrgId, offset: Offset, reason: RefuseReason },
-    /// Somebody may wait for the events before this one, until it is dropped.
-    Awaited(LedgerId, #[debug(skip)] Arc<Mutex<Box<dyn Send>>>),
 }
 
-/// The sending end of the event queue.
+/// The sending ends of the queues to the [`Reporter`] and the [`Signer`].
 #[derive(Clone, Debug)]
-pub(crate) struct Evidence(Option<mpsc::Sender<Event>>);
+pub(crate) struct Evidence(Option<(mpsc::Sender<Event>, mpsc::Sender<ToSigner>)>);
 
 impl Evidence {
-    /// Creates the event queue, and the receiver for the [`Reporter`].
-    pub fn queue(limit: usize) -> (Self, mpsc::Receiver<Event>) {
-        let (sender, receiver) = mpsc::channel(limit.max(1));
-        (Evidence(Some(sender)), receiver)
+    /// Creates the queues, and returns their receiving ends too.
+    pub fn queues(limit: usize) -> (Self, mpsc::Receiver<Event>, mpsc::Receiver<ToSigner>) {
+        let (to_reporter, events) = mpsc::channel(limit.max(1));
+        let (to_signer, receipts) = mpsc::channel(limit.max(1));
+        (Evidence(Some((to_reporter, to_signer))), events, receipts)
     }
 
-    /// Drops all events: for a gateway whose connector is another process.
+    /// Drops all evidence: for a gateway whose connector is another process.
     pub fn none() -> Self {
         Evidence(None)
     }
 
+    /// Whether this process signs for what it receives.
+    pub fn is_signed_here(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Queues an event, waiting while the queue is full.
     pub async fn note(&self, event: Event) {
-        if let Some(queue) = &self.0
+        if let Some((queue, _)) = &self.0
             && queue.send(event).await.is_err()
         {
             tracing::warn!("the connector is shutting down: an event is not reported to the ledger");
@@ -123,17 +98,42 @@ impl Evidence {
 
     /// Queues an event unless the queue is full. For events that a peer can trigger at will.
     pub fn note_if_room(&self, event: Event) {
-        if let Some(queue) = &self.0
+        if let Some((queue, _)) = &self.0
             && queue.try_send(event).is_err()
         {
             counter!("waybill_connector_evidence_dropped_total").increment(1);
+        }
+    }
+
+    /// Owes a receipt from now on. Waits while the queue is full.
+    pub async fn owe(&self, receipt: Receipt) {
+        self.tell_signer(ToSigner::Owe(receipt)).await;
+    }
+
+    /// Submits what is owed on a ledger without further delay. `guard` is dropped after the first attempt.
+    pub async fn hurry(&self, ledger: LedgerId, guard: Box<dyn Send>) {
+        self.tell_signer(ToSigner::Hurry(ledger, guard)).await;
+    }
+
+    /// Resolves when what is owed so far would survive a crash, or writing it has failed. It waits for no ledger.
+    pub async fn await_noted(&self) {
+        let (noted, is_noted) = oneshot::channel();
+        self.tell_signer(ToSigner::Note(noted)).await;
+        // The sender is dropped to say so.
+        let _ = is_noted.await;
+    }
+
+    async fn tell_signer(&self, message: ToSigner) {
+        if let Some((_, queue)) = &self.0
+            && queue.send(message).await.is_err()
+        {
+            tracing::warn!("the connector is shutting down: a receipt is left to the next start");
         }
     }
 }
 
 /// Gathers events and reports them.
 pub(crate) struct Reporter {
-    pub receiver: OrgId,
     pub ledgers: Arc<dyn NodeLedgers>,
     /// Where signed pull requests are kept, under their digests.
     pub requests: Arc<dyn Store>,
@@ -152,15 +152,12 @@ impl Reporter {
     }
 
     async fn report(&self, events: &mut mpsc::Receiver<Event>, mut closing: Pin<&mut impl Future<Output = ()>>) {
-        let mut acknowledged = Acknowledged::default();
         let mut refusals = RecentRefusals::default();
         let mut deferred = Deferred::open(self.served.clone());
         loop {
             let Some((mut gathered, due)) = self.gather(events, &mut deferred, closing.as_mut()).await else { return };
             gathered.splice(0..0, due.iter().flat_map(|(ledger, _)| deferred.take(*ledger)).collect::<Vec<_>>());
             let mut entries = self.keep_requests(&gathered).await;
-            let receipts = new_receipts(&gathered, &mut acknowledged, &*self.ledgers);
-            entries.extend(join(&self.receiver, &receipts, &*self.ledgers));
             entries.extend(gathered.into_iter().filter_map(|event| refused(event, &mut refusals)));
             if !entries.is_empty() {
                 counter!("waybill_connector_evidence_total").increment(entries.len() as u64);
@@ -194,12 +191,7 @@ impl Reporter {
                 () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => break,
                 () = &mut closing, if !events.is_closed() => events.close(),
             }
-            for event in arrived.drain(..) {
-                match event {
-                    Event::Awaited(ledger, kept) => due.push((ledger, Box::new(kept))),
-                    event => gathered.extend(deferred.offer(event, &*self.ledgers)),
-                }
-            }
+            gathered.extend(arrived.drain(..).filter_map(|event| deferred.offer(event, &*self.ledgers)));
         }
         Some((gathered, due))
     }
@@ -226,17 +218,6 @@ impl Reporter {
         }
         Some((ledger, LedgerEntry::Retrieve(Retrieve::requested(*first, *last, request))))
     }
-}
-
-/// The receipts among these events that were not reported before, in the order of their ledgers and offsets.
-fn new_receipts(events: &[Event], acknowledged: &mut Acknowledged, ledgers: &dyn NodeLedgers) -> Vec<Receipt> {
-    let receipt = |event: &Event| if let Event::Received(receipt) = event { Some(receipt.clone()) } else { None };
-    let mut receipts: Vec<_> = events.iter().filter_map(receipt).collect();
-    receipts.sort_by_key(|receipt| (receipt.ledger, receipt.batch.first));
-    receipts.retain(|Receipt { ledger, batch, .. }| {
-        acknowledged.insert(*ledger, ledgers.config_version(*ledger), batch.first, batch.last)
-    });
-    receipts
 }
 
 fn refused(event: Event, recent: &mut RecentRefusals) -> Option<(LedgerId, LedgerEntry)> {

@@ -5,6 +5,8 @@
 //! - **Durable first.** Only [`Connector::keep`] creates a [`Stored`], and it resolves once the batch is synced on enough nodes. So
 //!   there is no metadata without a payload.
 //! - **Nothing comes back.** After [`Connector::settle`], no write can add what the ledgers had deleted or erased by then.
+//! - **Signed means stored.** Nothing is signed for a payload before it is durable here. From then on the signature is owed, and is
+//!   submitted until the ledger has it or never can.
 //! - **Nothing unverified.** Only what has matched its commitment goes into a store or a backup. Bytes that are read back are verified again: by their
 //!   commitment, or on our own disk by a checksum. A damaged payload causes an error, a log line and a metric, is never
 //!   served, and does not affect its neighbours.
@@ -29,9 +31,10 @@
 //! | `wire` | the protocol between connectors |
 //! | `verified_store` | verified reads of a store, and the payloads that are in memory |
 //! | [`outbox`], [`inbox`] | sent and received payloads |
-//! | [`evidence`] | reporting deliveries and refusals to the ledger |
 //! | `tally` | how much of each partner's is stored, and whether more fits |
 //! | `storage` | outbox, inbox and keys as one |
+//! | `possession` | the proof that a payload is stored, without which nothing is signed for it |
+//! | [`evidence`] | reporting deliveries and refusals to the ledger, and the receipts that are owed |
 //! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits; open pulls |
 //! | `deliver` | from a permit to bytes, on demand or in advance |
 //! | [`backup`] | payloads and keys for a backup, encryption to the root, and where a backup is kept |
@@ -47,7 +50,7 @@
 //! |---|---|---|---|
 //! | serving | the listener | connections, responses | drained for 5 s |
 //! | pulling | the taker of dialled-back connections | pulls, open pulls (restart), handovers, key fetches, reading ahead | cancelled |
-//! | evidence | the reporter | | reports what is queued |
+//! | evidence | the reporter, the signer of receipts | | report what is queued, and note what is owed |
 //! | stores | the mover of segments (restarts), copies to a bucket, commits to a database | connections, writes | accepted writes end |
 //!
 //! # Deliberately absent
@@ -74,6 +77,7 @@ pub mod misbehave;
 mod model;
 mod options;
 pub mod outbox;
+mod possession;
 mod proposals;
 pub mod pull;
 pub mod request;

@@ -183,9 +183,14 @@ impl Storage {
         self.closed.entry(ledger).or_try_insert_with(noted)
     }
 
+    /// Resolves when the writes that began earlier have succeeded or failed.
+    pub async fn await_writes(&self) {
+        self.writes.earlier().await;
+    }
+
     /// Resolves when no write that began earlier can still take effect.
     pub async fn settle(&self) -> Result<(), StoreError> {
-        self.writes.earlier().await;
+        self.await_writes().await;
         try_join_all(self.stores().map(Store::settle)).await.map(drop)
     }
 

@@ -45,7 +45,11 @@ impl Tally {
     /// Begins with the saved counts.
     pub(crate) fn new(inbox: Arc<dyn Store>, ledgers: Arc<dyn NodeLedgers>, notes: Notes) -> Self {
         let mut state = State::default();
-        notes.all().for_each(|(ledger, saved)| state.set(ledger, saved));
+        match notes.all() {
+            Ok(all) => all.into_iter().for_each(|(ledger, saved)| state.set(ledger, saved)),
+            // The node counts every ledger after a start, so the saved counts only bridge the time until then.
+            Err(error) => tracing::warn!(%error, "the saved counts of partners' payloads cannot be read"),
+        }
         state.outdated = std::mem::take(&mut state.unsaved);
         Tally { inbox, ledgers, notes, state: state.into() }
     }

@@ -17,6 +17,7 @@
 //! | `replicas` | knows the running replicas |
 //! | `placement`, `following`, `starter` | decides which replicas run here, and which are beyond a partner's budget; starts one |
 //! | `stranded` | gets partners' ledgers from other nodes when their replicas give us no blocks |
+//! | `late_receipts` | puts a former reader's signatures on a ledger that it no longer follows |
 //! | `groups` | runs the two Raft groups |
 //! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger; and from there to the core |
 //! | `hurrying` | has deferred upkeep done at once, here and at a ledger's other nodes |
@@ -42,6 +43,7 @@ mod groups;
 mod hand_over;
 mod history;
 mod hurrying;
+mod late_receipts;
 mod network;
 pub(crate) mod oversight;
 mod partners;
@@ -78,6 +80,7 @@ pub use ending::{ShownBy, Stop, Superseded};
 pub use following::Following;
 pub use history::{History, Statement};
 pub use hurrying::Awaited;
+pub use late_receipts::{LateReceipt, has_receipt, received_offsets};
 pub use oversight::{Diverged, Obstacle, Plan};
 pub use presence::Siblings;
 pub use rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};
@@ -141,6 +144,8 @@ struct Parts {
     upgrades: Arc<Upgrades>,
     oversight: Oversight,
     submitter: Arc<extract::Submitter>,
+    late_receipts: late_receipts::Sender,
+    placer: Arc<placement::Placer>,
     load: Arc<Load>,
     events: EventSender,
     directory: Arc<Directory>,
@@ -212,6 +217,19 @@ impl Node {
     /// The replica of a ledger on this node.
     pub fn replica(&self, ledger: LedgerId) -> Option<ReplicaHandle> {
         self.0.replicas.get(ledger)
+    }
+
+    /// Has a replica started for a ledger of which we have batches, even if we are no party to its topic any more.
+    pub fn keep_replica(&self, ledger: LedgerId) {
+        self.0.placer.keep(ledger);
+    }
+
+    /// Resolves when the blocks that our replicas have executed so far would survive a power cut, or the journal has closed.
+    pub async fn sync_journal(&self) {
+        let (synced, is_synced) = tokio::sync::oneshot::channel();
+        if self.0.storage.journal.sync(move || _ = synced.send(())).is_ok() {
+            let _ = is_synced.await;
+        }
     }
 
     /// Names a partition in the log as its replica's span does, also if it has none here. A deleted topic has only its id.

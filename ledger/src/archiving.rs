@@ -3,11 +3,15 @@
 //! Each batch that the organisation has sent or signed for is written once, in the order of offsets. Evidence can come any time
 //! later, so the blocks are read too, and a batch is written again when one of them adds to its evidence. The index keeps only
 //! the first report of each level, which bounds how often a partner can cause that.
+//!
+//! A batch can be stored here without our signature on the ledger, which may come late or never. Before such batches go out of
+//! reach, the archive looks for them among the [`unsigned`] ones.
 
 use crate::evidence::{LedgerSource, Level, SourceError};
 use crate::global::{GlobalLedger, News, SentBatch, StoreError, Walk};
 use crate::organisation::sinks::Mark;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use waybill_types::{Epoch, Height, LedgerId, Offset, OrgId, codec_enum, codec_struct};
 
 /// A step ends after this many batches that are due, …
@@ -21,15 +25,48 @@ const AGAIN_MAX: usize = 1024;
 /// How many of a ledger's batches can wait for their rewrites. Each is looked for in every round.
 const UNREWRITTEN_MAX: usize = 1024;
 
-/// Where a ledger stands now.
-pub fn mark(global: &GlobalLedger, ledger: LedgerId) -> Mark {
+/// Where a ledger stands now for an organisation. All that it can no longer pull counts as deleted.
+pub fn mark(global: &GlobalLedger, ledger: LedgerId, org: &OrgId) -> Mark {
     // Read before the tip, which then has all that came before the deletion.
-    let deleted_before =
-        if global.system().is_deleted(ledger.topic) { Offset::MAX } else { global.deleted_before(ledger) };
+    let deleted_before = global.out_of_reach_before(ledger, org);
     let tip = global.head(ledger);
     let time_ms = tip.as_ref().map_or(0, |tip| tip.time_ms);
     let end = tip.map(|tip| tip.boundary()).unwrap_or_default();
     Mark { height: end.height, tree_size: end.tree_size, next_offset: end.next_offset, time_ms, deleted_before }
+}
+
+/// The first of the partners' batches within these offsets that an organisation has not signed for. Of files, these are the manifests
+/// of those that it has not checked. Also returns the offset at which to continue.
+pub fn unsigned(
+    global: &GlobalLedger,
+    (ledger, org): (LedgerId, &OrgId),
+    offsets: Range<Offset>,
+) -> Result<(Vec<Due>, Offset), StoreError> {
+    let mut step = Step { global, ledger, org, due: BTreeMap::new(), bytes: 0, read: 0 };
+    let mut walk = global.walk(ledger, offsets.start);
+    let mut next = offsets.start;
+    while !step.is_full() {
+        // The batch in which the log begins stays whole, so it is left to a later call.
+        let Some(batch) = walk.next_batch()?.filter(|batch| *batch.offsets().end() < offsets.end) else {
+            next = offsets.end;
+            break;
+        };
+        step.read += 1;
+        next = batch.offsets().end() + 1;
+        let level = match batch.send.piece {
+            None => Level::Received,
+            Some(_) if batch.send.is_manifest() => Level::Checked,
+            Some(_) => continue,
+        };
+        if batch.sender != *org && walk.covered(&batch, level, org, 1)?.is_empty() {
+            step.add(batch, Cause::Stored);
+        }
+    }
+    Ok((step.due.into_values().collect(), next))
+}
+
+fn tree_size(global: &GlobalLedger, ledger: LedgerId) -> u64 {
+    global.head(ledger).map_or(0, |tip| tip.boundary().tree_size)
 }
 
 /// Why a batch is written. Of several causes the greatest counts.
@@ -49,8 +86,19 @@ pub enum Cause {
     Checked,
     /// The archive has come to its offset.
     Reached,
+    /// It is going out of reach, and our nodes have it without our signature.
+    Stored,
 }
-codec_enum!(Cause { 1 => Countersigned, 2 => Reported, 3 => TxnEnded, 4 => Signed, 5 => Rewritten, 6 => Checked, 7 => Reached });
+codec_enum!(Cause {
+    1 => Countersigned,
+    2 => Reported,
+    3 => TxnEnded,
+    4 => Signed,
+    5 => Rewritten,
+    6 => Checked,
+    7 => Reached,
+    8 => Stored
+});
 
 /// A batch whose receipt is to be written. Of a file that is only the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,7 +198,7 @@ impl Cursor {
 
     /// Notes that the receipt of these batches lacks a countersignature, so that they are due again once there is one.
     pub fn note_unwitnessed(&mut self, global: &GlobalLedger, ledger: LedgerId, written: &[Due]) {
-        let leaf_index = mark(global, ledger).tree_size.saturating_sub(1);
+        let leaf_index = tree_size(global, ledger).saturating_sub(1);
         // A second attempt is the last: a witness never signs a checkpoint of an earlier epoch.
         for Due { batch, .. } in written.iter().filter(|due| due.cause != Cause::Countersigned) {
             let (first, last) = batch.offsets().into_inner();
@@ -251,7 +299,7 @@ impl Cursor {
 
     /// Takes the batches that have not been reached yet.
     fn reach(&mut self, step: &mut Step<'_>, end: Offset) -> Result<(), StoreError> {
-        self.reached = (self.next_offset, mark(step.global, step.ledger).tree_size);
+        self.reached = (self.next_offset, tree_size(step.global, step.ledger));
         let mut walk = step.global.walk(step.ledger, self.next_offset);
         while !step.is_full() && self.next_offset < end {
             let Some(batch) = walk.next_batch()?.filter(|batch| batch.base_offset < end) else {

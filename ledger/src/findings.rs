@@ -50,6 +50,8 @@ checks! {
     WrongKey, "wrong-key", "A connector served a key that does not open the sealed batch.";
     DamagedPayload, "damaged-payload", "A stored payload no longer matches its commitment.";
     LostPayload, "lost-payload", "Batches that this organisation has sent or received are lost: no node and no partner has them.";
+    NotStored, "not-stored", "This node cannot store partners' batches. Consumers still get them, but nothing is signed for them.";
+    ReceiptLost, "receipt-lost", "We have received batches, and their ledger can no longer take our signature for them.";
     BadRewrite, "bad-rewrite", "A rewritten batch differs in more than its replaced or erased records.";
     FalseReceipt, "false-receipt", "A partner signed a receipt that does not match what it was served.";
     BadRequest, "bad-request", "A pull request does not carry a valid signature of its caller.";
@@ -84,7 +86,7 @@ checks! {
     ExtractRefused, "extract-refused", "A node of the core has listed entries of the system ledger that it cannot prove, or that contradict earlier ones.";
     FeedLow, "feed-low", "A regular feed has stopped, or has fallen far below its usual level.";
     FeedSilent, "feed-silent", "A topic has not received what it expects.";
-    OverBudget, "over-budget", "A partner has used up its budget, or the disk's room for it, so more is fetched only for clients.";
+    OverBudget, "over-budget", "A partner has used up its budget, or the disk's room for it, so more is fetched only for clients, and is not signed for.";
     NameRefused, "name-refused", "A write was refused, because its plain name leads to a partner that you have not chosen for it.";
     NameHidden, "name-hidden", "A name of your own hides a topic that a partner has granted: what is written under it stays at home.";
     NameSuspended, "name-suspended", "A name that begins with one organisation's is bound to another's topic, and cannot be used.";

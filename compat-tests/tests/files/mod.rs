@@ -1,5 +1,6 @@
 //! Topics of files, through each way in and out.
 mod commands;
+mod failing_store;
 mod folders;
 mod partners;
 mod receipts;

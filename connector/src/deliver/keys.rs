@@ -6,8 +6,9 @@
 
 use super::Delivery;
 use super::Seal;
-use crate::evidence::{Event, Receipt, join};
+use crate::evidence::{Receipt, join};
 use crate::model::{BatchRef, DeliverError, Fate, PullError, Removal};
+use crate::possession::Possession;
 use crate::sealing::cipher::DataKey;
 use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
 use crate::store::{Disposal, StoreError};
@@ -66,8 +67,8 @@ struct Queue {
 #[derive(Debug)]
 struct Flight {
     outcome: watch::Receiver<Option<Outcome>>,
-    /// Whether the payload is known to be durable.
-    in_inbox: bool,
+    /// `None` unless the payload is known to be durable.
+    possession: Option<Possession>,
 }
 
 #[derive(Debug)]
@@ -109,8 +110,8 @@ impl Fetching {
 }
 
 impl Delivery {
-    /// Starts to fetch a key, unless that is under way. `in_inbox` says that the payload is known to be durable.
-    pub(crate) fn fetch_key(self: &Arc<Self>, seal: Seal, in_inbox: bool) -> Fetching {
+    /// Starts to fetch a key, unless that is under way. With `key-on-pull`, the batch is signed for once both are durable.
+    pub(crate) fn fetch_key(self: &Arc<Self>, seal: Seal, possession: Option<Possession>) -> Fetching {
         let (node, ledger) = (seal.batch.connector, seal.batch.ledger);
         let mut queues = self.key_queues.queues.lock();
         let queue = queues.entry((node, ledger)).or_insert_with(|| {
@@ -132,9 +133,9 @@ impl Delivery {
                 in_keyring: false,
                 is_copied: false,
             });
-            Flight { outcome: waiting, in_inbox }
+            Flight { outcome: waiting, possession }
         });
-        flight.in_inbox |= in_inbox;
+        flight.possession = flight.possession.or(possession);
         Fetching { node, outcome: Some(flight.outcome.clone()) }
     }
 
@@ -226,18 +227,26 @@ impl Fetcher {
 
     async fn repeat_receipts(&self) {
         let Delivery { ledgers, org, storage, .. } = &*self.delivery;
+        let is_overdue = |job: &&Job| job.awaits_receipt && job.since.elapsed() >= RECEIPT_TIMEOUT;
         let mut overdue = Vec::new();
-        for job in &self.jobs {
-            if job.awaits_receipt
-                && job.since.elapsed() >= RECEIPT_TIMEOUT
-                && overdue.len() < KEYS_MAX
-                && (storage.unstored(&job.seal.batch).is_some()
-                    || storage.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true))
-            {
-                overdue.push(Receipt::new(&job.seal.batch, job.seal.commitment, job.seal.salt));
-            }
+        for job in self.jobs.iter().filter(is_overdue).take(KEYS_MAX) {
+            let batch = &job.seal.batch;
+            let possession = match storage.unstored(batch) {
+                Some(payload) => Possession::waived(batch, &payload),
+                None => self.find_stored(job).await,
+            };
+            overdue.extend(possession.map(|possession| Receipt::new(batch, possession)));
         }
-        ledgers.report(join(org, &overdue, &**ledgers)).await;
+        ledgers.report(join(org, &overdue, &**ledgers).into_iter().map(|entry| (self.ledger, entry)).collect()).await;
+    }
+
+    /// A store that fails now delays the receipt: the batch is looked at again when it is next pulled ahead or asked for.
+    async fn find_stored(&self, job: &Job) -> Option<Possession> {
+        let Seal { batch, commitment, salt, .. } = &job.seal;
+        self.delivery.storage.find_stored(&batch.sender, *commitment, *salt).await.unwrap_or_else(|error| {
+            self.delivery.report_unstored(batch, error);
+            None
+        })
     }
 
     /// Asks our other nodes for the keys of the batches that we have signed for.
@@ -381,22 +390,27 @@ impl Fetcher {
     /// Completes a job whose waiters already have the outcome. With `key-on-pull` the batch is acknowledged here, once
     /// payload and key are both durable.
     async fn finish(&self, job: Job) {
-        let (delivery, Seal { batch, commitment, salt, .. }) = (&self.delivery, &job.seal);
+        let delivery = &self.delivery;
+        let batch = &job.seal.batch;
         let is_kept = self.settle(&job).await.unwrap_or_else(|error| {
+            if batch.sender != delivery.org {
+                delivery.report_unstored(batch, &error);
+            }
             tracing::debug!(%error, ledger = %self.ledger, offset = batch.first, "a key will have to be fetched again");
             false
         });
         // Remove the flight before checking the inbox, so that a payload that becomes durable later starts a new one.
         let flight = (delivery.key_queues.queues.lock().get_mut(&(self.node, self.ledger)))
             .and_then(|queue| queue.flights.remove(&job.id()));
-        if is_kept
-            && !job.is_copied
-            && batch.sealing == Some(Sealing::KeyOnPull)
-            && batch.sender != delivery.org
-            && (flight.is_some_and(|flight| flight.in_inbox)
-                || delivery.storage.has(&batch.sender, *commitment).await == Ok(true))
-        {
-            delivery.evidence.note(Event::Received(Receipt::new(batch, *commitment, *salt))).await;
+        if !is_kept || job.is_copied || batch.sealing != Some(Sealing::KeyOnPull) || batch.sender == delivery.org {
+            return;
+        }
+        let possession = match flight.and_then(|flight| flight.possession) {
+            Some(possession) => Some(possession),
+            None => self.find_stored(&job).await,
+        };
+        if let Some(possession) = possession {
+            delivery.evidence.owe(Receipt::new(batch, possession)).await;
         }
     }
 

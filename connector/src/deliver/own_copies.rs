@@ -3,6 +3,7 @@
 use super::{Delivery, Seal};
 use crate::model::{BatchRef, DeliverError, PullError, Verified};
 use crate::sealing::cipher;
+use crate::wire::ErrorCode;
 use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_ledger::state_machine::ReadPermit;
@@ -27,8 +28,11 @@ impl Delivery {
         for node in batches.first().map(|batch| self.siblings(batch)).unwrap_or_default() {
             let asked: Vec<_> = missing.iter().map(|place| permits[*place].clone()).collect();
             for (place, copy) in missing.iter().zip(self.own_copies_at(node, &asked, deadline).await) {
-                if let Ok(Some(_)) = copy {
-                    copies[*place] = copy;
+                match copy {
+                    // A node that is down is late, and so is one that does not know the batch.
+                    Ok(None) | Err(DeliverError::Late { .. }) => {}
+                    Err(_) if !self.ledgers.is_reachable(node) => {}
+                    Ok(Some(_)) | Err(_) => copies[*place] = copy,
                 }
             }
             missing.retain(|place| !matches!(copies[*place], Ok(Some(_))));
@@ -58,6 +62,10 @@ impl Delivery {
         }
         let copy = |opened| match opened {
             Ok(payload) => Ok(Some(payload)),
+            // The node has not looked for the batch, as when its clock and ours differ.
+            Err(DeliverError::Pull(PullError::PeerRefused { node, reason })) if is_bad_request(reason) => {
+                Err(PullError::PeerUnavailable { node, reason: format!("it refuses our request: {reason}") }.into())
+            }
             Err(DeliverError::Pull(
                 PullError::PeerLost { .. } | PullError::PeerRefused { .. } | PullError::KeyLost { .. },
             )) => Ok(None),
@@ -77,4 +85,8 @@ impl Delivery {
         let plain = cipher::open(key, payload.parts().to_vec()).await.map_err(|_| DeliverError::ShuttingDown)?;
         Ok(plain.map(|plain| payload.with_plaintext(plain, key.bytes)))
     }
+}
+
+fn is_bad_request(reason: &str) -> bool {
+    [ErrorCode::BadRequest, ErrorCode::BadPullRequest].into_iter().any(|code| code.code() == reason)
 }

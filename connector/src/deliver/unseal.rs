@@ -72,7 +72,7 @@ impl Delivery {
         let stored = self.storage.keyring.read(seals.iter().map(|seal| seal.slot).collect()).await;
         // All are queued before the first is awaited, so that they share a request.
         let queued: Vec<_> = (seals.iter().zip(stored))
-            .map(|(seal, key)| key.map(|key| key.ok_or_else(|| self.fetch_key(seal.clone(), false))))
+            .map(|(seal, key)| key.map(|key| key.ok_or_else(|| self.fetch_key(seal.clone(), None))))
             .collect();
         let mut keys = Vec::with_capacity(seals.len());
         for key in queued {

@@ -1,6 +1,6 @@
-//! Events that wait until their ledger's evidence is due.
+//! Reports of served batches that wait until their ledger's evidence is due.
 //!
-//! What was served is also noted on disk, since nothing else would tell of it after a crash. A received batch is found in the inbox.
+//! They are also noted on disk, since nothing else would tell of them after a crash.
 
 use super::Event;
 use crate::model::NodeLedgers;
@@ -36,7 +36,11 @@ impl Deferred {
     pub fn open(notes: Notes) -> Self {
         let mut deferred =
             Deferred { notes, events: BTreeMap::new(), waits: FuturesUnordered::new(), unnoted: BTreeSet::new() };
-        for (ledger, served) in deferred.notes.all::<Served>() {
+        let noted = deferred.notes.all::<Served>().unwrap_or_else(|error| {
+            tracing::error!(%error, "the notes of what was served cannot be read, so its evidence waits for the next start");
+            Vec::new()
+        });
+        for (ledger, served) in noted {
             let event = |((first, last), request)| Event::Retrieved { first, last, request: Arc::new(request) };
             deferred.events.insert(ledger, served.into_iter().map(event).collect());
             deferred.waits.push(Box::pin(async move { (ledger, Box::new(()) as _) }));
@@ -46,20 +50,15 @@ impl Deferred {
 
     /// Keeps an event, or returns it if it is due.
     pub fn offer(&mut self, event: Event, ledgers: &dyn NodeLedgers) -> Option<Event> {
-        let (ledger, offset) = match &event {
-            Event::Received(receipt) => (receipt.ledger, receipt.batch.first),
-            Event::Retrieved { first, request, .. } => (request.request.ledger, *first),
-            Event::Refused { .. } | Event::Awaited(..) => return Some(event),
-        };
+        let Event::Retrieved { first, request, .. } = &event else { return Some(event) };
+        let (ledger, offset) = (request.request.ledger, *first);
         let has_room = self.events.get(&ledger).is_none_or(|events| events.len() < EVENTS_PER_LEDGER_MAX);
         let Some(wait) = ledgers.defer(ledger, offset).filter(|_| has_room) else { return Some(event) };
         let events = self.events.entry(ledger).or_insert_with(|| {
             self.waits.push(Box::pin(wait.map(move |kept| (ledger, kept))));
             Vec::new()
         });
-        if matches!(event, Event::Retrieved { .. }) {
-            self.unnoted.insert(ledger);
-        }
+        self.unnoted.insert(ledger);
         if !events.iter_mut().rev().any(|earlier| extend(earlier, &event)) {
             events.push(event);
         }
@@ -75,7 +74,7 @@ impl Deferred {
     /// Takes the events of one ledger.
     pub fn take(&mut self, ledger: LedgerId) -> Vec<Event> {
         let events = self.events.remove(&ledger).unwrap_or_default();
-        if events.iter().any(|event| matches!(event, Event::Retrieved { .. })) {
+        if !events.is_empty() {
             self.unnoted.insert(ledger);
         }
         events
@@ -94,7 +93,7 @@ impl Deferred {
         for ledger in std::mem::take(&mut self.unnoted) {
             let served = self.events.get(&ledger).into_iter().flatten().filter_map(|event| match event {
                 Event::Retrieved { first, last, request } => Some(((*first, *last), request.as_ref().clone())),
-                _ => None,
+                Event::Refused { .. } => None,
             });
             let served: Served = served.collect();
             if served.is_empty() { self.notes.remove(ledger) } else { self.notes.write(ledger, &served) }?;

@@ -171,6 +171,9 @@ pub enum DeliverError {
         /// The sender's node.
         node: NodeId,
     },
+    /// The ledger has erased, deleted or rewritten the batch while it was pulled.
+    #[error("the batch has changed on its ledger while it was pulled")]
+    Overtaken,
     /// The batch is above this connector's limit.
     #[error("a batch of {size_bytes} bytes is above this connector's limit")]
     TooLarge {
@@ -199,7 +202,10 @@ impl DeliverError {
             DeliverError::Outbox(error) => matches!(error, OutboxError::StoreUnavailable(_)),
             DeliverError::Pull(error) => error.is_retriable(),
             DeliverError::TooLarge { .. } | DeliverError::KeyLost => false,
-            DeliverError::InboxUnavailable(_) | DeliverError::Late { .. } | DeliverError::ShuttingDown => true,
+            DeliverError::InboxUnavailable(_)
+            | DeliverError::Late { .. }
+            | DeliverError::Overtaken
+            | DeliverError::ShuttingDown => true,
         }
     }
 }

@@ -62,6 +62,20 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
     fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> BoxFuture<'_, ()>;
 
+    /// Submits our signatures for batches of one ledger. Resolves to true when each is on the ledger, or never can be and has raised
+    /// an alert. After false, the same entries are submitted again. Calls for one ledger do not overlap.
+    fn submit_receipts(&self, ledger: LedgerId, entries: Vec<LedgerEntry>) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            self.report(entries.into_iter().map(|entry| (ledger, entry)).collect()).await;
+            true
+        })
+    }
+
+    /// Resolves when the blocks that our replicas have executed would survive a power cut.
+    fn sync_blocks(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// `None` if evidence about this offset is due now. Otherwise it resolves when that is so, to what must be kept until the
     /// evidence is reported.
     fn defer(&self, _ledger: LedgerId, _offset: Offset) -> Option<BoxFuture<'static, Box<dyn Send>>> {

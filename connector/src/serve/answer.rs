@@ -295,7 +295,7 @@ impl Pull {
                 self.permitted(offset).err().unwrap_or_else(|| self.outbox_failed(offset, error))
             }
             DeliverError::InboxUnavailable(_) | DeliverError::ShuttingDown => ErrorCode::Unavailable,
-            DeliverError::Late { .. } => ErrorCode::Late,
+            DeliverError::Late { .. } | DeliverError::Overtaken => ErrorCode::Late,
             DeliverError::Pull(error) if error.is_retriable() => ErrorCode::Late,
             DeliverError::Pull(PullError::PeerRefused { .. }) => ErrorCode::Refused(Refusal::Denied),
             DeliverError::Pull(PullError::PeerMisbehaved { .. }) => ErrorCode::Corrupt,

@@ -149,7 +149,7 @@ impl World {
         let outbox = Outbox::new(context.identity.node, Arc::new(MemoryStore::default()), 1 << 20, 1 << 20);
         let entries = runtime.block_on(keep(&outbox, &context.identity));
         // Nothing reads the events. Pulls must be served even though the queue is full or closed.
-        let (evidence, _) = Evidence::queue(1);
+        let (evidence, ..) = Evidence::queues(1);
         let inbox = Inbox::new(Arc::new(MemoryStore::default()), 0);
         let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), Arc::new(Nowhere));
         let storage = Storage::new(context.identity.org.clone(), (outbox, inbox, keyring), Arc::new(Nowhere), None);

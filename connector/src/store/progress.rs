@@ -46,6 +46,8 @@ pub struct Progress {
     pub declined: Notes,
     /// What was served, and is not reported yet.
     pub(crate) served: Notes,
+    /// Our signatures for partners' batches that are not on their ledgers yet, in numbered rows.
+    pub(crate) owed: Notes,
 }
 
 /// One value for each ledger. A crash may lose the newest.
@@ -56,8 +58,8 @@ pub struct Notes(#[debug(skip)] Arc<dyn Tree>);
 pub trait Tree: Send + Sync {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
-    /// The keys with their values, as far as they can be read.
-    fn rows(&self) -> Vec<(Vec<u8>, Vec<u8>)>;
+    /// The keys with their values.
+    fn rows(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>>;
     /// Replaces a key's value, or removes the key.
     fn set(&self, key: &[u8], value: Option<&[u8]>) -> io::Result<()>;
     /// Writes all changes to the tree's file. It may block.
@@ -111,6 +113,7 @@ impl Progress {
             stored: open("stored")?,
             declined: open("declined")?,
             served: open("served")?,
+            owed: open("owed")?,
         })
     }
 }
@@ -122,10 +125,15 @@ impl Notes {
         Ok(noted.and_then(|noted| T::from_bytes(&Bytes::from(noted)).ok()))
     }
 
-    /// The notes that can be read.
-    pub(crate) fn all<T: Codec>(&self) -> impl Iterator<Item = (LedgerId, T)> {
-        let rows = self.0.rows().into_iter();
-        rows.flat_map(|(ledger, note)| Codec::from_bytes(&[&ledger[..], &note[..]].concat().into()))
+    /// All notes that can be decoded. The note of a [row](Self::write_row) begins with its number.
+    pub(crate) fn all<T: Codec>(&self) -> Result<Vec<(LedgerId, T)>, StoreError> {
+        let rows = self.0.rows().map_err(unavailable)?.into_iter();
+        Ok(rows.flat_map(|(key, note)| Codec::from_bytes(&[&key[..], &note[..]].concat().into())).collect())
+    }
+
+    /// Replaces or removes one of several notes that a ledger has.
+    pub(crate) fn write_row(&self, ledger: LedgerId, number: u64, note: Option<&[u8]>) -> Result<(), StoreError> {
+        self.0.set(&(ledger, number).to_bytes(), note).map_err(unavailable)
     }
 
     /// Replaces a ledger's note.
@@ -150,8 +158,8 @@ impl Tree for sled::Tree {
         Ok(sled::Tree::get(self, key)?.map(|value| value.to_vec()))
     }
 
-    fn rows(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
-        self.iter().map_while(Result::ok).map(|(key, value)| (key.to_vec(), value.to_vec())).collect()
+    fn rows(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        self.iter().map(|row| Ok(row.map(|(key, value)| (key.to_vec(), value.to_vec()))?)).collect()
     }
 
     fn set(&self, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {

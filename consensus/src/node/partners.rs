@@ -32,7 +32,7 @@ pub(super) fn partners(own: &OrgId, global: &GlobalLedger, replicas: &Replicas) 
         parts.ordering.extend(replica.membership().members.iter().map(|member| member.org.clone()));
         parts.sending.extend(involved.senders.iter().cloned());
         if topic.visibility() == Visibility::Parties {
-            parts.former.extend(involved.former_readers.iter().cloned());
+            parts.former.extend(involved.former_readers.keys().cloned());
         }
     }
     for (ledger, _) in global.ledgers().into_iter().filter(|(ledger, _)| global.whole_height(*ledger) > 0) {

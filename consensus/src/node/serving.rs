@@ -1,5 +1,6 @@
 //! Answers other nodes' calls about the ledgers that this node keeps.
 
+use super::late_receipts;
 use super::network::Network;
 use super::replicas::Replicas;
 use super::services::Services;
@@ -42,7 +43,8 @@ impl Serving {
             && !replica.may_copy(from.node, request.from)
             && !replica.may_be_taken_over_by(&from.org)
         {
-            return None;
+            let limit = late_receipts::shown_through(&self.global, &replica.reader, &from.org)?;
+            return (request.from <= limit).then(|| catch_up::serve_through(&request, &replica.reader, limit))?;
         }
         // The list of learners follows the decision to hide members only after a moment.
         let is_withheld = request.ledger == LedgerId::SYSTEM

@@ -292,8 +292,10 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     let stranded =
         Stranded { network: network.clone(), replicas: replicas.clone(), peers: peers.clone(), placer: placer.clone() };
     stranded.register(&services);
+    super::late_receipts::register(&services, &network, &replicas, &peers);
+    let late_receipts = super::late_receipts::Sender::new(identity.clone());
     // Graceful, so that no replica starts after the journal has closed.
-    work.graceful("placement", placer.drive(groups.organisation.watch()));
+    work.graceful("placement", placer.clone().drive(groups.organisation.watch()));
     let context = oversight::Context {
         network: network.clone(),
         replicas: replicas.clone(),
@@ -376,6 +378,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         upgrades,
         oversight,
         submitter,
+        late_receipts,
+        placer,
         load,
         events,
         directory,

@@ -119,7 +119,7 @@ impl Node {
 }
 
 /// Returns when a replica without a vote has the blocks up to a height, or the source supplies no more.
-async fn fetch(replica: &ReplicaHandle, source: NodeId, height: Height) {
+pub(super) async fn fetch(replica: &ReplicaHandle, source: NodeId, height: Height) {
     let mut progress = replica.progress();
     loop {
         let before = *progress.borrow();

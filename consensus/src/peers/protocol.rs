@@ -114,6 +114,8 @@ pub enum Service {
     Hurry = 57,
     /// Members of share groups acquire and acknowledge records, at the coordinator of their organisation.
     ShareGroups = 58,
+    /// A former reader's signature for batches that it got while it could read.
+    LateReceipt = 64,
 }
 
 /// What a call can tell a hidden member about others.
@@ -167,6 +169,7 @@ impl Service {
             | Service::Leaves
             | Service::Complete
             | Service::Hurry
+            | Service::LateReceipt
             | Service::OnlyCopies => false,
         }
     }
@@ -183,6 +186,7 @@ impl Service {
             | Service::HandOver
             | Service::Witnessed
             | Service::Headers
+            | Service::LateReceipt
             | Service::Standing => Disclosed::Ledger,
             // These are for the organisation's own nodes.
             Service::OrganisationRaft
@@ -251,6 +255,7 @@ impl Service {
             | Service::Leaves
             | Service::Complete
             | Service::Hurry
+            | Service::LateReceipt
             | Service::OnlyCopies => Protocol::Second,
         }
     }

@@ -90,10 +90,15 @@ codec_struct!(Answer { blocks, certificate });
 /// Answers a peer's request from our certified blocks. The answer stays within the epoch of the requested height,
 /// because the peer only learns the next replicas from how that epoch ended.
 pub(crate) fn serve(request: &Request, reader: &Reader) -> Option<Bytes> {
+    serve_through(request, reader, Height::MAX)
+}
+
+/// Like [`serve`], without the blocks after `limit`, which must have a certificate.
+pub(crate) fn serve_through(request: &Request, reader: &Reader, limit: Height) -> Option<Bytes> {
     let mut answer = Answer { blocks: Vec::new(), certificate: None };
     let latest = reader.latest_certificate()?;
     let terms = reader.terms();
-    let end = request.to.unwrap_or(Height::MAX).min(latest.checkpoint.height);
+    let end = request.to.unwrap_or(Height::MAX).min(latest.checkpoint.height).min(limit);
     let end = end.min(terms.end_of(request.from).unwrap_or(Height::MAX));
     answer.blocks = reader.blocks(request.from, end, ANSWER_BYTES).ok()?;
     let last = answer.blocks.last()?.header.height;

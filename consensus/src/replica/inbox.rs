@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use waybill_pbft::View;
-use waybill_types::{Epoch, Height, NetworkChange, NodeId, Takeover};
+use waybill_types::{Envelope, Epoch, Height, NetworkChange, NodeId, Takeover};
 
 /// The capacity that an empty queue keeps. Small, because there are thousands of mostly idle replicas.
 const KEPT_MAX: usize = 32;
@@ -47,6 +47,10 @@ pub(super) enum Arrived {
     FetchFrom(NodeId),
     /// The replicas are lost, and we are to continue the ledger, with these changes of the network in the same block.
     TakeOver(Box<Takeover>, Vec<NetworkChange>),
+    /// A former reader's envelope, which is to be ordered.
+    LateReceipt(Envelope),
+    /// This node has sent the replicas an envelope of this incarnation, without this task.
+    Overtaken(u64),
     /// The ledger has, or would get, two histories. The replica must halt, for this reason.
     Forked(String),
 }
@@ -76,6 +80,8 @@ struct Queues {
     handed_over: Option<Arrived>,
     reclaimed: Option<Arrived>,
     about_lost_replicas: Option<Arrived>,
+    late_receipt: Option<Envelope>,
+    overtaken_by: Option<u64>,
     forked: Option<String>,
     closed: bool,
 }
@@ -142,6 +148,16 @@ impl Inbox {
     /// The owner's node asks for the view back.
     pub(crate) fn reclaimed(&self, from: NodeId, epoch: Epoch, view: View) {
         self.change(|queues| queues.reclaimed = Some(Arrived::Reclaimed(from, epoch, view)));
+    }
+
+    /// Has the replica order a former reader's envelope. It replaces one that still waits here, whose sender then repeats it.
+    pub(crate) fn late_receipt(&self, envelope: Envelope) {
+        self.change(|queues| queues.late_receipt = Some(envelope));
+    }
+
+    /// Reports that this node has used an incarnation without this replica, which must continue after it.
+    pub(crate) fn overtaken(&self, incarnation: u64) {
+        self.change(|queues| queues.overtaken_by = queues.overtaken_by.max(Some(incarnation)));
     }
 
     /// Has the replica halt because of a fork.
@@ -214,6 +230,12 @@ impl InboxReader {
         if let Some(order) = queues.about_lost_replicas.take() {
             return Some(order);
         }
+        if let Some(incarnation) = queues.overtaken_by.take() {
+            return Some(Arrived::Overtaken(incarnation));
+        }
+        if let Some(envelope) = queues.late_receipt.take() {
+            return Some(Arrived::LateReceipt(envelope));
+        }
         let Queues { peers, last, .. } = &mut *queues;
         let before = last.unwrap_or(NodeId(u32::MAX));
         let after = (Bound::Excluded(before), Bound::Unbounded);
@@ -239,6 +261,8 @@ impl InboxReader {
                 || queues.handed_over.is_some()
                 || queues.reclaimed.is_some()
                 || queues.about_lost_replicas.is_some()
+                || queues.late_receipt.is_some()
+                || queues.overtaken_by.is_some()
                 || queues.leave_segments_before.is_some()
                 || queues.peers.values().any(|queue| queue.connected || !queue.messages.is_empty())
         };

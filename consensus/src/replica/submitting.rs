@@ -164,6 +164,11 @@ impl Submitting {
         self.waiters.follow_incarnation(origins.next_of(self.identity.node).0, now_ms);
     }
 
+    /// See [`Waiters::continue_after`].
+    pub(super) fn continue_after(&mut self, incarnation: u64) {
+        self.waiters.continue_after(incarnation);
+    }
+
     /// Tells all submitters that no outcome will come, because this node can no longer get anything executed.
     pub(super) fn give_up(&mut self) {
         self.waiters.give_up();

@@ -50,9 +50,14 @@ impl Waiters {
     /// ignore all of this run's, so we continue after it. Any other later incarnation is a clone's, and must not be overtaken.
     pub(super) fn follow_incarnation(&mut self, executed: u64, now_ms: u64) {
         if self.incarnation <= now_ms && now_ms < executed {
-            self.incarnation = executed;
-            self.give_up();
+            self.continue_after(executed);
         }
+    }
+
+    /// Abandons all envelopes in flight, and gives the next ones a later incarnation than this.
+    pub(super) fn continue_after(&mut self, incarnation: u64) {
+        self.incarnation = self.incarnation.max(incarnation);
+        self.give_up();
     }
 
     /// Tells those who wait for envelopes before this incarnation and number that no outcome will come.

@@ -30,6 +30,8 @@
 //! | [`kept_files`] | dropped files that stay until sinks have written them |
 //! | [`received`] | which of its partners' batches the organisation should have |
 //! | [`unarchived`] | what removal and cuts leave until the receipt archives have written it |
+//! | [`whereabouts`] | which of the organisation's nodes have a batch in their stores |
+//! | `erasure_news`, [`absences`] | asking others for erasures that this node has missed; doing so before an archive takes content |
 //! | [`controller`] | which partitions the node has, and the workers that run for each |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |
@@ -45,6 +47,7 @@
 
 extern crate alloc;
 
+pub mod absences;
 pub mod acceptance;
 pub mod backup;
 pub mod branches;
@@ -55,6 +58,7 @@ pub mod coordination;
 pub mod data_dir;
 pub mod deletion;
 pub mod delivery;
+mod erasure_news;
 pub mod feeds;
 pub mod health;
 pub mod holds;
@@ -81,3 +85,4 @@ pub mod registry;
 mod retry;
 pub mod siblings;
 pub mod unarchived;
+pub mod whereabouts;

@@ -1,5 +1,5 @@
 //! The batches that our organisation has sent or signed for. Its own copies of them need no grant, no partner and no replica, and only
-//! an erasure takes them away.
+//! an erasure takes them away. The same holds for a batch that it has stored and can no longer pull, whose signature may be missing.
 
 use crate::participation;
 use std::ops::RangeInclusive;
@@ -74,10 +74,11 @@ impl Erased {
     }
 }
 
-/// Permits our own copy of a batch, if we have sent it or signed for it, and its current payload has nothing that is erased.
+/// Permits our own copy of a batch, if it is one of those, and its current payload has nothing that is erased.
 pub fn permit(node: &Node, entry: &Arc<BatchEntry>, erased: &Erased) -> Result<Option<ReadPermit>, SourceError> {
     if !erased.spares(entry, entry.send.commitment) {
         return Ok(None);
     }
-    Ok(node.global().authorise_own_copy(node.org(), entry)?)
+    let global = node.global();
+    Ok(global.authorise_own_copy(node.org(), entry)?.or_else(|| global.authorise_unsigned_copy(node.org(), entry)))
 }

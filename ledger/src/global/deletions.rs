@@ -66,8 +66,8 @@ impl GlobalLedger {
     pub fn prove_deletions(&self, wanted: &DeletionsWanted) -> Result<Deletions, SourceError> {
         let &DeletionsWanted { ledger, first_leaf, end, known } = wanted;
         let log_start = self.row(ledger).and_then(|row| row.log_start);
-        let offsets = log_start.map_or(0, |(offset, _)| offset)..=end.saturating_sub(1);
-        let erasing = self.erasing_leaves(ledger, offsets)?.into_keys();
+        // Erasures before the log start count too, since the asker may keep deleted batches for its receipt archive.
+        let erasing = self.erasing_leaves(ledger, 0..=end.saturating_sub(1))?.into_keys();
         let indices: Vec<u64> = erasing.chain(log_start.map(|(_, leaf)| leaf)).filter(|at| *at >= first_leaf).collect();
         if indices.is_empty() || digest_of(&indices) == known {
             return Ok(Deletions::default());

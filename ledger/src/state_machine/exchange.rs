@@ -82,8 +82,8 @@ pub struct Exchange {
 pub struct Involved {
     /// Those that have ever sent one.
     pub senders: BTreeSet<OrgId>,
-    /// Those that could read earlier.
-    pub former_readers: BTreeSet<OrgId>,
+    /// Those that could read earlier, each with the log's end at that time. They may still sign for earlier offsets.
+    pub former_readers: BTreeMap<OrgId, Offset>,
 }
 
 impl Exchange {
@@ -162,10 +162,8 @@ impl Exchange {
 
     /// Brings a copy of who is involved up to date. This is cheap while nothing has changed.
     pub(crate) fn renew(&self, involved: &mut Arc<Involved>) {
-        if involved.senders.len() != self.senders.len()
-            || !involved.former_readers.iter().eq(self.former_readers.keys())
-        {
-            let former_readers = self.former_readers.keys().cloned().collect();
+        if involved.senders.len() != self.senders.len() || involved.former_readers != self.former_readers {
+            let former_readers = self.former_readers.clone();
             *involved = Arc::new(Involved { senders: self.senders.clone(), former_readers });
         }
     }

@@ -36,6 +36,11 @@ impl Task {
                 }
                 Some(Arrived::FetchFrom(node)) => self.fetch_from(node),
                 Some(Arrived::TakeOver(takeover, changes)) => self.succeed_lost_replicas(takeover, changes),
+                Some(Arrived::LateReceipt(envelope)) if self.voting.is_member() => {
+                    self.voting.tell(Input::Submit(envelope));
+                }
+                Some(Arrived::LateReceipt(_)) => {}
+                Some(Arrived::Overtaken(incarnation)) => self.on_overtaken(incarnation),
                 None => break,
             }
         }
@@ -100,6 +105,14 @@ impl Task {
         {
             self.voting.tell(Input::Submit(envelope));
         }
+    }
+
+    /// Replicas ignore envelopes of an earlier incarnation, so those that are under way would wait for ever, and block later ones once
+    /// our access is back.
+    fn on_overtaken(&mut self, incarnation: u64) {
+        self.submitting.continue_after(incarnation);
+        self.relaying.take_underway();
+        self.note_progress();
     }
 
     /// The link to a node has been established. Earlier messages may have been lost.

@@ -442,7 +442,7 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &BatchEntry,
         }
         // Retriable even if the partner denies access: our own ledger allows it, and a partner must not be able to stop
         // our consumers.
-        DeliverError::Pull(_) | DeliverError::Late { .. } => Refusal::PayloadUnreachable,
+        DeliverError::Pull(_) | DeliverError::Late { .. } | DeliverError::Overtaken => Refusal::PayloadUnreachable,
         DeliverError::TooLarge { .. } => Refusal::BatchTooLarge,
     };
     metrics::counter!("waybill_delivery_failures_total", "reason" => format!("{refusal:?}")).increment(1);

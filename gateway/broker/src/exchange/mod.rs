@@ -126,7 +126,8 @@ impl Exchange {
         Some(self.embedded_connector()?.tally())
     }
 
-    pub(crate) fn embedded_connector(&self) -> Option<&waybill_connector::Connector> {
+    /// The connector, if it runs in this process.
+    pub fn embedded_connector(&self) -> Option<&waybill_connector::Connector> {
         self.connector.as_ref()?.embedded()
     }
 

@@ -2,18 +2,23 @@
 //!
 //! Every read of a whole file is a check, so nothing is read here that a sink reads anyway. On a lazy topic, only the files are
 //! read whose chunks clients have pulled in ranges.
+//!
+//! A read gets bytes before they are stored, and also if they never are. So a file that has passed is signed for only once the ledger
+//! has our receipts for all its pieces, which a connector gives only for what is durable.
 
 use super::log::{AT_ONCE, Log};
 use super::{Backlog, File, FileError, FileTopic};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use waybill_ledger::evidence::Level;
 use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::global::Covered;
+use waybill_ledger::manifest::Manifest;
 use waybill_ledger::partition::BatchEntry;
 use waybill_node::holds;
 use waybill_node::ledgers::order;
@@ -24,7 +29,7 @@ const FILES_AT_ONCE: usize = 256;
 /// How long checks collect, so that one ledger entry covers many.
 const SIGN_EVERY: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How long after a range was read the receipts for its chunks may take.
+/// How long after a read the receipts for its chunks may take.
 const RECEIVED_WITHIN: Duration = Duration::from_secs(30);
 
 /// All by the offsets of their manifests.
@@ -33,8 +38,16 @@ pub(super) struct Checks {
     pub unchecked: Backlog,
     /// When a client last read a range, on a lazy topic.
     touched: Mutex<BTreeMap<Offset, Instant>>,
-    unsigned: Mutex<BTreeSet<Offset>>,
+    unsigned: Mutex<BTreeMap<Offset, Passed>>,
     passed: Notify,
+}
+
+/// A file that has been read whole, and is not signed for yet.
+#[derive(Clone)]
+struct Passed {
+    entry: Arc<BatchEntry>,
+    manifest: Arc<Manifest>,
+    at: Instant,
 }
 
 pub(super) async fn follow(topic: FileTopic) {
@@ -46,16 +59,19 @@ pub(super) async fn follow(topic: FileTopic) {
             if checks.unsigned.lock().is_empty() {
                 checks.passed.notified().await;
             }
-            sleep(if sign(&topic.log).await == Ok(true) { SIGN_EVERY } else { RETRY_PAUSE }).await;
+            sleep(if sign(topic).await == Ok(true) { SIGN_EVERY } else { RETRY_PAUSE }).await;
         }
     };
     tokio::join!(checking, signing);
 }
 
 /// A file has been read whole, and matches.
-pub(super) fn pass(log: &Log, manifest: &BatchEntry) {
-    if manifest.sender != *log.org() && !is_signed(log, manifest.base_offset) {
-        log.checks.unsigned.lock().insert(manifest.base_offset);
+pub(super) fn pass(file: &File) {
+    let log = &file.topic.log;
+    let offset = file.entry.base_offset;
+    if file.entry.sender != *log.org() && !is_signed(log, offset) {
+        let passed = Passed { entry: file.entry.clone(), manifest: file.manifest.clone(), at: Instant::now() };
+        log.checks.unsigned.lock().entry(offset).or_insert(passed);
         log.checks.passed.notify_one();
     }
 }
@@ -77,8 +93,15 @@ pub(super) fn refuse(log: &Log, manifest: &BatchEntry, reason: &str) {
     }
 }
 
+/// False also if the ledger cannot be read. The file is then checked and signed for again, which reports the failure.
 pub(super) fn is_signed(log: &Log, manifest: Offset) -> bool {
-    matches!(log.ledgers().consensus.global().stated(log.ledger, Level::Checked, log.org(), manifest), Ok(Some(_)))
+    match log.ledgers().consensus.global().stated(log.ledger, Level::Checked, log.org(), manifest) {
+        Ok(signed) => signed.is_some(),
+        Err(error) => {
+            tracing::error!(ledger = %log.ledger, offset = manifest, %error, "the ledger cannot be read");
+            false
+        }
+    }
 }
 
 /// Returns the files that are still to be checked.
@@ -95,21 +118,24 @@ async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, Fil
         return Ok(log.entries(&due)?.iter().filter(|it| it.dropped.is_none()).map(|it| it.base_offset).collect());
     }
     // Finding a file pulls its first chunk, which must wait while its sender has no room.
-    let must_wait = |manifest: &&Arc<BatchEntry>| {
-        manifest.dropped.is_none()
-            && log.exchange.tally().is_some_and(|tally| tally.room(&manifest.sender) == 0)
-            && !manifest.file().is_some_and(|file| {
-                matches!(node.global().stated(log.ledger, Level::Received, log.org(), file), Ok(Some(_)))
-            })
-    };
-    let mut left: Vec<_> = log.entries(&due)?.iter().filter(must_wait).map(|it| it.base_offset).collect();
+    let mut left = Vec::new();
+    for manifest in log.entries(&due)?.iter().filter(|manifest| manifest.dropped.is_none()) {
+        let is_full = log.exchange.tally().is_some_and(|tally| tally.room(&manifest.sender) == 0);
+        let first_piece = manifest.file().unwrap_or(manifest.base_offset);
+        if is_full && node.global().stated(log.ledger, Level::Received, log.org(), first_piece)?.is_none() {
+            left.push(manifest.base_offset);
+        }
+    }
     due.retain(|offset| !left.contains(offset));
     for (offset, file) in due.iter().zip(topic.files_at(&due).await?) {
-        let is_done = match file {
-            Ok(file) if is_lazy && !file.is_received_by(log.org()).await.unwrap_or(false) => Ok(false),
-            Ok(file) => file.check().await.map(|()| true),
-            Err(error) => Err(error),
-        };
+        let is_done: Result<_, FileError> = async {
+            let file = file?;
+            if is_lazy && !file.is_received_by(log.org()).await.map_err(|error| file.failed(error))? {
+                return Ok(false);
+            }
+            file.check().await.map(|()| true)
+        }
+        .await;
         if !is_done.unwrap_or_else(|error| topic.is_final(&error, *offset)) {
             left.push(*offset);
         }
@@ -122,21 +148,62 @@ impl File {
     pub async fn is_received_by(&self, org: &OrgId) -> Result<bool, FileError> {
         let log = &self.topic.log;
         let ranges = log.ledgers().consensus.global().received(log.ledger, org, self.id()..=self.entry.base_offset)?;
-        let has = |at: Offset| ranges.get(ranges.partition_point(|it| it.last < at)).is_some_and(|it| it.first <= at);
-        Ok(self.layout().await?.chunks.iter().all(|(offset, _)| has(*offset)))
+        Ok(self.layout().await?.chunks.iter().all(|(offset, _)| covers(&ranges, *offset)))
     }
 }
 
-/// False if some were not ordered.
-async fn sign(log: &Log) -> Result<bool, FileError> {
-    let (replica, mut ranges) = (log.partition()?.replica, Vec::<FilesChecked>::new());
-    let passed: Vec<_> = log.checks.unsigned.lock().iter().take(4 * AT_ONCE).copied().collect();
-    let has_no_manifest = |from: Offset, count: usize| {
-        count <= AT_ONCE && replica.reader.entries(from, count).is_ok_and(|all| !all.iter().any(|it| it.is_manifest()))
+fn covers(ranges: &[Covered], offset: Offset) -> bool {
+    ranges.get(ranges.partition_point(|range| range.last < offset)).is_some_and(|range| range.first <= offset)
+}
+
+/// The first of the files that have passed and are stored. Those whose receipts are overdue are left to a new check, since reading them
+/// again pulls what a failing store has not kept.
+async fn stored_files(topic: &FileTopic) -> Result<Vec<Offset>, FileError> {
+    let log = &topic.log;
+    let node = &log.ledgers().consensus;
+    let passed = log.checks.unsigned.lock().clone();
+    let (Some(first), Some(last)) = (passed.keys().next(), passed.keys().next_back()) else { return Ok(Vec::new()) };
+    let ranges = node.global().received(log.ledger, log.org(), *first..=*last)?;
+    // While no replica responds, receipts are late for another reason.
+    let is_sequenced = log.partition()?.replica.membership().members.iter().any(|member| node.responds(member.node));
+    let mut stored = Vec::new();
+    for (offset, Passed { entry, manifest, at }) in passed {
+        let file = File { manifest, entry, topic: topic.clone(), first_chunk: None };
+        let is_stored = match covers(&ranges, offset) {
+            true => file.is_received_by(log.org()).await,
+            false => Ok(false),
+        };
+        match is_stored {
+            Ok(true) => stored.push(offset),
+            Err(FileError::NoFile | FileError::Mismatch) => drop(log.checks.unsigned.lock().remove(&offset)),
+            _ if is_sequenced && at.elapsed() >= RECEIVED_WITHIN => {
+                log.checks.unsigned.lock().remove(&offset);
+                log.checks.unchecked.add(&file.entry.sender, offset);
+                touch(log, &file.entry);
+            }
+            Ok(false) => {}
+            Err(error) => {
+                tracing::debug!(ledger = %log.ledger, offset, %error, "cannot find a checked file's chunks now")
+            }
+        }
+        if stored.len() >= 4 * AT_ONCE {
+            break;
+        }
+    }
+    Ok(stored)
+}
+
+/// False if some were not ordered, or have waited so long for their receipts that looking again soon is no use.
+async fn sign(topic: &FileTopic) -> Result<bool, FileError> {
+    let log = &topic.log;
+    let replica = log.partition()?.replica;
+    let mut ranges = Vec::<FilesChecked>::new();
+    let has_no_manifest = |from: Offset, count: usize| -> Result<_, FileError> {
+        Ok(count <= AT_ONCE && !replica.reader.entries(from, count)?.iter().any(|entry| entry.is_manifest()))
     };
-    for offset in passed {
+    for offset in stored_files(topic).await? {
         match ranges.last_mut() {
-            Some(range) if has_no_manifest(range.last + 1, (offset - range.last - 1) as usize) => range.last = offset,
+            Some(range) if has_no_manifest(range.last + 1, (offset - range.last - 1) as usize)? => range.last = offset,
             _ => ranges.push(FilesChecked { first: offset, last: offset }),
         }
     }
@@ -147,8 +214,10 @@ async fn sign(log: &Log) -> Result<bool, FileError> {
             tracing::debug!(ledger = %replica.ledger, range.first, %error, "checked files are not on the ledger yet");
             continue;
         }
-        let count = unsigned.extract_if(range.first..=range.last, |_| true).count();
+        let count = unsigned.extract_if(range.first..=range.last, |_, _| true).count();
         metrics::counter!("waybill_files_checked_total").increment(count as u64);
     }
-    Ok(outcomes.iter().all(Result::is_ok))
+    let are_all_overdue =
+        !unsigned.is_empty() && unsigned.values().all(|passed| passed.at.elapsed() >= RECEIVED_WITHIN);
+    Ok(outcomes.iter().all(Result::is_ok) && !are_all_overdue)
 }

@@ -91,5 +91,5 @@ pub(super) fn recipients(log: &Log, partition: &Partition, sender: &OrgId) -> BT
 fn readers_ever(Partition { replica, .. }: &Partition) -> BTreeSet<OrgId> {
     let config = replica.reader.config();
     let involved = replica.reader.involved();
-    config.iter().flat_map(|config| &config.readers).chain(&involved.former_readers).cloned().collect()
+    config.iter().flat_map(|config| &config.readers).chain(involved.former_readers.keys()).cloned().collect()
 }

@@ -114,7 +114,7 @@ impl File {
                 return Err(no_room());
             }
         }
-        checking::pass(log, &self.entry);
+        checking::pass(self);
         Ok(())
     }
 
@@ -204,7 +204,7 @@ impl Reading {
         match hash(hasher, page.clone()).await? {
             hasher if !self.range.is_empty() => self.hasher = Some(hasher),
             hasher if hasher.clone().finish() != manifest.sha256 => return Err(FileError::Mismatch),
-            _ if self.signs => checking::pass(&topic.log, entry),
+            _ if self.signs => checking::pass(&self.file),
             _ => {}
         }
         Ok(page)

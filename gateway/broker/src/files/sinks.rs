@@ -37,6 +37,6 @@ impl FileTopic {
 impl File {
     /// Signs for a file that a sink has read whole and written.
     pub fn sign(&self) {
-        checking::pass(&self.topic.log, &self.entry);
+        checking::pass(self);
     }
 }

@@ -1,4 +1,4 @@
-//! The receipt archive: the receipts of all that the organisation sends or signs for, in a folder or a bucket.
+//! The receipt archive: the receipts of all that the organisation sends or receives, in a folder or a bucket.
 //!
 //! ```text
 //! mark each ledger -> let signatures arrive -> write what is due before the marks -> sync the cursors -> report the marks
@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `writing` | one receipt, with its index and its files |
 //! | `rewrites` | waiting for the neighbours of erased records |
+//! | `unsigned` | finding what is stored without our signature on the ledger |
 //! | `days` | each day's folder, and its list of checksums |
 //! | `time_stamps` | asking an authority to sign those lists |
 //! | `destination` | writing whole files, and noticing that the archive is away |
@@ -19,6 +20,7 @@ mod days;
 mod destination;
 mod rewrites;
 mod time_stamps;
+mod unsigned;
 mod writing;
 
 use crate::session::{Status, open_state};
@@ -34,16 +36,18 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use waybill_broker::broker::Broker;
-use waybill_ledger::archiving::{self, Cursor};
+use waybill_ledger::archiving::{self, Cursor, Due};
 use waybill_ledger::findings::Check;
 use waybill_ledger::global::KnownTopic;
 use waybill_ledger::organisation::sinks::{Archived, Mark, SinkId};
 use waybill_ledger::state_machine::Topic;
 use waybill_ledger::statement::Direction;
+use waybill_node::absences::Absences;
+use waybill_node::whereabouts::{self, Whereabouts};
 use waybill_node::{kept_files, unarchived};
 use waybill_tasks::{blocking, tick};
 use waybill_types::{LedgerId, Offset};
-use writing::{Receipt, Setback};
+use writing::{PATIENCE, Receipt, Setback};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// By this age a batch usually has its readers' signatures and a countersignature, so that one receipt will do.
@@ -59,6 +63,7 @@ pub(crate) async fn drive(broker: Arc<Broker>, settings: ReceiptArchiveSettings)
         destination: Destination::new(&settings, &broker),
         id: (broker.ledgers.node, settings.id()),
         day_closed: Notify::new(),
+        absences: Absences::new(broker.ledgers.consensus.clone()),
         broker,
         settings,
     };
@@ -73,6 +78,7 @@ pub(crate) async fn drive(broker: Arc<Broker>, settings: ReceiptArchiveSettings)
     tokio::select! {
         () = writing => {}
         () = time_stamps::follow(&archive) => {}
+        () = archive.absences.watch() => {}
     }
 }
 
@@ -84,6 +90,7 @@ struct Archive {
     status: Arc<Status>,
     destination: Destination,
     day_closed: Notify,
+    absences: Absences,
 }
 
 /// From opening the destination until it fails.
@@ -95,8 +102,16 @@ struct Session<'a> {
     passed: BTreeMap<LedgerId, Mark>,
     /// The ledgers with receipts that are written again when a witness has signed, or a rewritten batch has arrived.
     waiting: BTreeSet<LedgerId>,
-    /// Since when a ledger has been unable to go on, and why.
-    stalled: HashMap<LedgerId, (Instant, String)>,
+    /// The ledgers that are unable to go on.
+    stalled: HashMap<LedgerId, Stall>,
+}
+
+/// Why a ledger is unable to go on.
+struct Stall {
+    since: Instant,
+    /// When that becomes an alert.
+    alert_at: Instant,
+    reason: String,
 }
 
 impl Archive {
@@ -115,7 +130,7 @@ impl Archive {
             let newly_deleted = global.deleted_ledgers(known_system.replace(system).as_deref());
             deleted.extend(newly_deleted.into_iter().filter(|ledger| self.shared_topic(*ledger).is_some()));
             let ledgers = global.ledgers().into_iter().map(|(ledger, _)| ledger).chain(deleted.iter().copied());
-            let mut marks: BTreeMap<_, _> = ledgers.map(|ledger| (ledger, archiving::mark(global, ledger))).collect();
+            let mut marks: BTreeMap<_, _> = ledgers.map(|ledger| (ledger, self.mark(ledger))).collect();
             marks.retain(|ledger, mark| session.passed.get(ledger) != Some(&*mark) || session.waiting.contains(ledger));
             // A deleted topic's last blocks may be late, so it is looked at until it has stood still for a round.
             deleted.retain(|ledger| marks.get(ledger).is_some_and(|mark| session.passed.get(ledger) != Some(mark)));
@@ -174,6 +189,20 @@ impl Archive {
         true
     }
 
+    fn mark(&self, ledger: LedgerId) -> Mark {
+        archiving::mark(self.broker.ledgers.consensus.global(), ledger, &self.broker.ledgers.org)
+    }
+
+    /// Which of our nodes have the batches that begin at these offsets.
+    async fn whereabouts(&self, ledger: LedgerId, offsets: &[Offset]) -> Result<Vec<Whereabouts>, Setback> {
+        if offsets.is_empty() {
+            return Ok(Vec::new());
+        }
+        let connector = self.broker.exchange.embedded_connector();
+        let finding = Box::pin(whereabouts::find(&self.broker.ledgers.consensus, connector, ledger, offsets));
+        finding.await.map_err(Setback::unavailable)
+    }
+
     /// The system ledger has no topic, and a private one no receipts.
     fn shared_topic(&self, ledger: LedgerId) -> Option<Arc<KnownTopic>> {
         self.broker.ledgers.consensus.global().topic_by_id(ledger.topic).filter(|known| !known.topic.is_at_home())
@@ -199,18 +228,16 @@ impl Session<'_> {
             match outcome {
                 Ok(()) => {
                     // A deleted topic's last blocks can come after its deletion, and their payloads must stay until the next round.
-                    let is_overtaken =
-                        mark.deleted_before == Offset::MAX && archiving::mark(node.global(), ledger) != mark;
+                    let is_overtaken = mark.deleted_before == Offset::MAX && archive.mark(ledger) != mark;
                     if !is_overtaken {
                         self.passed.insert(ledger, mark);
                     }
                     self.stalled.remove(&ledger);
                 }
                 Err(Setback::Destination(error)) => return Err(error),
-                Err(Setback::Unavailable(reason)) => {
-                    let reason = format!("{}.{}-{}: {reason}", known.topic.owner, known.topic.name, ledger.partition);
-                    self.stalled.entry(ledger).or_insert_with(|| (Instant::now(), String::new())).1 = reason;
-                }
+                Err(Setback::Unavailable(reason)) => self.note_stall(&known.topic, ledger, &reason, ALERT_AFTER),
+                // Partners and single nodes are away for a while in ordinary use.
+                Err(Setback::Waiting(reason)) => self.note_stall(&known.topic, ledger, &reason, PATIENCE / 2),
             }
         }
         if self.state.has_changed() {
@@ -224,11 +251,26 @@ impl Session<'_> {
             }
         }
         self.days.close_past(archive).await?;
-        match self.stalled.values().min().filter(|(since, _)| began.saturating_duration_since(*since) >= ALERT_AFTER) {
-            Some((_, reason)) => archive.status.pause(reason),
+        let overdue = self.stalled.values().filter(|stall| stall.alert_at <= began);
+        match overdue.min_by_key(|stall| (stall.since, &stall.reason)) {
+            Some(stall) => archive.status.pause(&stall.reason),
             None => archive.status.resume(),
         }
         Ok(())
+    }
+
+    fn note_stall(&mut self, topic: &Topic, ledger: LedgerId, reason: &str, alert_after: Duration) {
+        let now = Instant::now();
+        let reason = format!("{}.{}-{}: {reason}", topic.owner, topic.name, ledger.partition);
+        let earlier = self.stalled.get(&ledger);
+        let since = earlier.map_or(now, |stall| stall.since);
+        let alert_at = earlier.map_or(now + alert_after, |stall| stall.alert_at.min(now + alert_after));
+        self.stalled.insert(ledger, Stall { since, alert_at, reason });
+    }
+
+    /// How long a ledger has been unable to go on.
+    fn waited(&self, ledger: LedgerId) -> Duration {
+        self.stalled.get(&ledger).map(|stall| stall.since.elapsed()).unwrap_or_default()
     }
 
     /// Writes all that is due in one ledger before a mark.
@@ -238,6 +280,7 @@ impl Session<'_> {
         let stored = self.state.read::<Cursor>(Row::Archived(ledger))?;
         let reported =
             node.organisation().receipt_archives().get(&archive.id).and_then(|it| it.marks.get(&ledger).copied());
+        let kept_from = reported.unwrap_or(mark).deleted_before;
         let mut cursor = stored.unwrap_or_default();
         rewrites::look_for(archive, ledger, mark, &mut cursor).await?;
         loop {
@@ -246,29 +289,42 @@ impl Session<'_> {
             let (next, due) = stepping.await.map_err(Setback::unavailable)?;
             cursor = next;
             let is_done = due.is_none();
-            let (sent, received) = due.into_iter().flatten().partition(|due| due.batch.sender == *org);
-            for (direction, due) in [(Direction::Sent, sent), (Direction::Received, received)] {
-                let receipt = Receipt {
-                    archive,
-                    topic,
-                    ledger,
-                    direction,
-                    due,
-                    kept_from: reported.unwrap_or(mark).deleted_before,
-                    waited: self.stalled.get(&ledger).map(|(since, _)| since.elapsed()).unwrap_or_default(),
-                };
-                if !receipt.due.is_empty() {
-                    receipt.write(&mut self.days, &mut cursor).await?;
-                }
-            }
-            self.state.write([Row::Archived(ledger).set(&cursor)]);
+            self.write(topic, ledger, due.unwrap_or_default(), kept_from, &mut cursor).await?;
             if is_done {
-                match cursor.is_waiting() {
-                    true => self.waiting.insert(ledger),
-                    false => self.waiting.remove(&ledger),
-                };
-                return Ok(());
+                break;
             }
         }
+        let before = self.passed.get(&ledger).copied().or(reported).unwrap_or_default();
+        let mut offsets = unsigned::offsets(archive, ledger, before, mark);
+        while !offsets.is_empty() {
+            let due = unsigned::take(archive, ledger, &mut offsets, self.waited(ledger)).await?;
+            self.write(topic, ledger, due, kept_from, &mut cursor).await?;
+        }
+        match cursor.is_waiting() {
+            true => self.waiting.insert(ledger),
+            false => self.waiting.remove(&ledger),
+        };
+        Ok(())
+    }
+
+    /// Writes one receipt for those of the batches that we have sent and one for the others, and then saves the cursor.
+    async fn write(
+        &mut self,
+        topic: &Topic,
+        ledger: LedgerId,
+        due: Vec<Due>,
+        kept_from: Offset,
+        cursor: &mut Cursor,
+    ) -> Result<(), Setback> {
+        let archive = self.archive;
+        let (sent, received) = due.into_iter().partition(|due| due.batch.sender == archive.broker.ledgers.org);
+        for (direction, due) in [(Direction::Sent, sent), (Direction::Received, received)] {
+            let receipt = Receipt { archive, topic, ledger, direction, due, kept_from, waited: self.waited(ledger) };
+            if !receipt.due.is_empty() {
+                receipt.write(&mut self.days, cursor).await?;
+            }
+        }
+        self.state.write([Row::Archived(ledger).set(cursor)]);
+        Ok(())
     }
 }

@@ -22,6 +22,7 @@ use waybill_ledger::state_machine::Topic;
 use waybill_ledger::statement::{Direction, csv};
 use waybill_node::own_batches::Erased;
 use waybill_node::siblings;
+use waybill_node::whereabouts::Whereabouts;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_tasks::blocking;
 use waybill_types::digest::Hasher;
@@ -29,7 +30,7 @@ use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a partition waits for evidence, or for a node that is down. Then the archive goes on without.
-const PATIENCE: Duration = Duration::from_secs(3600);
+pub(super) const PATIENCE: Duration = Duration::from_secs(3600);
 /// How long it asks again for content that another of our nodes may be about to serve.
 const ASKED_AGAIN_FOR: Duration = Duration::from_secs(5);
 const INDEX_COLUMNS: [&str; 6] = ["first_offset", "last_offset", "sent_utc", "sender", "key", "file"];
@@ -43,6 +44,8 @@ pub(super) enum Setback {
     Destination(io::Error),
     /// This ledger or its payloads cannot be read.
     Unavailable(String),
+    /// This ledger waits for a node that is down.
+    Waiting(String),
 }
 
 impl Setback {
@@ -80,7 +83,15 @@ impl Receipt<'_> {
         let node = &self.archive.broker.ledgers.consensus;
         let wanted = Vec::from_iter(self.due.iter().filter(|due| self.takes_content(due)));
         let offsets = Vec::from_iter(wanted.iter().map(|due| due.batch.base_offset));
-        let openings = read_own(self.archive, self.ledger, &offsets).await?;
+        let may_be_erased = !offsets.is_empty() && !self.archive.absences.knows_erasures(self.ledger).await;
+        let openings = match may_be_erased {
+            false => read_own(self.archive, self.ledger, &offsets).await?,
+            true if self.can_learn_of_erasures() => {
+                let reason = "this node has been away, and no node answers that knows what was erased meanwhile";
+                return Err(Setback::Waiting(reason.into()));
+            }
+            true => Openings::new(),
+        };
         let (receipt, exported, openings) = match self.export(openings).await {
             Ok(done) => done,
             Err(error) if self.waited < PATIENCE || matches!(error, ExportError::Source(_)) => {
@@ -91,16 +102,17 @@ impl Receipt<'_> {
                 return Ok(());
             }
         };
+        let mut absent = Vec::new();
         let mut lacking = Vec::new();
         for due in wanted.into_iter().filter(|due| !openings.contains_key(&due.batch.base_offset)) {
             let offset = due.batch.base_offset;
-            let is_missed = if !self.has_had_content(due) && rewrites::is_expected(self.archive, self.ledger, offset)? {
-                !cursor.note_unrewritten(offset)
+            if !self.has_had_content(due) && rewrites::is_expected(self.archive, self.ledger, offset)? {
+                lacking.extend((!cursor.note_unrewritten(offset)).then_some(due));
             } else {
-                self.is_missed(due)?
-            };
-            lacking.extend(is_missed.then_some(due));
+                absent.push(due);
+            }
         }
+        lacking.extend(self.missed(absent).await?);
 
         let stem = format!(
             "{}/{}",
@@ -113,11 +125,16 @@ impl Receipt<'_> {
             let name = format!("{stem}-{}-{}.file", due.batch.base_offset, short(&manifest.sha256));
             if self.write_file(&due.batch, &manifest, &name).await? {
                 files.insert(due.batch.base_offset, name);
-            } else if !(manifest.in_place && self.direction == Direction::Sent) && self.is_missed(due)? {
-                lacking.push(due);
+            } else if !(manifest.in_place && self.direction == Direction::Sent) && due.cause != Cause::Stored {
+                // Of a file that we have not checked, we may never have had more than the manifest.
+                lacking.extend(self.missed(vec![due]).await?);
             }
         }
-        self.alert("none of our nodes has their content, or it cannot be read", &lacking).await;
+        let reason = match may_be_erased {
+            true => "their content is left out, since nobody can say whether it was erased before the topic's deletion",
+            false => "none of our nodes has their content, or it cannot be read",
+        };
+        self.alert(reason, &lacking).await;
 
         let first = self.due.first().map_or(0, |due| due.batch.base_offset);
         let last = self.due.last().map_or(0, |due| *due.batch.offsets().end());
@@ -165,37 +182,60 @@ impl Receipt<'_> {
         blocking(move || export(&global, (id, &selection), extent, openings)).await
     }
 
-    /// Whether the lack of a batch's content is a loss. An error while it may still come.
-    fn is_missed(&self, due: &Due) -> Result<bool, Setback> {
-        let (node, offset) = (&self.archive.broker.ledgers.consensus, due.batch.base_offset);
-        let erased = Erased::within(node, self.ledger, due.batch.offsets()).map_err(Setback::unavailable)?;
-        if self.has_had_content(due) || !erased.is_empty() {
-            return Ok(false);
-        }
-        let siblings = siblings::connectors(node);
-        if !siblings.is_empty() && self.waited < ASKED_AGAIN_FOR {
-            return Err(Setback::Unavailable(format!("the content at offset {offset} is not here yet")));
-        }
-        match siblings.into_iter().find(|sibling| self.waited < PATIENCE && !node.responds(*sibling)) {
-            Some(sibling) => {
-                Err(Setback::Unavailable(format!("offset {offset} may be at node {sibling}, which is down")))
-            }
-            None => Ok(offset >= self.kept_from),
-        }
+    /// The replicas of a topic that exists are waited for without limit. Those of a deleted one may have no link to us any more.
+    fn can_learn_of_erasures(&self) -> bool {
+        self.waited < PATIENCE || !self.archive.broker.ledgers.system().is_deleted(self.ledger.topic)
     }
 
-    /// A batch's manifest, if the file's bytes are due with it: once, and of a partner's file only after we have checked it.
+    /// Those of these batches without content for which that is a loss. An error while the content of any may still come.
+    async fn missed<'d>(&self, absent: Vec<&'d Due>) -> Result<Vec<&'d Due>, Setback> {
+        let node = &self.archive.broker.ledgers.consensus;
+        let mut missed = Vec::new();
+        for due in absent.into_iter().filter(|due| !self.has_had_content(due)) {
+            let erased = Erased::within(node, self.ledger, due.batch.offsets()).map_err(Setback::unavailable)?;
+            missed.extend(erased.is_empty().then_some(due));
+        }
+        let offsets = Vec::from_iter(missed.iter().map(|due| due.batch.base_offset));
+        let Some(first) = offsets.first() else { return Ok(missed) };
+        let siblings = siblings::connectors(node);
+        if !siblings.is_empty() && self.waited < ASKED_AGAIN_FOR {
+            return Err(Setback::Unavailable(format!("the content at offset {first} is not here yet")));
+        }
+        if self.waited < PATIENCE {
+            if let Some(sibling) = siblings.into_iter().find(|sibling| !node.responds(*sibling)) {
+                return Err(Setback::Unavailable(format!("offset {first} may be at node {sibling}, which is down")));
+            }
+            // A node that is up can still fail to serve its copy, as when its store is down or its clock and ours differ.
+            for (offset, found) in offsets.iter().zip(self.archive.whereabouts(self.ledger, &offsets).await?) {
+                if let Whereabouts::At(sibling) | Whereabouts::PerhapsAt(sibling) = found {
+                    return Err(Setback::Unavailable(format!(
+                        "node {sibling} does not serve its copy of offset {offset}"
+                    )));
+                }
+            }
+        }
+        missed.retain(|due| due.batch.base_offset >= self.kept_from);
+        Ok(missed)
+    }
+
+    /// A batch's manifest, if the file's bytes are due with it: once, and of a partner's file after we have checked it, or
+    /// when it goes out of reach.
     fn manifest_to_follow(&self, Due { batch, cause }: &Due, openings: &Openings) -> Result<Option<Manifest>, Setback> {
         let ledgers = &self.archive.broker.ledgers;
         let opening = openings.get(&batch.base_offset).filter(|_| batch.send.is_manifest() && *cause >= Cause::Checked);
         let Some(opening) = opening else { return Ok(None) };
         let checked = ledgers.consensus.global().stated(self.ledger, Level::Checked, &ledgers.org, batch.base_offset);
-        if self.direction == Direction::Received && checked.map_err(Setback::unavailable)?.is_none() {
+        let is_unchecked = self.direction == Direction::Received && checked.map_err(Setback::unavailable)?.is_none();
+        if is_unchecked && *cause != Cause::Stored {
             return Ok(None);
         }
         match &read_for_receipt(&opening.batch).map_err(Setback::Unavailable)?[..] {
             [Record { key: Some(name), value: Some(json), .. }] => {
-                Manifest::parse(name, json).map(Some).map_err(Setback::unavailable)
+                match Manifest::parse(name, json) {
+                    // We have not checked the file because its manifest is invalid.
+                    Err(_) if is_unchecked => Ok(None),
+                    parsed => parsed.map(Some).map_err(Setback::unavailable),
+                }
             }
             _ => Ok(None),
         }

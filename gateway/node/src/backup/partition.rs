@@ -49,12 +49,14 @@ pub(super) struct Point {
 }
 
 impl Point {
-    pub async fn now(node: &Node, replica: &ReplicaHandle) -> Self {
+    pub async fn now(node: &Node, connector: Option<&Connector>, replica: &ReplicaHandle) -> Self {
+        let has_copies = connector.is_some_and(|connector| !connector.tally().of(replica.ledger).is_empty());
         let (reader, org) = (&replica.reader, node.org());
         let is_ours = replica.ledger == LedgerId::SYSTEM || reader.membership().is_only_of(org);
         let has_chain = || {
             is_ours
                 || reader.involved().senders.contains(org)
+                || has_copies
                 || !matches!(node.global().last_received(replica.ledger, org), Ok(None))
         };
         let (height, tree_size) = (reader.executed_height(), reader.tree_size());

@@ -265,7 +265,8 @@ impl Run {
         replicas.retain(|replica| is_kept(replica.ledger));
         hurrying::before_reading(&node, None, Awaited::Countersignature).await;
         self.await_signatures(&replicas).await;
-        let points = join_all(replicas.iter().map(|replica| Point::now(&node, replica))).await;
+        let points =
+            join_all(replicas.iter().map(|replica| Point::now(&node, self.of.connector.as_deref(), replica))).await;
         let state = self.state(organisation).await?;
 
         // As everywhere, only evidence removes anything: a replica may be absent because it has not started yet.
@@ -369,7 +370,7 @@ impl Run {
                 sleep(SETTLING_PAUSE).await;
             }
             if point.is_ours {
-                point = Point::now(node, replica).await;
+                point = Point::now(node, connector.as_deref(), replica).await;
             }
         }
     }

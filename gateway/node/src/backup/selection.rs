@@ -168,7 +168,8 @@ impl Selection<'_> {
             page.first_unsettled = Some(page.first_unsettled.map_or(entry.base_offset, |it| it.min(entry.base_offset)));
         };
         entries.iter().filter(|entry| wants.want(entry) == Want::Unsigned).take(1).for_each(|entry| unsettled(entry));
-        entries.retain(|entry| wants.want(entry) > Want::Unsigned);
+        // What is stored goes into the backup even without our signature, which may still be owed.
+        entries.retain(|entry| wants.want(entry) > Want::No);
 
         let holdings = self.connector.holdings(&entries).await?;
         let mut wanted = Vec::new();

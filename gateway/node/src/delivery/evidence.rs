@@ -1,7 +1,7 @@
 //! The connector's evidence on the node's ledgers.
 
 use super::denials::{self, Denial};
-use super::{Deleted, awaiting, retrieves};
+use super::{Deleted, awaiting, owed, retrieves};
 use crate::backup::RestoreCatchUp;
 use crate::budgets;
 use crate::ledgers::{submit_when_ready, when_ready};
@@ -66,6 +66,14 @@ impl NodeLedgers for EvidenceLedgers {
         })
     }
 
+    fn submit_receipts(&self, ledger: LedgerId, entries: Vec<LedgerEntry>) -> Pending<'_, bool> {
+        Box::pin(owed::submit(&self.0, ledger, entries))
+    }
+
+    fn sync_blocks(&self) -> Pending<'_, ()> {
+        Box::pin(self.0.sync_journal())
+    }
+
     fn defer(&self, ledger: LedgerId, offset: Offset) -> Option<Pending<'static, Box<dyn Send>>> {
         let deferral = self.0.replica(ledger)?.upkeep.defer(offset)?;
         Some(Box::pin(async { Box::new(deferral.due().await) as _ }))
@@ -93,7 +101,7 @@ impl NodeLedgers for EvidenceLedgers {
             return Some(better);
         }
         // A newer batch would come from the slow holder anyway, by a longer way.
-        let sent_ms = self.0.replica(ledger)?.reader.entry_at(offset).ok()??.time_ms;
+        let sent_ms = or_log(ledger, self.0.replica(ledger)?.reader.entry_at(offset))?.time_ms;
         (load.is_away(holder) || self.0.clock().now_ms() >= sent_ms + COPIED_AFTER_MS).then_some(better)
     }
 
@@ -145,7 +153,7 @@ impl NodeLedgers for EvidenceLedgers {
     fn sent_under_first_rules(&self, ledger: LedgerId, offset: Offset) -> Option<Commitment> {
         let reader = self.0.replica(ledger)?.reader.clone();
         reader.config().filter(|config| config.rules == Rules::FIRST)?;
-        let entry = reader.entry_at(offset).ok()??;
+        let entry = or_log(ledger, reader.entry_at(offset))?;
         let sent = entry.former().first().map_or(entry.send.commitment, |version| version.commitment);
         (reader.terms().rules_at(entry.height, Rules::FIRST) == Rules::FIRST).then_some(sent)
     }
@@ -202,6 +210,14 @@ impl NodeLedgers for EvidenceLedgers {
     }
 }
 
+/// For lookups whose failure only makes a payload come by a slower way, or be pulled once more.
+fn or_log<T>(ledger: LedgerId, read: Result<Option<T>, ReadError>) -> Option<T> {
+    read.unwrap_or_else(|error| {
+        tracing::error!(%ledger, %error, "the ledger cannot be read");
+        None
+    })
+}
+
 /// A `Receive` that cannot be checked, because the ledger is cut there, counts as true.
 fn truly_received(
     reader: &Reader,
@@ -221,7 +237,15 @@ fn fate_on(reader: &Reader, copy: BatchCopy) -> Fate {
         return if deleted.erasures.touch(copy.first, copy.last) { Fate::Erased } else { Fate::Deleted };
     }
     let may_differ = reader.is_rewritten() || reader.has_files() && reader.uploads().newest_drop() > 0;
-    let Some(Ok(Some(entry))) = may_differ.then(|| reader.entry_at(copy.first)) else { return Fate::Kept };
+    let entry = match may_differ.then(|| reader.entry_at(copy.first)).transpose() {
+        Ok(entry) => entry.flatten(),
+        Err(error) => {
+            tracing::error!(ledger = %copy.ledger, offset = copy.first, %error, "the ledger cannot be read");
+            // The copy may have erased records, so it is not stored. It is pulled again later.
+            return Fate::Rewritten;
+        }
+    };
+    let Some(entry) = entry else { return Fate::Kept };
     if entry.is_discarded() {
         let leaves_no_trace = matches!(entry.dropped, Some(DropReason::Erased | DropReason::Abandoned));
         return if leaves_no_trace { Fate::Erased } else { Fate::Deleted };

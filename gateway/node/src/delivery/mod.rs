@@ -3,9 +3,9 @@
 //! | module | does |
 //! |---|---|
 //! | [`permissions`] | decides who may pull |
-//! | [`evidence`], `retrieves` | put what was served and received on the ledgers |
+//! | [`evidence`], `retrieves`, `owed` | put what was served and received on the ledgers |
 //! | [`awaiting`] | decides which pulls are kept open for a consumer |
-//! | `unsigned` | finds what was stored just before a crash, and not signed for |
+//! | `unsigned` | finds what is stored without a note of its receipt |
 //! | [`unpulled`] | counts what would never arrive if a partner were removed |
 //! | `denials` | raises alerts about pulls that were not allowed |
 //! | [`claims`] | demands missing batches, and disputes false receipts |
@@ -15,6 +15,7 @@ pub mod claims;
 mod denials;
 pub mod dial_back;
 pub mod evidence;
+mod owed;
 pub mod permissions;
 mod retrieves;
 pub mod unpulled;

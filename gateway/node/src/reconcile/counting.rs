@@ -55,21 +55,25 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
 pub(super) async fn watch(all: Arc<Reconciler>) {
     let tally = all.connector.tally();
     let mut stopped = BTreeMap::new();
+    let mut unstored = HashMap::<OrgId, u64>::new();
     let mut alerted = HashMap::<OrgId, Instant>::new();
     // A raised budget may not show before. A node that is alone goes on without.
     let _ = all.node.organisation_barrier(LOADING_TIMEOUT).await;
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
         stopped.extend(tally.take_stopped());
-        if stopped.extract_if(.., |sender, _| tally.room(sender) > 0).count() > 0 {
-            all.hurry.send_replace(());
-        }
         alerted.retain(|_, at| at.elapsed() < ALERT_EVERY);
         for (sender, ledger) in &stopped {
-            alerted.entry(sender.clone()).or_insert_with(|| {
+            // Even if there is room again, a consumer may have got a batch that is not signed for.
+            let count = tally.unstored(sender);
+            let has_unstored = unstored.insert(sender.clone(), count).unwrap_or(0) < count;
+            if (has_unstored || tally.room(sender) == 0) && !alerted.contains_key(sender) {
                 all.node.findings().raise(all.finding(sender, *ledger));
-                Instant::now()
-            });
+                alerted.insert(sender.clone(), Instant::now());
+            }
+        }
+        if stopped.extract_if(.., |sender, _| tally.room(sender) > 0).count() > 0 {
+            all.hurry.send_replace(());
         }
         if let Err(error) = tally.save() {
             tracing::warn!(%error, "the counts of partners' payloads cannot be saved");

@@ -69,7 +69,18 @@ impl Work<'_> {
     /// Never returns.
     pub(super) async fn keep_filling(self) {
         let mut wake = self.partition.wake.subscribe();
+        let mut has_signed_for_stored = false;
         loop {
+            if !has_signed_for_stored {
+                match Box::pin(self.sign_for_stored()).await {
+                    Ok(is_done) => has_signed_for_stored = is_done,
+                    Err(error) => {
+                        tracing::error!(ledger = %self.ledger, %error, "cannot look for receipts that are owed now");
+                        sleep(RETRY_PAUSE).await;
+                        continue;
+                    }
+                }
+            }
             if let Some(replica) = Source::of(self.node, self.ledger).replica()
                 // Boxed, since most ledgers of a large network are not followed here.
                 && let Err(error) = Box::pin(self.fill(replica)).await
@@ -82,6 +93,25 @@ impl Work<'_> {
             // The sender is the partition's, which outlives this.
             let _ = wake.changed().await;
         }
+    }
+
+    /// Signs for what is stored here and will not be pulled ahead, which would sign for it too. False if that must be asked again when
+    /// our part in the topic has changed.
+    async fn sign_for_stored(self) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
+        if self.node.global().system().is_deleted(self.ledger.topic) {
+            return Ok(true);
+        }
+        let Some(replica) = self.node.replica(self.ledger) else {
+            // The ledger does not show that we have batches of it, so it has got no replica. A backup needs one too.
+            if !self.connector.tally().of(self.ledger).is_empty() {
+                self.node.keep_replica(self.ledger);
+            }
+            return Ok(false);
+        };
+        if participation::reads(self.node, &replica) && holds::pulls_ahead(self.node, &replica) {
+            return Ok(false);
+        }
+        unsigned::sign_for_stored(self.node, self.connector, &replica).await.map(|()| true)
     }
 
     /// Looks again for batches of ours that were here once, in ascending order.
@@ -102,9 +132,6 @@ impl Work<'_> {
             (replica.progress(), self.partition.wake.subscribe(), self.all.hurry.subscribe());
         let mut noted: Cursor = notes.read(self.ledger)?.unwrap_or_default();
         *self.partition.filling.lock() = Filling::from(&noted);
-        if participation::reads(self.node, replica) && !holds::pulls_ahead(self.node, replica) {
-            Box::pin(unsigned::sign_for_stored(self.node, self.connector, replica)).await;
-        }
         let (mut paces, mut running) = (HashMap::<OrgId, Pace>::new(), FuturesUnordered::new());
         let mut upkeep = replica.upkeep.progress();
         let (mut noted_at, mut erased_through) = (Instant::now(), 0);

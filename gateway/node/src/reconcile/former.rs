@@ -4,36 +4,16 @@
 
 use super::Reconciler;
 use super::source::Source;
-use crate::participation;
-use std::collections::BTreeSet;
+use crate::{erasure_news, participation};
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::{Node, Selection};
-use waybill_consensus::peers::Service;
-use waybill_ledger::global::{Deletions, DeletionsWanted};
 use waybill_ledger::state_machine::Visibility;
-use waybill_tasks::spawn_blocking;
-use waybill_types::{Codec, LedgerId, NodeId};
+use waybill_types::{LedgerId, NodeId};
 
 const ASK_EVERY: Duration = Duration::from_secs(5);
 /// Each question costs about 300 bytes. With more ledgers, they take turns.
 const LEDGERS_PER_ROUND: usize = 8;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Answers from our global ledger. Of a parties-only topic, an organisation hears only of batches that it has sent or got.
-pub(super) fn answer_others(node: &Node) {
-    let ours = node.clone();
-    node.services().register_blocking(Service::Deletions, move |from, request| {
-        let (global, mut wanted) = (ours.global(), DeletionsWanted::from_bytes(&request).ok()?);
-        let ledger = wanted.ledger;
-        global.system().topic(ledger.topic).filter(|topic| !topic.is_at_home())?;
-        let has_sent = || ours.replica(ledger).is_some_and(|it| it.reader.involved().senders.contains(&from.org));
-        if global.visibility(ledger) == Visibility::Parties && !has_sent() {
-            wanted.end = wanted.end.min(global.last_obtained(ledger, &from.org).ok()?? + 1);
-        }
-        Some(global.prove_deletions(&wanted).ok()?.to_bytes())
-    });
-}
 
 pub(super) async fn follow(all: Arc<Reconciler>) {
     let (node, global, mut asked) = (&all.node, all.node.global(), 0);
@@ -58,19 +38,9 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
             else {
                 continue;
             };
-            let Ok(answer) = node.call(other, Service::Deletions, wanted.to_bytes(), ANSWER_TIMEOUT).await else {
-                continue;
-            };
-            let global = global.clone();
-            let hear = move || {
-                let heard = global.hear(ledger, &Deletions::from_bytes(&answer).ok()?, &before);
-                let heard = heard.inspect_err(
-                    |error| tracing::info!(%ledger, peer = %other, %error, "an answer about erasures is not proved"),
-                );
-                heard.ok().filter(|heard| *heard != *before).map(Arc::new)
-            };
-            if let Ok(Some(heard)) = spawn_blocking("former-ledgers", hear).await {
-                *partition.heard.lock() = heard;
+            let heard = erasure_news::ask(node, other, &wanted, before.clone()).await;
+            if let Some(heard) = heard.filter(|heard| *heard != *before) {
+                *partition.heard.lock() = Arc::new(heard);
                 partition.wake.send_replace(());
             }
         }
@@ -79,8 +49,7 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
 
 /// Another node each time, so that none can keep an erasure from us.
 fn informant(node: &Node, ledger: LedgerId, turn: usize) -> Option<NodeId> {
-    let (system, mut nodes): (_, BTreeSet<NodeId>) = (node.global().system(), node.sources(ledger));
-    nodes.extend(system.roster().nodes_of(&system.topic(ledger.topic)?.owner).iter().map(|it| it.id));
-    nodes.retain(|other| *other != node.id() && node.responds(*other));
+    let mut nodes = erasure_news::informants(node, ledger);
+    nodes.retain(|other| node.responds(*other));
     nodes.iter().nth(turn % nodes.len().max(1)).copied()
 }

@@ -50,7 +50,7 @@ pub use status::{Copying, Refusing, Shortfall, Status, mark_if_new};
 use crate::deletion::cleaner::{self, CleanError, Outdated};
 use crate::received::Origin;
 use crate::retry::Retry;
-use crate::unarchived;
+use crate::{erasure_news, unarchived};
 use lane::Lane;
 use parking_lot::Mutex;
 use source::Source;
@@ -210,7 +210,7 @@ impl Reconciler {
     /// Starts the tasks that concern all partitions, and answers for a node without one. Either may have proposed batches.
     pub fn start(reconciler: Option<&Arc<Self>>, node: &Node, tasks: &Tasks) {
         orphans::answer_siblings(node, reconciler, tasks);
-        former::answer_others(node);
+        erasure_news::answer_others(node);
         let Some(this) = reconciler else { return };
         erasures::answer_siblings(this);
         only_copies::answer_others(this);

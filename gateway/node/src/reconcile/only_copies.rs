@@ -7,7 +7,7 @@ use super::fill::page;
 use super::lane::{Attempt, Kind, Lane, Open};
 use super::{Partition, Reconciler, Source, StepError};
 use crate::received::Want;
-use crate::siblings;
+use crate::{siblings, whereabouts};
 use futures_util::future::join_all;
 use std::ops::Range;
 use std::sync::Arc;
@@ -97,9 +97,10 @@ pub(super) fn answer_others(reconciler: &Arc<Reconciler>) {
         let ours = ours.clone();
         async move {
             let (ledger, offsets) = <(LedgerId, Vec<Offset>)>::from_bytes(&request).ok()?;
-            let reader = ours.node.replica(ledger)?.reader.clone();
-            let entries: Vec<_> = offsets.into_iter().map_while(|offset| reader.entry_at(offset).ok()?).collect();
-            Some(ours.has_each(&entries).await.ok()?.to_bytes())
+            let stored = whereabouts::stored_here(&ours.node, &ours.connector, ledger, &offsets).await;
+            let log =
+                |error: &_| tracing::warn!(%ledger, %error, "cannot tell another of our nodes which batches are here");
+            Some(stored.inspect_err(log).ok()?.to_bytes())
         }
     });
 }

@@ -107,13 +107,16 @@ impl Work<'_> {
         if !self.all.knows_sinks.load(Ordering::Acquire) {
             return 0;
         }
+        let global = self.node.global();
         match unarchived::content_mark(self.node, self.ledger) {
             None => Offset::MAX,
-            // No further blocks come, so an archive would never learn of the deletions that we have only heard of.
+            // No further blocks come, so an archive would never learn of the deletions that we have only heard of. It has taken
+            // all that we know of.
             Some(mark)
                 if source.replica().is_none()
                     && !source.is_deleted
-                    && mark.height >= self.node.global().whole_height(self.ledger) =>
+                    && mark.height >= global.whole_height(self.ledger)
+                    && mark.deleted_before >= global.out_of_reach_before(self.ledger, self.node.org()) =>
             {
                 Offset::MAX
             }

@@ -45,8 +45,8 @@ impl Tree for FileTree {
         Ok(self.rows.lock().get(key).cloned())
     }
 
-    fn rows(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
-        self.rows.lock().clone().into_iter().collect()
+    fn rows(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        Ok(self.rows.lock().clone().into_iter().collect())
     }
 
     fn set(&self, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
@@ -60,7 +60,7 @@ impl Tree for FileTree {
 
     fn flush(&self) -> io::Result<()> {
         if self.is_changed.load(Ordering::Relaxed) {
-            files::replace(&self.path, &serde_json::to_vec(&self.rows())?, Readers::Owner)?;
+            files::replace(&self.path, &serde_json::to_vec(&self.rows()?)?, Readers::Owner)?;
             self.is_changed.store(false, Ordering::Relaxed);
         }
         Ok(())

@@ -23,6 +23,7 @@ mod members;
 mod misbehaving;
 mod old_copies;
 mod ordering;
+mod owed_receipts;
 mod own_evidence;
 mod payloads;
 mod power;

@@ -263,14 +263,14 @@ fn a_separate_connector_keeps_batches_for_its_gateways_archive_until_that_is_rem
     });
 }
 
-fn configure(sim: &mut Sim, name: &str) {
+pub fn configure(sim: &mut Sim, name: &str) {
     sim.configure(name, "receipt.archive.path", &format!("../{name}.share/receipts"));
     sim.configure(name, "receipt.archive.content", "true");
     sim.configure(name, "receipt.archive.interval.ms", "1000");
 }
 
 /// What the verifier says of each receipt in a node's archive.
-fn archived(sim: &mut Sim, name: &str) -> Vec<String> {
+pub fn archived(sim: &mut Sim, name: &str) -> Vec<String> {
     let mut files = sim.files(&format!("{name}.share"), "receipts");
     files.retain(|file| file.extension() == Some("receipt".as_ref()) && !file.to_string_lossy().contains("/.waybill-"));
     let genesis = format!("{name}.share/receipts/genesis.json");
@@ -279,7 +279,7 @@ fn archived(sim: &mut Sim, name: &str) -> Vec<String> {
 
 /// Waits until one receipt says all of this.
 #[track_caller]
-fn archives(sim: &mut Sim, name: &str, parts: &[&str]) {
+pub fn archives(sim: &mut Sim, name: &str, parts: &[&str]) {
     sim.eventually(&format!("{name}'s archive has {parts:?}"), |sim| {
         let all = archived(sim, name);
         holds(all.iter().any(|said| parts.iter().all(|part| said.contains(part))), all)

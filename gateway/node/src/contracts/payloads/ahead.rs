@@ -75,7 +75,11 @@ impl Follower {
 
     fn start(&self) -> Offset {
         let reader = &self.replica.reader;
-        (0..RECHECKED_BATCHES).fold(first_unacknowledged(&self.node, &self.replica), |offset, _| {
+        let unacknowledged = first_unacknowledged(&self.node, &self.replica).unwrap_or_else(|error| {
+            tracing::error!(ledger = %self.replica.ledger, %error, "the ledger cannot be read, so all of it is checked again");
+            reader.log_start_offset()
+        });
+        (0..RECHECKED_BATCHES).fold(unacknowledged, |offset, _| {
             let before = reader.entry_at((offset - 1).max(reader.log_start_offset()));
             before.ok().flatten().map_or(offset, |entry| entry.base_offset)
         })

@@ -8,16 +8,13 @@ use super::batches::{ENTRIES_AT_ONCE, TIMEOUT};
 use super::check::{Check, Verdict};
 use super::{CleanError, Log};
 use crate::holds;
-use crate::ledgers::is_executed;
 use crate::payloads::{at_once, canonical};
 use crate::retry::Retry;
-use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use waybill_connector::evidence::receive_digest;
 use waybill_connector::store::Disposal;
 use waybill_connector::{DeliverError, Holding, Lack, Removal};
 use waybill_ledger::findings::{self, Finding, Subject};
@@ -26,9 +23,7 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::receipt::Level;
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::spawn_blocking;
-use waybill_types::entry::ReceiveAgain;
-use waybill_types::receive::BatchesRoot;
-use waybill_types::{LedgerEntry, NodeId, Offset, Rules, Salt, codec_struct};
+use waybill_types::{NodeId, Offset, Rules, Salt, codec_struct};
 
 /// The longest pause before postponed batches are tried again.
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -223,7 +218,8 @@ impl Replacing<'_> {
         let Log { node, replica, .. } = self.log;
         let Some(archived) = self.archived.as_mut().filter(|_| entry.sender != *node.org()) else { return Ok(false) };
         let signed = node.global().stated(entry.ledger, Level::Received, node.org(), entry.last_offset())?;
-        if signed.is_some_and(|signed| signed.leaf_index >= archived.tree_size) {
+        // The archive takes a batch when it reads our signature, which may still be owed.
+        if signed.is_none_or(|signed| signed.leaf_index >= archived.tree_size) {
             archived.next_offset = archived.next_offset.min(entry.base_offset);
         }
         Ok(entry.base_offset >= archived.next_offset && replica.reader.erasures().newest_in(entry) == 0)
@@ -294,32 +290,20 @@ impl Replacing<'_> {
                 }
             }
         }
-        self.sign_again(&accepted).await;
-        self.accept(accepted).await
+        self.accept(accepted).await?;
+        self.salts.clear();
+        Ok(())
     }
 
-    /// Signs for those of these checked batches that were rewritten after an erasure, since what we signed before can no longer be
-    /// shown. That comes before their earlier copies go, so that a crash repeats it. An erasure does not wait for a ledger that is down.
-    async fn sign_again(&mut self, checked: &[Arc<BatchEntry>]) {
-        let Log { node, replica, .. } = self.log;
-        let salts = std::mem::take(&mut self.salts);
-        if !replica.reader.rules().is_some_and(Rules::receivers_sign_for_content) {
-            return;
+    /// Signs for the checked rewrites among these stored ones, since what we signed before can no longer be shown. That comes before
+    /// their earlier copies go, so that a crash repeats it. It does not wait for the ledger, and so neither does an erasure.
+    async fn sign_again(&mut self, stored: &[Arc<BatchEntry>]) -> Result<(), CleanError> {
+        let with_salt = |entry: &Arc<BatchEntry>| Some((entry.clone(), self.salts.remove(&entry.base_offset)?));
+        let checked: Vec<_> = stored.iter().filter_map(with_salt).collect();
+        if self.log.replica.reader.rules().is_some_and(Rules::receivers_sign_for_content) {
+            self.log.connector.sign_for_rewrites(checked).await?;
         }
-        let erasures = replica.reader.erasures();
-        let again = |entry: &Arc<BatchEntry>| {
-            let revision = entry.former().len();
-            let batches = BatchesRoot::new(revision as u32, [&entry.received(revision)?]);
-            let salts = receive_digest(node.org(), [salts.get(&entry.base_offset)?]);
-            Some(LedgerEntry::ReceiveAgain(ReceiveAgain {
-                first: entry.base_offset,
-                last: entry.last_offset(),
-                salts,
-                batches,
-            }))
-        };
-        let entries = checked.iter().filter(|entry| erasures.newest_in(entry) > 0).filter_map(again);
-        join_all(entries.map(|entry| is_executed(replica, "a repeated receipt", entry))).await;
+        Ok(())
     }
 
     /// Removes our earlier copies of these batches, each once its new payload is durable here.
@@ -337,6 +321,7 @@ impl Replacing<'_> {
                 self.postponed.push(entry.base_offset);
             }
         }
+        self.sign_again(&stored).await?;
         self.remove_former(stored).await
     }
 

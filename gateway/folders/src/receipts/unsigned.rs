@@ -1,0 +1,56 @@
+//! Finds the partners' batches that our nodes have stored without a signature on the ledger, before they go out of reach.
+//!
+//! A consumer may have got them. Their signature may still be owed when retention passes, can no longer be recorded once the topic is
+//! deleted, and may be in a block that we do not get after a revocation.
+
+use super::Archive;
+use super::writing::{PATIENCE, Setback};
+use std::ops::Range;
+use std::time::Duration;
+use waybill_ledger::archiving::{self, Due};
+use waybill_ledger::organisation::sinks::Mark;
+use waybill_ledger::state_machine::may_read;
+use waybill_node::whereabouts::Whereabouts;
+use waybill_tasks::blocking;
+use waybill_types::{LedgerId, Offset};
+
+/// The offsets that have gone out of reach between two marks. Empty if we could never read the ledger.
+pub(super) fn offsets(archive: &Archive, ledger: LedgerId, before: Mark, now: Mark) -> Range<Offset> {
+    let ledgers = &archive.broker.ledgers;
+    let could_read = ledgers.consensus.replica(ledger).is_none_or(|replica| {
+        replica.reader.config().is_some_and(|config| may_read(&config, &ledgers.org))
+            || replica.reader.involved().former_readers.contains_key(&ledgers.org)
+    });
+    // A deleted topic's last blocks can come after the mark that shows its deletion.
+    let end_of = |mark: Mark| mark.deleted_before.min(mark.next_offset);
+    if could_read { end_of(before)..end_of(now) } else { 0..0 }
+}
+
+/// Takes the first offsets out of a range, and returns those of their batches that are stored and unsigned. `waited` is how long the
+/// ledger has been unable to go on.
+pub(super) async fn take(
+    archive: &Archive,
+    ledger: LedgerId,
+    offsets: &mut Range<Offset>,
+    waited: Duration,
+) -> Result<Vec<Due>, Setback> {
+    let ledgers = &archive.broker.ledgers;
+    let global = ledgers.consensus.global().clone();
+    let (org, searched) = (ledgers.org.clone(), offsets.clone());
+    let found = blocking(move || archiving::unsigned(&global, (ledger, &org), searched)).await;
+    let (unsigned, next) = found.map_err(Setback::unavailable)?;
+    let firsts = Vec::from_iter(unsigned.iter().map(|due| due.batch.base_offset));
+    let mut stored = Vec::new();
+    for (due, found) in unsigned.into_iter().zip(archive.whereabouts(ledger, &firsts).await?) {
+        match found {
+            Whereabouts::Here | Whereabouts::At(_) => stored.push(due),
+            Whereabouts::PerhapsAt(node) if waited < PATIENCE => {
+                let offset = due.batch.base_offset;
+                return Err(Setback::Waiting(format!("offset {offset} may be at node {node}, which does not answer")));
+            }
+            Whereabouts::PerhapsAt(_) | Whereabouts::Nowhere => {}
+        }
+    }
+    offsets.start = next;
+    Ok(stored)
+}

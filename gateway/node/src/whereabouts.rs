@@ -1,0 +1,93 @@
+//! Finds out which of the organisation's nodes have batches in their stores, whatever the ledgers say of signatures.
+
+use crate::{own_batches, siblings};
+use std::sync::Arc;
+use std::time::Duration;
+use waybill_connector::store::StoreError;
+use waybill_connector::{Connector, Holding};
+use waybill_consensus::node::Node;
+use waybill_consensus::peers::Service;
+use waybill_ledger::evidence::SourceError;
+use waybill_types::{Codec, LedgerId, NodeId, Offset};
+
+const SIBLING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where a batch is stored, with its key if it is sealed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Whereabouts {
+    /// This node has it.
+    Here,
+    /// Another of our nodes has it.
+    At(NodeId),
+    /// Only this node of ours may have it, and does not say.
+    PerhapsAt(NodeId),
+    /// None of our nodes has it.
+    Nowhere,
+}
+
+/// Why this node cannot say what it has.
+#[derive(Debug, thiserror::Error)]
+pub enum LookupError {
+    /// Its ledger cannot be read.
+    #[error(transparent)]
+    Ledger(#[from] SourceError),
+    /// Its store cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// For each of the batches that begin at these offsets. `connector` is this node's, if it has one in its process.
+pub async fn find(
+    node: &Node,
+    connector: Option<&Connector>,
+    ledger: LedgerId,
+    offsets: &[Offset],
+) -> Result<Vec<Whereabouts>, LookupError> {
+    let mut found = vec![Whereabouts::Nowhere; offsets.len()];
+    if let Some(connector) = connector {
+        let here = found.iter_mut().zip(stored_here(node, connector, ledger, offsets).await?);
+        here.filter(|(_, is_here)| *is_here).for_each(|(found, _)| *found = Whereabouts::Here);
+    }
+    for sibling in siblings::upgraded_connectors(node) {
+        let is_open = |found: Whereabouts| matches!(found, Whereabouts::Nowhere | Whereabouts::PerhapsAt(_));
+        let open: Vec<_> = (0..offsets.len()).filter(|place| is_open(found[*place])).collect();
+        if open.is_empty() {
+            break;
+        }
+        let answer = ask(node, sibling, ledger, open.iter().map(|place| offsets[*place]).collect()).await;
+        for (asked, place) in open.into_iter().enumerate() {
+            match answer.as_ref().map(|answer| answer.get(asked)) {
+                Some(Some(true)) => found[place] = Whereabouts::At(sibling),
+                Some(_) => {}
+                None => found[place] = Whereabouts::PerhapsAt(sibling),
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// `None` if the node is down, or cannot read its store.
+async fn ask(node: &Node, sibling: NodeId, ledger: LedgerId, offsets: Vec<Offset>) -> Option<Vec<bool>> {
+    if !node.responds(sibling) {
+        return None;
+    }
+    let request = (ledger, offsets).to_bytes();
+    let answer = node.call(sibling, Service::Holdings, request, SIBLING_TIMEOUT).await;
+    Vec::from_bytes(&answer.ok()?).ok()
+}
+
+/// Whether each of the batches that begin at these offsets can be read at this node. What a consumer has just got counts too.
+pub(crate) async fn stored_here(
+    node: &Node,
+    connector: &Connector,
+    ledger: LedgerId,
+    offsets: &[Offset],
+) -> Result<Vec<bool>, LookupError> {
+    connector.await_writes().await;
+    let entries = offsets.iter().map(|offset| own_batches::entry_at(node, ledger, *offset));
+    let entries = entries.collect::<Result<Vec<_>, _>>()?;
+    let known: Vec<Arc<_>> = entries.iter().flatten().cloned().collect();
+    let mut holdings = connector.holdings(&known).await?.into_iter();
+    let is_stored = |entry: &Option<_>| entry.is_some() && holdings.next().as_ref().is_some_and(Holding::is_readable);
+    Ok(entries.iter().map(is_stored).collect())
+}
