@@ -76,35 +76,44 @@ impl Node {
     /// Submits a `Receive` or a `ReceiveAgain` to a ledger that this node no longer follows. Calls for one ledger must not overlap.
     pub fn submit_late_receipt(&self, ledger: LedgerId, entry: LedgerEntry) -> BoxFuture<'_, LateReceipt> {
         Box::pin(async move {
-            let members = self.global().membership_of(ledger);
-            let is_replica = |node: &NodeId| members.as_ref().is_some_and(|it| it.index_of(*node).is_some());
+            let Some(members) = self.global().membership_of(ledger) else { return LateReceipt::Pending };
+            // Where several organisations sequence, one of them must not be able to make us drop the signature.
+            let is_of_one_organisation = members.members.iter().all(|member| member.org == members.members[0].org);
+            let needed = if is_of_one_organisation { 1 } else { members.size() - members.quorum() + 1 };
             let mut candidates = Vec::from_iter(self.sources(ledger).into_iter().filter(|node| self.responds(*node)));
-            candidates.sort_by_key(|node| !is_replica(node));
+            candidates.sort_by_key(|node| members.index_of(*node).is_none());
+            let mut verdicts = Vec::new();
             for candidate in candidates {
-                let Some(envelope) = self.late_envelope(ledger, entry.clone()) else { break };
-                let request = (ledger, envelope).to_bytes();
-                let answer = self.call(candidate, Service::LateReceipt, request, CERTIFIED_WITHIN + 2 * HOP_TIMEOUT);
-                let used = &self.0.late_receipts.used;
-                match answer.await.ok().and_then(|answer| Answer::from_bytes(&answer).ok()) {
-                    Some(Answer::Recorded(height)) => {
-                        used.lock().remove(&ledger);
-                        if let Some(replica) = self.replica(ledger) {
-                            stranded::fetch(&replica, candidate, height).await;
-                        }
-                        return LateReceipt::Recorded;
-                    }
-                    Some(Answer::Refused) => {
-                        used.lock().remove(&ledger);
-                        return LateReceipt::Refused;
-                    }
-                    Some(Answer::Pending(incarnation)) => {
-                        used.lock().entry(ledger).and_modify(|used| *used = incarnation.max(*used));
-                    }
-                    None => {}
+                let verdict = self.offer_late_receipt(candidate, ledger, entry.clone()).await;
+                verdicts.push(verdict);
+                if verdict != LateReceipt::Pending && verdicts.iter().filter(|it| **it == verdict).count() >= needed {
+                    self.0.late_receipts.used.lock().remove(&ledger);
+                    return verdict;
                 }
             }
             LateReceipt::Pending
         })
+    }
+
+    /// Asks one node, and fetches the blocks that show the signature if that offers them.
+    async fn offer_late_receipt(&self, to: NodeId, ledger: LedgerId, entry: LedgerEntry) -> LateReceipt {
+        let Some(envelope) = self.late_envelope(ledger, entry) else { return LateReceipt::Pending };
+        let request = (ledger, envelope).to_bytes();
+        let answer = self.call(to, Service::LateReceipt, request, CERTIFIED_WITHIN + 2 * HOP_TIMEOUT).await;
+        match answer.ok().and_then(|answer| Answer::from_bytes(&answer).ok()) {
+            Some(Answer::Recorded(height)) => {
+                if let Some(replica) = self.replica(ledger) {
+                    stranded::fetch(&replica, to, height).await;
+                }
+                LateReceipt::Recorded
+            }
+            Some(Answer::Refused) => LateReceipt::Refused,
+            Some(Answer::Pending(incarnation)) => {
+                self.0.late_receipts.used.lock().entry(ledger).and_modify(|used| *used = incarnation.max(*used));
+                LateReceipt::Pending
+            }
+            None => LateReceipt::Pending,
+        }
     }
 
     /// An envelope of a new incarnation, which needs no number from the ledger. `None` if the topic or this node is gone.

@@ -2,6 +2,7 @@
 //! storing the payload and noting its receipt, or the node was restored from a backup.
 
 use super::Deleted;
+use crate::participation;
 use crate::payloads::at_once;
 use std::error::Error;
 use waybill_connector::Connector;
@@ -26,6 +27,7 @@ pub(crate) async fn sign_for_stored(
     }
     let reader = &replica.reader;
     let deleted = Deleted::of(reader);
+    let reads = participation::reads(node, replica);
     let recent = first_unacknowledged(node, replica)?;
     let behind = node.global().last_received(replica.ledger, node.org())?.map_or(0, |last| last + 1);
     for offsets in [behind..recent, recent..reader.high_watermark()].into_iter().filter(|offsets| !offsets.is_empty()) {
@@ -34,7 +36,8 @@ pub(crate) async fn sign_for_stored(
             it.base_offset < offsets.end && it.sender != *node.org() && !deleted.has(it.base_offset, it.last_offset())
         });
         let mut holdings = connector.holdings(&entries).await?.into_iter();
-        entries.retain(|_| holdings.next().is_some_and(|holding| holding.has_current));
+        // A former reader would ask in vain for a missing key.
+        entries.retain(|_| holdings.next().is_some_and(|holding| holding.has_current && (holding.has_key || reads)));
         let mut left = &entries[..];
         while let Some(page) = left.split_off(..at_once(left)).filter(|page| !page.is_empty()) {
             connector.sign_for_stored(page).await?;

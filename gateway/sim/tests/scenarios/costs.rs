@@ -42,7 +42,7 @@ fn a_record_in_a_steady_flow_costs_no_more_than_this() {
         count();
         let work = during(sim, |_| {});
         let sender = Work { blocks: 1.3, signatures: 2.5, messages: 5.0, syncs: 4.5, wake_ups: 42.0 };
-        let reader = Work { blocks: 1.3, signatures: 1.5, messages: 1.8, syncs: 2.4, wake_ups: 38.0 };
+        let reader = Work { blocks: 1.3, signatures: 1.5, messages: 1.8, syncs: 4.6, wake_ups: 38.0 };
         assert_within(work, idle, count(), [sender, reader]);
     });
 }

@@ -1,7 +1,7 @@
 //! A record that a consumer got has its receipt and reaches the archive, whatever the owner does while the reader is away. And nothing
 //! is signed for without a copy.
 
-use crate::common::{COMPACTED_AT_ONCE, LAZY, SEALED, assert_has, assert_lacks, forgets, holds, trade};
+use crate::common::{BY_NETWORK, COMPACTED_AT_ONCE, LAZY, SEALED, assert_has, assert_lacks, forgets, holds, trade};
 use crate::deferring::defer_a_delivery;
 use crate::own_evidence::{file_receipt, send_file};
 use crate::receipt_archive::{archived, archives, configure};
@@ -127,6 +127,21 @@ fn a_member_signs_through_the_core_after_another_member_has_revoked_it() {
         sim.start(&["globex"]);
         for name in ["initech", "globex"] {
             sim.has_signed(name, "initech.orders", 0, "received globex");
+        }
+    });
+}
+
+#[test]
+fn a_former_reader_signs_on_a_topic_that_four_other_organisations_sequence() {
+    scenario(|sim| {
+        sim.core(&["acme", "initech", "notary", "observer"]);
+        sim.join("globex", Joining::BehindFirewall);
+        read_and_lose_power(sim, "acme", &[LAZY, BY_NETWORK]);
+        sim.revoke("acme", "globex", "orders");
+        sim.kill("notary");
+        sim.start(&["globex"]);
+        for name in ["acme", "globex"] {
+            sim.has_signed(name, "acme.orders", 0, "received globex");
         }
     });
 }
