@@ -1,4 +1,4 @@
-# A tag such as v0.4.0 gives a draft release with the Debian package, the archive, the image and the Helm chart.
+# A tag such as v0.5.0 gives a draft release with the Debian package, the archive, the image and the Helm chart.
 name: Release
 
 on:

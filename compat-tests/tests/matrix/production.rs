@@ -37,8 +37,8 @@ fn three_commands_give_a_secured_service_that_others_join_and_a_tutorials_node_m
 
     let commands = GUIDE.split_once("```sh\n").and_then(|(_, rest)| rest.split_once("```")).expect("commands").0;
     assert!(commands.lines().count() <= 4, "{commands}");
-    let commands =
-        commands.replace("./waybill_0.4.0-1_amd64.deb", "-y /root/waybill.deb").replace("kafka.acme.example", HOSTS[0]);
+    let package_file = concat!("./waybill_", env!("CARGO_PKG_VERSION"), "-1_amd64.deb");
+    let commands = commands.replace(package_file, "-y /root/waybill.deb").replace("kafka.acme.example", HOSTS[0]);
     let printed = machine.run(&commands.replace("waybill.acme.example", HOSTS[0]));
     let is_property =
         |line: &&str| line.split_once('=').is_some_and(|(key, _)| key.contains('.') && !key.contains(' '));
