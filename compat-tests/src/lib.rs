@@ -23,6 +23,7 @@
 //! - [`command`] runs any command to completion; [`wait`] waits for conditions; [`turn`] limits the busy stories.
 //! - [`kcat`] runs kcat; [`librdkafka`] has shared helpers for librdkafka's Rust client.
 //! - [`transactions`] begins and ends Kafka's transactions, and asks for their state.
+//! - [`share_groups`] has a member of a share group.
 //! - [`contracts`] builds the example contracts.
 //! - [`conda`] installs programs from conda-forge.
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
@@ -69,6 +70,7 @@ pub mod release;
 pub mod s3;
 pub mod schemas;
 pub mod share;
+pub mod share_groups;
 pub mod suite;
 pub mod switchboard;
 pub mod transactions;

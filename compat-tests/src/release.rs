@@ -23,6 +23,8 @@ pub const FIRST: Release = Release { rules: "0.1", commit: "dc735be" };
 pub const SECOND: Release = Release { rules: "0.2", commit: "60d15d8" };
 /// Release 0.3.0.
 pub const THIRD: Release = Release { rules: "0.3", commit: "fb9d5ae" };
+/// Release 0.4.0.
+pub const FOURTH: Release = Release { rules: "0.4", commit: "6fb5da9" };
 
 /// The newest rules of the program under test.
 pub const NEWEST_RULES: &str = "0.5";

@@ -50,13 +50,13 @@ fn a_root_of_debian_is_made() {
 #[test]
 #[ignore = "needs git and the repository's history"]
 fn the_last_release_is_built() {
-    release::THIRD.binary();
+    release::FOURTH.binary();
 }
 
 #[test]
 #[ignore = "needs git and the repository's history"]
 fn older_releases_are_built() {
-    [release::FIRST, release::SECOND].into_iter().for_each(|release| _ = release.binary());
+    [release::FIRST, release::SECOND, release::THIRD].into_iter().for_each(|release| _ = release.binary());
 }
 
 #[test]

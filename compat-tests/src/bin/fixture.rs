@@ -1,7 +1,7 @@
-//! Creates a data directory that all later versions must be able to open: `just fixture format-3 joined`.
+//! Creates a data directory that all later versions must be able to open: `just fixture format-4 hub`.
 //!
-//! It runs the version that `WAYBILL_BIN` names, with real clients. [`joined`] makes a network by `init` and `join`.
-//! The other kind is one of `waybill dev`: two organisations send to each other in every
+//! It runs the version that `WAYBILL_BIN` names, with real clients. [`joined`] makes the kinds `joined` and `hub`
+//! by `init` and `join`. The kind `dev` is a network of `waybill dev`: two organisations send to each other in every
 //! codec, ledgers reject invalid entries, and the network is killed twice. [`later`] adds what came with format 2.
 
 use std::process::ExitCode;
@@ -30,8 +30,8 @@ const ENOUGH_FOR_A_CHECKPOINT: usize = 45;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [name, kind @ ("dev" | "joined")] = arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] else {
-        eprintln!("give the fixture's name, and its kind: dev or joined");
+    let [name, kind @ ("dev" | "joined" | "hub")] = arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] else {
+        eprintln!("give the fixture's name, and its kind: dev, joined or hub");
         return ExitCode::FAILURE;
     };
     let archive = fixture::archive(name);
@@ -39,13 +39,15 @@ fn main() -> ExitCode {
         eprintln!("{} is there already, and stays as it is", archive.display());
         return ExitCode::FAILURE;
     }
-    let version = if kind == "joined" {
-        joined::store::into_archive(&archive).version
-    } else {
-        let data = Data::new();
-        let known = store(&data);
-        known.pack(&data, &archive);
-        known.version
+    let version = match kind {
+        "joined" => joined::store::into_archive(&archive).version,
+        "hub" => joined::hub::into_archive(&archive).version,
+        _ => {
+            let data = Data::new();
+            let known = store(&data);
+            known.pack(&data, &archive);
+            known.version
+        }
     };
     println!("what {version} has stored is in {}", archive.display());
     ExitCode::SUCCESS

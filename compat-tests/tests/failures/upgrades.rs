@@ -82,6 +82,12 @@ fn one_organisation_after_the_other_upgrades_under_load_from_0_3() {
 
 #[test]
 #[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn one_organisation_after_the_other_upgrades_under_load_from_0_4() {
+    upgrade_under_load(release::FOURTH);
+}
+
+#[test]
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
 fn operators_go_ahead_without_a_node_that_is_away_from_0_1() {
     go_ahead_without_a_node(release::FIRST);
 }
@@ -96,6 +102,12 @@ fn operators_go_ahead_without_a_node_that_is_away_from_0_2() {
 #[ignore = "needs git and the repository's history; slow: builds earlier releases"]
 fn operators_go_ahead_without_a_node_that_is_away_from_0_3() {
     go_ahead_without_a_node(release::THIRD);
+}
+
+#[test]
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn operators_go_ahead_without_a_node_that_is_away_from_0_4() {
+    go_ahead_without_a_node(release::FOURTH);
 }
 
 #[test]

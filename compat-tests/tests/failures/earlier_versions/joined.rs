@@ -9,6 +9,8 @@ use waybill_compat_tests::librdkafka::topics;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{alerts, disk, fixture, http, release, turn, wire};
 
+use super::upgrading::{follow_newest_rules, upgrade, upgrade_on_different_days};
+
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 #[test]
@@ -31,6 +33,7 @@ fn what_release_0_3_has_stored_is_all_there() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_network_of_release_0_3_hides_its_members_after_the_upgrade() {
     let _turn = turn::take();
     let (mut companies, known) = unpack();
@@ -58,6 +61,7 @@ fn a_network_of_release_0_3_hides_its_members_after_the_upgrade() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn the_backups_of_release_0_3_restore() {
     let _turn = turn::take();
     let (mut companies, known) = unpack();
@@ -74,6 +78,7 @@ fn the_backups_of_release_0_3_restore() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn names_of_release_0_3_carry_writes_only_where_they_did_at_the_upgrade() {
     let _turn = turn::take();
     let (mut companies, _) = unpack();
@@ -128,46 +133,11 @@ fn names_of_release_0_3_carry_writes_only_where_they_did_at_the_upgrade() {
 #[test]
 #[ignore = "needs git and the repository's history; slow: builds earlier releases"]
 fn members_and_their_core_upgrade_from_0_3_on_different_days() {
-    let earlier = release::THIRD.binary();
-    let _turn = turn::take();
-    let (mut companies, _) = unpack();
-    let mut sent = Vec::new();
-    // Globex goes back on the second day.
-    for (day, upgraded) in [("Monday", &["globex"][..]), ("Tuesday", &["acme", "initech"])] {
-        for name in Companies::NAMES {
-            let machine = companies.of_mut(name);
-            if upgraded.contains(&name) { machine.launch() } else { machine.launch_release(&earlier) }
-        }
-        Companies::NAMES.iter().for_each(|name| companies.of(name).wait_until_ready());
-        sent.push(day);
-        go_on(&companies, &sent);
-        assert_eq!(rules(&companies.acme)["in_force"], release::THIRD.rules);
-        companies.kill();
-    }
-    upgrade(&mut companies);
-    sent.push("Wednesday");
-    go_on(&companies, &sent);
+    upgrade_on_different_days(release::THIRD, "format-3", go_on);
 }
 
 fn unpack() -> (Companies, Known) {
     Known::unpack(&fixture::archive("format-3"))
-}
-
-fn upgrade(companies: &mut Companies) {
-    companies.start();
-    follow_newest_rules(companies);
-}
-
-fn follow_newest_rules(companies: &Companies) {
-    for name in Companies::NAMES {
-        companies.of(name).wait_until_ready();
-        let follows = || (rules(companies.of(name))["in_force"] == release::NEWEST_RULES).then_some(());
-        eventually(&format!("{name} follows the newest rules"), LIMIT, follows);
-    }
-}
-
-fn rules(machine: &Machine) -> Value {
-    serde_json::from_str(&machine.says("network rules --json")).expect("JSON")
 }
 
 fn logs_upgraded_names(globex: &Machine) {

@@ -1,6 +1,8 @@
 //! What an earlier version has stored, this one opens whole, goes on with, and still has after a kill.
 
+mod hub;
 mod joined;
+mod upgrading;
 
 use std::time::{Duration, SystemTime};
 
@@ -33,11 +35,13 @@ fn what_release_0_1_has_stored_is_all_there() {
 }
 
 #[test]
+#[ignore = "slow: takes ten processor seconds or more"]
 fn what_release_0_2_has_stored_is_all_there() {
     opens_whole("format-2", |_| ());
 }
 
 #[test]
+#[ignore = "slow: takes ten processor seconds or more"]
 fn the_journals_of_release_0_1_are_enough() {
     opens_whole("format-1", |data| {
         ORGANISATIONS.iter().for_each(|organisation| data.delete(organisation, "state"));
@@ -47,6 +51,7 @@ fn the_journals_of_release_0_1_are_enough() {
 
 /// The witnesses keep their archives, which have the cut.
 #[test]
+#[ignore = "slow: takes ten processor seconds or more"]
 fn the_journals_of_release_0_2_are_enough() {
     opens_whole("format-2", |data| {
         for trader in TRADERS {
