@@ -34,6 +34,7 @@ fn delivered(network: &Network) {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_receipt_says_in_plain_words_who_sent_received_committed_and_witnessed() {
     let data = Data::new();
     let network = data.start();

@@ -310,6 +310,7 @@ fn what_was_sent_or_signed_for_is_found_without_a_grant_and_erased_after_a_remov
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn quarantines_holds_quotas_and_a_separate_connector_apply_to_a_search() {
     const STORAGE: &str = "acme-storage";
     let _turn = turn::take();

@@ -56,6 +56,7 @@ fn each_vector_gets_the_verdict_that_the_specification_lists() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn an_offset_a_range_and_a_topic_are_exported_across_epochs() {
     export_across_epochs(by_waybill);
 }

@@ -20,6 +20,7 @@ const NODES: [(&str, &str); 6] = [
 const MANY: usize = 40;
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn events_wait_for_a_webhook_outlive_a_node_and_announce_gaps() {
     let (organisations, receiver) = (Organisations::with_connectors(&NODES, &[STORE]), Receiver::start(200));
     let secret = format!("whsec_{}", "test".repeat(8));

@@ -89,6 +89,7 @@ fn what_was_acknowledged_to_a_client_that_died_too_is_there() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_group_reads_on_through_a_kill_and_nothing_committed_comes_again() {
     let _turn = turn::take();
     let data = Data::new();

@@ -91,6 +91,7 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
 }
 
 #[test]
+#[ignore = "slow: takes ten processor seconds or more"]
 fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {
     let _turn = turn::take();
     let organisations =

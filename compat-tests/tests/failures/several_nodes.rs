@@ -70,6 +70,7 @@ fn read_in_group(brokers: &str, goal: &AtomicUsize, read: &AtomicUsize) -> usize
 
 /// Two of the three gateways do not lead the organisation's ledger, and apply a change after its leader has.
 #[test]
+#[ignore = "slow: takes ten processor seconds or more"]
 fn a_gateway_enforces_acls_users_and_quotas_as_soon_as_it_has_acknowledged_them() {
     let organisations = Organisations::with_nodes(&NODES[..6]);
     let with_log_in = ACME_NODES.map(|name| {

@@ -54,6 +54,7 @@ impl Trade {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_name_stays_its_senders_and_an_erasure_reaches_every_version_at_every_partner() {
     let _turn = turn::take();
     let nodes = [&ORGANISATIONS.map(|name| (name, name))[..], &[(STORAGE, "acme")]].concat();

@@ -96,6 +96,7 @@ fn partitions_beyond_the_budget_run_only_once_a_client_uses_them() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn dropping_frees_all_nodes_and_erasures_reach_what_is_kept() {
     let _turn = turn::take();
     let acme = Machine::founder("acme");
@@ -136,6 +137,7 @@ fn dropping_frees_all_nodes_and_erasures_reach_what_is_kept() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_strangers_grant_shows_in_the_status_and_on_the_page_until_it_is_answered() {
     let _turn = turn::take();
     let hub = Machine::founder("hub");

@@ -14,6 +14,7 @@ fn prints(machine: &Machine, command: &str, text: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_member_stops_at_its_limits_keeps_its_private_topics_and_goes_on_when_the_core_raises_them() {
     let _turn = turn::take();
     let acme = Machine::founder("acme");

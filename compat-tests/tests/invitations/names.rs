@@ -12,6 +12,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{alerts, turn};
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_write_reaches_a_partner_only_where_its_sender_has_said_so() {
     let _turn = turn::take();
     let mut acme = Machine::founder("acme");

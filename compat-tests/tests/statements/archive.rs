@@ -92,6 +92,7 @@ fn a_clerk_finds_an_order_and_a_file_after_the_partner_has_deleted_them_and_remo
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_bucket_that_is_down_keeps_payloads_up_to_the_budget_and_then_gets_them() {
     let (_turn, organisations, s3) = (turn::take(), Organisations::with_nodes(&TWO), S3::start());
     let archive = s3.root().join(BUCKET).join("receipts");

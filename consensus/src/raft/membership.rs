@@ -209,6 +209,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: takes ten processor seconds or more"]
     fn every_step_of_a_leader_is_sound_to_those_who_know_the_generation_and_every_walk_ends_at_the_last() {
         let everyone: Nodes = (1..=6).collect();
         for seed in 1..2000 {

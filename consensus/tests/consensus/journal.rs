@@ -49,6 +49,7 @@ async fn votes(world: &mut World) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: takes ten processor seconds or more"]
 async fn a_node_votes_on_with_what_is_left_of_its_journal() {
     let mut world = World::start_with(&NAMES, 4, 2 * SEGMENT_BYTES, Some(SEGMENT_BYTES)).await;
     world.create_orders(&[1, 2, 3, 4], &[]).await;

@@ -350,6 +350,7 @@ async fn three_go_on_while_the_fourth_breaks_its_link_in_every_frame_and_dials_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: takes several processor seconds"]
 async fn three_go_on_while_the_fourth_holds_as_many_connections_as_it_can() {
     const HELD: usize = 100;
     let world = World::start(Ears::Open).await;

@@ -83,6 +83,7 @@ fn lost_answers_repeat_no_record_and_large_input_takes_little_memory() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn commands_work_at_any_of_three_nodes_and_go_on_at_the_next() {
     let _turn = turn::take();
     let organisations = Organisations::with_three_nodes_at_acme();

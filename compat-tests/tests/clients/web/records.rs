@@ -42,6 +42,7 @@ impl Reader {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_user_browses_what_a_consumer_would_get() {
     let _turn = turn::take();
     let organisations = Organisations::with_three_nodes_at_acme();

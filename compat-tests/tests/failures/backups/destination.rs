@@ -20,6 +20,7 @@ fn send_large(story: &Story<'_>, topic: &str, count: u8) {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_folder_follows_its_node_and_survives_interruptions_and_damage() {
     let _turn = turn::take();
     let (organisations, other) =

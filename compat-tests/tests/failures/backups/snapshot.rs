@@ -68,6 +68,7 @@ fn a_node_that_was_reset_stops_and_is_recovered_with_its_revocations_and_erasure
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_member_keeps_what_it_signed_for_until_it_follows_a_founder_that_was_restored_without_it() {
     let mut acme = Machine::founder("acme");
     let mut globex = Machine::guest(&acme.invite("globex"), true);

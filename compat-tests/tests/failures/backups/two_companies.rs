@@ -13,6 +13,7 @@ use super::{BY_OWNER, GAP, Story, configure};
 const SEALED: (&str, &str) = ("waybill.sealing", "key-on-pull");
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn the_founder_of_two_companies_comes_back() {
     let (lost, partner) = ("acme", "globex");
     let _turn = turn::take();

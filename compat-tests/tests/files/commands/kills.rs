@@ -16,6 +16,7 @@ const SIZE: usize = 24 * MIB + 5;
 const MIDDLE: usize = 14 * MIB;
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn transfers_go_on_where_they_stopped() {
     let _turn = turn::take();
     let organisations = Organisations::new();

@@ -9,6 +9,7 @@ use super::{MIB, User, content};
 const CHANGING: &str = "/proc/version";
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn files_appear_as_they_were_named_and_triggers_after_their_data() {
     let _turn = turn::take();
     let data = Data::new();

@@ -16,6 +16,7 @@ fn edit(story: &Story, node: &str, from: &str, to: &str) {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn deleted_and_replaced_files_wait_for_a_missing_mount_and_an_erased_one_does_not() {
     let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
     let mut story = Story::new(&organisations);
@@ -70,6 +71,7 @@ fn an_expired_file_keeps_no_other_and_goes_when_its_sink_does() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn an_expired_file_is_erased_by_its_version() {
     let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
     let mut story = Story::new(&organisations);
@@ -157,6 +159,7 @@ fn a_separate_connector_keeps_a_file_for_its_gateways_sink() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_restored_sink_writes_the_files_of_its_backup_and_has_an_alert_for_a_later_one() {
     let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
     let mut story = Story::new(&organisations);

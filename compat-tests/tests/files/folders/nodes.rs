@@ -8,6 +8,7 @@ use waybill_compat_tests::{disk, turn};
 use super::{DELETE, MIB, SEALED, Story, TWO, content};
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn other_nodes_get_no_copy_and_read_through_the_one_that_has_the_file() {
     let nodes = [TWO[0], ("acme-2", "acme"), ("acme-3", "acme"), TWO[1], ("globex-2", "globex")];
     let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&nodes));

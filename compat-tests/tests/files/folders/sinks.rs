@@ -13,6 +13,7 @@ use waybill_compat_tests::{http, internet, turn, wire};
 use super::{DELETE, MIB, Story, TWO, content};
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn each_file_arrives_once_while_both_ends_are_killed_and_an_application_empties_the_sink() {
     const ROUND: usize = 150;
     let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));

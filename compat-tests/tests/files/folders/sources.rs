@@ -110,6 +110,7 @@ fn originals_go_only_after_delivery_and_what_was_erased_is_not_sent_again() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_file_whose_original_went_after_delivery_fails_at_once_and_alone() {
     let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]));
     let (mut story, acme) = (Story::new(&organisations), organisations.kafka("acme"));

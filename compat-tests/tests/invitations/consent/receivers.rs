@@ -13,6 +13,7 @@ use super::{assert_no_alerts, await_line, await_receipt, has_receipt, restart_wi
 const DEADLINE: (&str, &str) = ("waybill.delivery.deadline.ms", "1000");
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_default_reader_gets_nothing_until_it_accepts_and_resumes_after_a_decline() {
     let _turn = turn::take();
     let [acme, globex, mut initech] = three_companies("default.readers = ['initech']\nlog.cleaner.backoff.ms = 200");
@@ -88,6 +89,7 @@ fn a_writer_that_declines_ends_its_transaction_and_still_hears_of_erasures() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_voter_that_declines_stops_pulling_while_the_owner_is_away() {
     let _turn = turn::take();
     let acme = Machine::founder("acme");

@@ -11,6 +11,7 @@ use waybill_compat_tests::{alerts, events, http, turn, wire};
 use super::{assert_no_alerts, await_line, restart_with, stores, three_companies};
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_sender_waits_for_a_reader_that_it_has_named_and_sees_it_decline() {
     let _turn = turn::take();
     let [acme, mut globex, initech] = three_companies("");
@@ -69,6 +70,7 @@ fn a_sender_waits_for_a_reader_that_it_has_named_and_sees_it_decline() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn strangers_do_not_hold_up_a_topic_for_everybody_and_no_original_goes_while_nobody_has_it() {
     let _turn = turn::take();
     let [acme, mut globex, initech] = three_companies("");

@@ -7,6 +7,7 @@ use kafka_protocol::ResponseError::{MessageTooLarge, NotEnoughReplicas, RequestT
 use waybill_sim::{Batch, Joining, scenario};
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn each_node_stopped_in_turn_leaves_the_others_working() {
     scenario(|sim| {
         sim.core_of_four();
@@ -107,6 +108,7 @@ fn the_owners_node_leads_its_partition_again_after_a_failure() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn an_exchange_of_seven_organisations_goes_on_without_two() {
     scenario(|sim| {
         sim.core(&["acme", "globex", "notary", "observer", "initech", "hooli", "umbrella"]);
@@ -123,6 +125,7 @@ fn an_exchange_of_seven_organisations_goes_on_without_two() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_changed_policy_reaches_every_partition_whichever_node_is_killed() {
     scenario(|sim| {
         sim.core_of_four();
@@ -159,6 +162,7 @@ fn a_changed_policy_reaches_every_partition_whichever_node_is_killed() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_node_that_was_away_for_long_goes_on_from_a_snapshot_while_records_flow() {
     scenario(|sim| {
         sim.configure("*", "metadata.log.max.record.bytes.between.snapshots", "65536");

@@ -44,6 +44,7 @@ fn a_payload_can_be_neither_guessed_nor_pulled_without_a_grant() {
 
 /// initech announces acme's commitment as a batch of its own.
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_borrowed_commitment_neither_gets_nor_erases_its_payload() {
     attack(|sim| {
         publish(sim, "acme", "secret", &[], "globex");
@@ -63,6 +64,7 @@ fn a_borrowed_commitment_neither_gets_nor_erases_its_payload() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_receipt_can_be_neither_denied_nor_made_up() {
     attack(|sim| {
         publish(sim, "acme", "prices", &[DEADLINE], "initech");
@@ -89,6 +91,7 @@ fn a_receipt_can_be_neither_denied_nor_made_up() {
 
 /// Either would give initech the records, and leave acme without its signature for them.
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_receipt_with_a_false_root_or_none_gets_no_key() {
     attack(|sim| {
         let attempts = ["false-root", "false-receive"];
@@ -132,6 +135,7 @@ fn revocations_and_holds_do_not_depend_on_the_partners_own_gateway() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn each_reader_chooses_whether_to_wait_for_an_unserved_batch_until_its_sender_leaves() {
     attack(|sim| {
         publish(sim, "initech", "served", &[], "globex");
@@ -154,6 +158,7 @@ fn each_reader_chooses_whether_to_wait_for_an_unserved_batch_until_its_sender_le
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn only_the_sender_of_an_unserved_batch_can_answer_the_claim() {
     attack(|sim| {
         insert_unserved_batch(sim);
@@ -205,6 +210,7 @@ fn the_connectors_alert_is_listed_once_and_can_be_marked(sim: &mut Sim) {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_reader_claims_a_withheld_key_and_on_a_lazy_topic_only_what_its_consumer_waits_for() {
     attack(|sim| {
         sim.misbehave("initech", "withhold-keys");

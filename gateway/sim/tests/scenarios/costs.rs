@@ -48,6 +48,7 @@ fn a_record_in_a_steady_flow_costs_no_more_than_this() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_deleted_topic_costs_a_start_nothing_once_its_payloads_are_removed() {
     scenario(|sim| {
         sim.two_companies();

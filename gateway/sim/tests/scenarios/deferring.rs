@@ -155,6 +155,7 @@ fn a_batch_that_is_deleted_just_after_it_was_read_reaches_the_receipt_archive() 
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn any_of_three_nodes_exports_the_deferred_evidence() {
     scenario(|sim| {
         sim.core(&["acme", "globex"]);
@@ -165,6 +166,7 @@ fn any_of_three_nodes_exports_the_deferred_evidence() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_witness_that_orders_the_topic_exports_the_deferred_evidence() {
     scenario(|sim| {
         sim.core_of_four();
@@ -210,6 +212,7 @@ fn evidence(sim: &mut Sim) -> f64 {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_readers_search_is_complete_while_blocks_keep_arriving() {
     scenario(|sim| {
         share_a_wanted_record(sim);

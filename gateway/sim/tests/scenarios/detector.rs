@@ -71,6 +71,7 @@ fn the_detector_gathers_every_signal_from_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn the_detector_outlives_its_node_finds_a_copy_and_learns_that_it_is_expected() {
     with_three_nodes(|sim| {
         fill(sim, "lazy");

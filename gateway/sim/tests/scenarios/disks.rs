@@ -7,6 +7,7 @@ use waybill_sim::{Sim, scenario};
 const DERIVED: [&str; 3] = ["data/archive", "data/outbox/index", "data/inbox/index"];
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn derived_state_deleted_at_one_node_then_at_all_is_built_anew() {
     scenario(|sim| {
         sim.core_of_four();

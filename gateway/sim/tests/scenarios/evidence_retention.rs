@@ -72,6 +72,7 @@ fn it_waits_for_the_receipt_archive() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn each_of_three_nodes_forgets_and_a_new_one_still_joins() {
     scenario(|sim| {
         configure(sim, "acme");

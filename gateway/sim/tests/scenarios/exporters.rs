@@ -15,6 +15,7 @@ const OFFLINE: &str = "has offline replicas";
 const LEADERLESS: &str = "its leader is no broker";
 
 #[test]
+#[ignore = "slow: takes ten processor seconds or more"]
 fn a_healthy_network_raises_no_alert_at_any_node_and_a_dead_replica_does() {
     scenario(|sim| {
         sim.core_of_four();

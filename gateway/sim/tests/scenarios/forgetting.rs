@@ -10,6 +10,7 @@ const STORE: &str = "globex";
 const GATEWAY: &str = "globex-2";
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn compaction_goes_on_without_a_reader_which_still_learns_of_deleted_keys() {
     scenario(|sim| {
         make_network(sim);
@@ -29,6 +30,7 @@ fn compaction_goes_on_without_a_reader_which_still_learns_of_deleted_keys() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_sender_erases_a_single_record_while_its_connector_is_away() {
     scenario(|sim| {
         make_network(sim);

@@ -5,6 +5,7 @@ use std::fs;
 use waybill_sim::{Joining, Sim, scenario};
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_node_gets_another_key_while_it_runs_and_starts_with_both() {
     under_load(|sim| {
         sim.renew_keys("acme", "globex");
@@ -34,6 +35,7 @@ fn a_node_gets_another_key_with_a_restart() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn an_organisation_gets_another_root() {
     under_load(|sim| {
         // This leaves the node's request in `request.json`.
@@ -57,6 +59,7 @@ fn an_organisation_gets_another_root() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn an_organisation_joins_and_an_empty_node_replaces_a_lost_one() {
     under_load(|sim| {
         sim.join("initech", Joining::IntoCore);
@@ -69,6 +72,7 @@ fn an_organisation_joins_and_an_empty_node_replaces_a_lost_one() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_newcomer_takes_the_place_of_who_leaves_but_not_among_a_topics_parties() {
     scenario(|sim| {
         sim.core_of_four();

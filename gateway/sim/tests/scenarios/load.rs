@@ -12,16 +12,19 @@ const REACTION: Duration = Duration::from_secs(40);
 const TIE: (f64, Duration) = (1.1, Duration::from_millis(30));
 
 #[test]
+#[ignore = "slow: a benchmark of the load policies"]
 fn cost_ties_while_a_disk_is_briefly_slow_and_wins_once_that_lasts() {
     compare(|sim, name, is_on| sim.slow_down_disk(name, Duration::from_millis(if is_on { 300 } else { 0 })));
 }
 
 #[test]
+#[ignore = "slow: a benchmark of the load policies"]
 fn cost_ties_while_a_node_is_briefly_far_away_and_wins_once_that_lasts() {
     compare(|sim, name, is_on| sim.move_away(name, Duration::from_millis(if is_on { 150 } else { 0 })));
 }
 
 #[test]
+#[ignore = "slow: a benchmark of the load policies"]
 fn cost_ties_while_a_node_restarts() {
     scenario(|sim| {
         let producers = make_network(sim);

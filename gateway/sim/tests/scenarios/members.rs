@@ -10,6 +10,7 @@ use waybill_sim::{Joining, Sim, scenario};
 const CORE: [&str; 4] = ["acme", "globex", "notary", "observer"];
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_member_can_sign_on_a_topic_that_was_granted_before_its_first_block() {
     scenario(|sim| {
         sim.core(&["acme", "globex", "notary", "observer", "umbrella"]);
@@ -28,6 +29,7 @@ fn a_member_can_sign_on_a_topic_that_was_granted_before_its_first_block() {
 
 /// A new topic's replica can start while its node is half way through looking for ledgers that need an admission.
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_member_can_sign_on_each_new_topic_without_a_further_change() {
     scenario(|sim| {
         sim.two_companies();
@@ -72,6 +74,7 @@ fn members_have_only_their_own_trade_and_change_nothing_for_the_others() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn the_core_audits_a_members_topics_and_so_does_a_member_that_enters_it() {
     scenario(|sim| {
         sim.core_of_four();
@@ -99,6 +102,7 @@ fn the_core_audits_a_members_topics_and_so_does_a_member_that_enters_it() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn members_that_were_off_learn_of_a_grant_a_revocation_and_an_erasure() {
     scenario(|sim| {
         sim.core_of_four();
@@ -140,6 +144,7 @@ fn the_system_ledger_and_auto_topics_follow_the_core_from_one_node_to_four() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn the_system_ledger_and_auto_topics_follow_the_core_to_seven_and_back_to_four() {
     scenario(|sim| {
         sim.core_of_four();

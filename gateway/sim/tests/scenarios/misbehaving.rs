@@ -67,6 +67,7 @@ fn a_reader_names_a_sender_that_serves_wrong_bytes_or_none() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_witness_can_neither_delete_a_topic_nor_give_itself_the_right_to_read_it() {
     trading(|sim, topic| {
         let node = sim.number("observer");

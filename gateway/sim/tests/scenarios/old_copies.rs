@@ -82,6 +82,7 @@ fn witnesses_countersign_what_an_organisation_orders_alone() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_lone_orderer_that_writes_on_from_an_old_copy_is_proved_to_have_forked() {
     scenario(|sim| {
         sim.core_of_four();

@@ -24,6 +24,7 @@ fn a_private_topic_moves_from_its_owners_nodes_to_the_network_when_it_is_shared(
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed() {
     scenario(|sim| {
         sim.core_of_four();
@@ -66,6 +67,7 @@ fn is_ordered_by_the_network(sim: &mut Sim, topic: &str) {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_private_topic_keeps_its_three_replicas_when_nodes_start_with_an_old_system_ledger() {
     scenario(|sim| {
         sim.found("acme");
@@ -91,6 +93,7 @@ fn a_private_topic_keeps_its_three_replicas_when_nodes_start_with_an_old_system_
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn topics_grow_back_to_three_replicas_and_survive_the_loss_of_each_disk_in_turn() {
     scenario(|sim| {
         sim.two_companies();
@@ -111,6 +114,7 @@ fn topics_grow_back_to_three_replicas_and_survive_the_loss_of_each_disk_in_turn(
 
 /// A new node may fetch a partition before it knows the keys of dismissed nodes, and nobody announces an idle one again.
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_node_that_replaces_another_copies_the_idle_topics_that_its_predecessors_have_written() {
     scenario(|sim| {
         sim.found("acme");

@@ -182,6 +182,7 @@ fn the_neighbours_of_an_erased_record_outlast_a_revocation_and_a_restart() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn any_own_node_exports_after_a_revocation_also_through_a_separate_connector() {
     scenario(|sim| {
         sim.core_of_four();

@@ -317,6 +317,7 @@ fn recover_takes_lost_batches_from_the_backup_and_aborted_ones_stay_hidden() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn nodes_that_join_after_a_suppliers_removal_fill_up_from_the_first() {
     scenario(|sim| {
         sim.two_companies();

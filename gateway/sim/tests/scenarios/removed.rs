@@ -68,6 +68,7 @@ fn a_removed_member_goes_on_with_its_private_topics_and_receipts_also_after_a_re
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn three_nodes_of_the_core_that_were_removed_while_they_were_down_go_on_together() {
     scenario(|sim| {
         sim.core_of_four();

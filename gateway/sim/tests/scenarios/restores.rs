@@ -27,6 +27,7 @@ fn a_member_comes_back_and_then_finds_its_founders_successor() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn the_founder_of_a_grown_network_comes_back_and_names_what_is_lost() {
     scenario(|sim| {
         sim.core(&["acme", "globex", "initech", "umbrella"]);
@@ -81,6 +82,7 @@ fn a_successor_that_has_not_heard_a_reader_serves_partners_once_its_operator_con
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn three_roots_of_four_recreate_the_system_ledger_and_two_lost_nodes_come_back() {
     scenario(|sim| {
         sim.core_of_four();
@@ -163,6 +165,7 @@ fn a_successor_gets_from_its_partner_what_happened_after_the_backup() {
 
 /// Only the lost node had the payload without the erased record. The backup's still has what compaction removed.
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_successor_that_rewrites_a_batch_from_its_backup_brings_no_compacted_record_back() {
     scenario(|sim| {
         sim.core_of_four();

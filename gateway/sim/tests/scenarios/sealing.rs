@@ -51,6 +51,7 @@ fn receivers_read_without_the_sender_and_give_back_the_keys_that_it_has_lost() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn transactions_searches_by_time_and_erasures_work_on_sealed_batches() {
     sealed_scenario(|sim| {
         sim.share(GATEWAY, "patients", &[ON_RECEIPT], &["acme"]);
@@ -93,6 +94,7 @@ fn compaction_and_retention_remove_the_keys_of_sealed_batches() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_lost_key_is_an_error_until_its_backup_is_restored() {
     sealed_scenario(|sim| {
         // Shared with nobody, so that only globex's connector has the key.

@@ -1,10 +1,11 @@
-//! The fixed seeds. `.ci/full` adds those with the largest networks.
+//! The fixed seeds. Only seed 0 runs by default. `.ci/full` runs the others, and adds those with the largest networks.
 
 use std::process::Command;
 
 macro_rules! seeds {
     ($($name:ident: $seed:literal $($option:literal)?,)*) => {$(
         #[test]
+        #[ignore = "slow: takes half a minute unless it is optimised"]
         fn $name() {
             search($seed, &[$($option)?]);
         }

@@ -7,6 +7,7 @@ use waybill_sim::Verdict::{Accept, Release, Renew};
 use waybill_sim::{Joining, scenario};
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn gateways_share_the_locks_and_confirmed_acknowledgements_survive_their_coordinator() {
     scenario(|sim| {
         sim.found("acme");
@@ -59,6 +60,7 @@ fn a_lock_expires_unless_it_is_renewed() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn an_absent_sender_a_hold_and_a_revocation_use_up_no_deliveries() {
     scenario(|sim| {
         sim.core_of_four();

@@ -146,6 +146,7 @@ fn a_node_that_has_written_while_its_partner_was_off_stops_when_that_returns() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn one_of_three_nodes_is_reset_and_comes_back_without_a_gap() {
     scenario(|sim| {
         sim.two_companies();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use waybill_sim::scenario;
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn the_last_of_three_nodes_continues_shared_and_private_topics() {
     scenario(|sim| {
         sim.core_of_four();

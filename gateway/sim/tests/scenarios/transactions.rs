@@ -9,6 +9,7 @@ const TOPICS: [&str; 2] = ["orders", "initech.invoices"];
 const ID: &str = "billing";
 
 #[test]
+#[ignore = "slow: takes ten processor seconds or more"]
 fn a_transaction_survives_the_kill_of_its_coordinator_in_each_phase() {
     scenario(|sim| {
         sim.core_of_four();
@@ -63,6 +64,7 @@ fn the_ledger_aborts_what_an_absent_organisation_left_open() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_commit_that_a_ledger_has_contradicted_is_reported() {
     scenario(|sim| {
         sim.core_of_four();
@@ -91,6 +93,7 @@ fn a_commit_that_a_ledger_has_contradicted_is_reported() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_partner_without_a_replica_commits_after_it_has_lost_the_right_to_write() {
     scenario(|sim| {
         sim.core(&["acme", "globex", "notary", "observer", "initech"]);

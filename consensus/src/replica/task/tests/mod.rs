@@ -146,6 +146,7 @@ fn a_primary_stopped_at_any_boundary_keeps_its_word_and_comes_back() {
 }
 
 #[test]
+#[ignore = "slow: takes ten processor seconds or more"]
 fn the_next_primary_stopped_at_any_boundary_of_a_view_change_keeps_its_word_and_comes_back() {
     let moments = crash_at_each_moment(Story::ViewChange, |stage| usize::from(stage.config(0).primary(1)));
     assert_among(

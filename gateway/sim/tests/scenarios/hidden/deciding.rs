@@ -6,6 +6,7 @@ use std::time::Duration;
 use waybill_sim::{Joining, scenario};
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn topics_that_bring_members_together_are_listed_and_keep_working() {
     scenario(|sim| {
         sim.found("acme");

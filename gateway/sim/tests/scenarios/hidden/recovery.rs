@@ -56,6 +56,7 @@ fn a_lone_core_is_told_to_back_up_and_is_restored_from_a_current_backup() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
     scenario(|sim| {
         hub(sim);

@@ -9,6 +9,7 @@ const ACCEPTS_ALL: &str =
     r#"(module (memory (export "memory") 1) (func (export "check")) (func (export "on_produce")))"#;
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn both_orderings_work_beside_a_core_of_four() {
     scenario(|sim| {
         sim.core_of_four();
@@ -90,6 +91,7 @@ fn a_member_that_was_off_learns_of_a_grant_a_revocation_and_an_erasure() {
 }
 
 #[test]
+#[ignore = "slow: takes several processor seconds"]
 fn a_member_grows_to_three_nodes_replaces_one_and_is_removed() {
     scenario(|sim| {
         hub(sim);
