@@ -12,9 +12,9 @@ dev *options:
 ci:
     .ci/run
 
-# The same, and the slower tests.
-ci-full:
-    .ci/full
+# The same, and the slower tests, except the steps that have passed for this source: `just ci-full --list`, or `just ci-full checker files`.
+ci-full *steps:
+    .ci/full {{steps}}
 
 # The tests that need only Rust and a C compiler.
 test:
@@ -23,6 +23,10 @@ test:
 # The tests that are slow or need more, each listed with its reason by `just test`; some of them: `just ignored upgrades`.
 ignored *words:
     cargo test --workspace --no-fail-fast -- --ignored --skip ::full_run:: {{words}}
+
+# The slow scenarios and the fixed seeds, optimised; some of them: `just slow-scenarios seeds::`.
+slow-scenarios *words:
+    cargo test --profile sim -p waybill-sim --test scenarios -- --ignored {{words}}
 
 # Everything, whole: every client and all of every suite, and docs/reference/compatibility-results.md from what came of it. An hour or more.
 full:
@@ -67,7 +71,7 @@ latest:
 package *options:
     docker/package {{options}}
 
-# A data directory that all later versions must open, made by the release that WAYBILL_BIN names: `just fixture format-3 joined`, or `dev`.
+# A data directory that all later versions must open, made by the release that WAYBILL_BIN names: `just fixture format-4 hub`, `joined` or `dev`.
 fixture name kind:
     cargo run --release -p waybill-compat-tests --features programs --bin fixture -- {{name}} {{kind}}
 

@@ -18,7 +18,7 @@ use super::{read, transcript};
 const CARGO: &str = r#"#!/bin/sh
 case "$*" in
     "run --release -- "*) shift 3 && exec target/release/waybill "$@" ;;
-    *) grep -q " cargo $*\$" .ci/run ;;
+    *) grep -q " cargo $*\$" .ci/steps.sh ;;
 esac
 "#;
 
