@@ -65,6 +65,8 @@ pub(crate) struct Delivery {
     pub evidence: Evidence,
     pub ledgers: Arc<dyn NodeLedgers>,
     flights: Flights,
+    /// When the last pulled payload was admitted.
+    landed_at: parking_lot::Mutex<Option<Instant>>,
     /// Batches that we have sent or signed for and that somebody has asked for in vain, by their first and last offsets.
     pub missed: parking_lot::Mutex<BTreeSet<(LedgerId, Offset, Offset)>>,
     /// Pulls and all else that a shutdown abandons. Nothing is acknowledged before it is durable, so that is safe at any point.
@@ -93,6 +95,7 @@ impl Delivery {
             evidence,
             ledgers,
             flights: Flights::default(),
+            landed_at: Default::default(),
             missed: Default::default(),
             tasks,
             pull_deadline: options.pull.deadline,

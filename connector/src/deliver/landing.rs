@@ -14,7 +14,7 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::BatchEntry;
 use waybill_types::Salt;
@@ -54,7 +54,10 @@ impl Delivery {
     /// not pulled twice. The hold is released last, so that a backlog of receipts stops further pulls.
     async fn keep(self: Arc<Self>, write: Write, batch: BatchRef, pulled: Pulled, flight: FlightGuard, cause: Cause) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
-        let may_wait = cause == Cause::Asked && batch.size_bytes <= SMALL_BATCH_BYTES;
+        // A payload that comes after a pause would hardly find another to share a sync with, and a crash would lose it meanwhile.
+        let follows_another =
+            self.landed_at.lock().replace(Instant::now()).is_some_and(|at| at.elapsed() < STORE_EVERY);
+        let may_wait = cause == Cause::Asked && batch.size_bytes <= SMALL_BATCH_BYTES && follows_another;
         let awaited = match may_wait.then(|| self.ledgers.defer(batch.ledger, batch.first)).flatten() {
             Some(due) => timeout_at(waybill_tasks::next_tick(STORE_EVERY), due).await.ok(),
             None => None,

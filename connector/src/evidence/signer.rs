@@ -32,6 +32,8 @@ use waybill_types::{LedgerEntry, LedgerId, OrgId};
 const ENTRIES_PER_ATTEMPT: usize = 1024;
 /// The most entries that one ledger is owed, about 10 MB. An owner could otherwise fill our memory, by sequencing batches and no receipts.
 const ENTRIES_PER_LEDGER_MAX: usize = 65_536;
+/// The least time between two notes, each of which costs syncs.
+const NOTE_EVERY: Duration = Duration::from_millis(25);
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long a shutdown waits for the last attempts. What they leave is noted for the next start.
@@ -108,6 +110,8 @@ struct Signing<'a> {
     is_note_due: bool,
     note_waiters: Vec<oneshot::Sender<()>>,
     is_flushing: bool,
+    /// When rows were last written.
+    noted_at: Instant,
 }
 
 impl Signer {
@@ -141,6 +145,7 @@ impl<'a> Signing<'a> {
             is_note_due: false,
             note_waiters: Vec::new(),
             is_flushing: false,
+            noted_at: Instant::now(),
         }
     }
 
@@ -159,9 +164,10 @@ impl<'a> Signing<'a> {
                 () = sleep_until(self.linger_until.unwrap_or_else(Instant::now)), if self.linger_until.is_some() => {
                     self.end_linger();
                 }
+                () = sleep_until(self.noted_at + NOTE_EVERY), if self.is_note_due && !self.is_flushing => {}
                 () = &mut closing, if !queue.is_closed() => queue.close(),
             }
-            if self.is_note_due && !self.is_flushing {
+            if self.is_note_due && !self.is_flushing && self.noted_at.elapsed() >= NOTE_EVERY {
                 let flush = self.note();
                 self.waits.push(flush);
             }
@@ -202,6 +208,8 @@ impl<'a> Signing<'a> {
             self.is_note_due = true;
             return;
         }
+        // After a pause a receipt is noted at once. In a stream of them, all are noted when they have lingered.
+        self.is_note_due |= self.linger_until.is_none() && self.noted_at.elapsed() >= self.signer.linger;
         self.lingering += 1;
         self.linger_until.get_or_insert_with(|| Instant::now() + self.signer.linger);
         if self.lingering >= self.signer.batch_limit {
@@ -299,8 +307,8 @@ impl<'a> Signing<'a> {
     fn note(&mut self) -> BoxFuture<'a, Wake> {
         self.is_note_due = false;
         self.is_flushing = true;
-        let deferred = self.groups.iter_mut().filter(|((_, due), _)| *due == Due::Deferred);
-        deferred.for_each(|(_, group)| group.update_row(self.signer, &mut self.owed));
+        self.noted_at = Instant::now();
+        self.groups.values_mut().for_each(|group| group.update_row(self.signer, &mut self.owed));
         let written = self.owed.write();
         let waiters = std::mem::take(&mut self.note_waiters);
         let ledgers = &self.signer.ledgers;
