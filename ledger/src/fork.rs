@@ -4,6 +4,7 @@
 //! the earlier one. Every node has the headers of every ledger, also where it may not see the blocks.
 
 use crate::partition::Reader;
+use waybill_storage::hint::Hint;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::{Certificate, Checkpoint, Header, Height, Membership, codec_struct};
 
@@ -81,13 +82,16 @@ impl Fork {
     }
 }
 
+/// What follows if a [`History`] cannot be read. Nobody is accused without a proof, and a witness needs no blocks.
+pub(crate) const LEFT_OUT: &str = "this copy of the ledger is left out of the search for forks";
+
 impl History for Reader {
     fn header_at(&self, height: Height) -> Option<Header> {
-        self.header(height).ok()?
+        self.header(height).or_log(LEFT_OUT)?
     }
 
     fn certificate_from(&self, height: Height) -> Option<Certificate> {
-        Some(self.certificate_covering(height).ok()??.as_ref().clone())
+        Some(self.certificate_covering(height).or_log(LEFT_OUT)??.as_ref().clone())
     }
 
     fn newest_certificate(&self) -> Option<Certificate> {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
+use waybill_storage::hint::Hint;
 use waybill_tasks::{Backoff, contain};
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset};
@@ -140,9 +141,13 @@ impl Delivery {
 
     /// Whether a batch of ours has an earlier payload here that opens. If the current one's key is lost, it is rewritten from that.
     pub(crate) async fn can_rewrite_again(&self, batch: &BatchRef) -> bool {
-        self.is_ours(batch)
-            && !batch.former.is_empty()
-            && self.storage.holdings(std::slice::from_ref(batch)).await.is_ok_and(|all| all[0].can_read_former)
+        if !self.is_ours(batch) || batch.former.is_empty() {
+            return false;
+        }
+        let holdings = self.storage.holdings(std::slice::from_ref(batch)).await;
+        holdings
+            .or_log("no earlier payload stands in for one whose key is lost")
+            .is_some_and(|all| all[0].can_read_former)
     }
 }
 
@@ -232,7 +237,11 @@ impl Fetcher {
                 && job.since.elapsed() >= RECEIPT_TIMEOUT
                 && overdue.len() < KEYS_MAX
                 && (storage.unstored(&job.seal.batch).is_some()
-                    || storage.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true))
+                    || storage
+                        .has(&job.seal.batch.sender, job.seal.commitment)
+                        .await
+                        .or_log("a receipt is repeated later")
+                        == Some(true))
             {
                 overdue.push(Receipt::new(&job.seal.batch, job.seal.commitment, job.seal.salt));
             }
@@ -394,7 +403,8 @@ impl Fetcher {
             && batch.sealing == Some(Sealing::KeyOnPull)
             && batch.sender != delivery.org
             && (flight.is_some_and(|flight| flight.in_inbox)
-                || delivery.storage.has(&batch.sender, *commitment).await == Ok(true))
+                || delivery.storage.has(&batch.sender, *commitment).await.or_log("a batch is not signed for yet")
+                    == Some(true))
         {
             delivery.evidence.note(Event::Received(Receipt::new(batch, *commitment, *salt))).await;
         }

@@ -5,6 +5,7 @@ use crate::model::{BatchRef, DeliverError, Verified};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use tokio::time::Instant;
+use waybill_storage::hint::Hint;
 
 /// Why a batch is not here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +45,7 @@ impl Delivery {
         let mut keys = self.keys(&seals, Instant::now() + self.pull_deadline).await.into_iter();
         let mut with_key = |seal: Option<Seal>| seal.and_then(|_| keys.next()).transpose();
         let errors: Vec<_> = obtained.into_iter().map(|seal| seal.and_then(&mut with_key).err()).collect();
-        let Ok(holdings) = self.storage.holdings(&batches).await else {
+        let Some(holdings) = self.storage.holdings(&batches).await.or_log("batches count as unavailable") else {
             return vec![Err(Lack::Unavailable); batches.len()];
         };
         let outcome =

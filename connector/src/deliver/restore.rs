@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use waybill_storage::hint::Hint;
 use waybill_types::{Commitment, LedgerId, NodeId};
 
 /// How long a node may deliver nothing before the next is asked, and how much longer for each byte of the largest payload.
@@ -179,7 +180,8 @@ impl Delivery {
         };
         // The node may not have replaced its copy of a rewritten batch. That is better than none, but the search goes on.
         let is_current = payload.commitment() == one.batch.commitment;
-        if !is_current && self.storage.has(&self.org, payload.commitment()).await != Ok(false) {
+        let is_here = async || self.storage.has(&self.org, payload.commitment()).await;
+        if !is_current && is_here().await.or_log("an earlier payload is not stored") != Some(false) {
             return Some(one);
         }
         if let Err(error) = self.storage.keep_ordered(&one.batch, &payload).await {

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use waybill_ledger::global::{Answer, Command, GlobalLedger, Reason, Rejected};
 use waybill_ledger::partition::Reader;
 use waybill_ledger::state_machine::Visibility;
+use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Height, LedgerId};
 
@@ -148,7 +149,8 @@ impl Anchoring {
         }
         let is_over = !self.replicas.contains(ledger) && known.since.elapsed() > AFTER_DELETION;
         // Learners leave sharing to the members, which see each certificate no later than they do.
-        let is_shared = progress.stable <= shared && matches!(self.global.has_unshared(ledger), Ok(false));
+        let is_shared = progress.stable <= shared
+            && self.global.has_unshared(ledger).or_log("the ledger is looked at again") == Some(false);
         if is_over || progress.learner || is_shared {
             return Next::Nothing;
         }

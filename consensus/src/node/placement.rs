@@ -28,6 +28,7 @@ use waybill_ledger::genesis::Genesis;
 use waybill_ledger::organisation::partners::Partners;
 use waybill_ledger::partition::applied_heights;
 use waybill_ledger::state_machine::{SystemState, Topic};
+use waybill_storage::hint::Hint;
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::access::PartnerOperation;
 use waybill_types::{Body, ClusterId, Height, LedgerId, Membership, NodeId, OrgId, TopicId};
@@ -459,7 +460,7 @@ impl Placer {
 /// Whether our organisation has sent or signed for batches of a partner's ledger, or that cannot be read.
 fn may_have_evidence(network: &Network, ledger: LedgerId) -> bool {
     let is_ours = network.system().topic(ledger.topic).is_some_and(|topic| topic.owner == *network.org());
-    !is_ours && !matches!(network.global().has_evidence_of(ledger, network.org()), Ok(false))
+    !is_ours && network.global().has_evidence_of(ledger, network.org()).or_log("the replica is kept") != Some(false)
 }
 
 /// The archive's ledgers on which our organisation has sent or received batches, and those that a restore has put there.

@@ -34,6 +34,7 @@ use std::time::Duration;
 use waybill_identity::Identity;
 use waybill_ledger::partition::applied_heights;
 use waybill_storage::files::{self, Readers};
+use waybill_storage::hint::Hint;
 use waybill_storage::journal::{Journal, JournalId, OpenError, Options, Position, StreamId, Visited};
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::codec::{DecodeError, Reader};
@@ -194,7 +195,7 @@ impl Notes {
     }
 
     fn read(file: &Path, org: &OrgId, journal: JournalId) -> Option<Recovery> {
-        let note = std::fs::read(file).ok()?;
+        let note = waybill_storage::files::read_if_present(file).or_log("the whole journal is read")??;
         let recovery = Recovery::from_note(org, journal, &note.into());
         recovery
             .inspect_err(|error| tracing::warn!(file = %file.display(), %error, "ignoring an unusable recovery note of the journal"))

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use waybill_ledger::state_machine::SystemState;
 use waybill_storage::files::{self, Readers};
+use waybill_storage::hint::Hint;
 use waybill_types::membership::quorum;
 use waybill_types::{Codec, LedgerId, Member, NodeId, OrgId, Rules};
 
@@ -128,7 +129,8 @@ struct Waiting {
 impl Waiting {
     fn load(dir: &Path) -> Self {
         let path = dir.join("newer-rules");
-        let since_ms = std::fs::read(&path).ok().and_then(|bytes| Codec::from_bytes(&bytes.into()).ok());
+        let noted = waybill_storage::files::read_if_present(&path).or_log("the wait for members begins anew");
+        let since_ms = noted.flatten().and_then(|bytes| Codec::from_bytes(&bytes.into()).ok());
         Waiting { path, since_ms: Mutex::new(since_ms) }
     }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use waybill_identity::Peer;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::state_machine::Visibility;
+use waybill_storage::hint::Hint;
 use waybill_types::{Codec, LedgerId, NodeId, OrgId};
 
 pub(super) fn register(services: &Services, network: &Arc<Network>, replicas: &Arc<Replicas>) {
@@ -65,7 +66,7 @@ impl Serving {
             Some(replica) if is_open || replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org) => {
                 catch_up::serve_cut(&self.global, &replica.reader)
             }
-            None if is_public => Some(self.global.cut_of(ledger).ok()??.to_bytes()),
+            None if is_public => Some(self.global.cut_of(ledger).or_log("a request for a cut is refused")??.to_bytes()),
             _ => None,
         }
     }

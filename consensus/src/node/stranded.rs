@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use waybill_ledger::state_machine::SystemState;
+use waybill_storage::hint::Hint;
 use waybill_types::{Codec, Height, LedgerId, NodeId};
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -67,8 +68,10 @@ impl Stranded {
     fn all(&self) -> Vec<ReplicaHandle> {
         let system = self.network.system();
         let connected = self.peers.connected();
-        let has_evidence =
-            |ledger| matches!(self.network.global().has_evidence_of(ledger, self.network.org()), Ok(true));
+        let has_evidence = |ledger| {
+            let has_evidence = self.network.global().has_evidence_of(ledger, self.network.org());
+            has_evidence.or_log("the ledger counts as one with our evidence") != Some(false)
+        };
         let mut replicas = Vec::new();
         self.replicas.for_each(|replica| {
             let Some(is_party) = self.is_party(&system, replica.ledger) else { return };

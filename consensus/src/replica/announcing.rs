@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use waybill_ledger::partition::Reader;
 use waybill_pbft::answer_straggler;
 use waybill_pbft::message::Message;
+use waybill_storage::hint::Hint;
 use waybill_types::{Certificate, Epoch, Height, LedgerId, NodeId, Offset};
 
 /// A node that is still in an earlier epoch gets at most one answer in this time, unless it has moved on to a later epoch.
@@ -121,7 +122,7 @@ impl Announcing {
         if !self.stragglers.is_due(from, epoch) {
             return;
         }
-        let Ok(Some(last)) = self.reader.last_of_epoch(epoch) else { return };
+        let Some(Some(last)) = self.reader.last_of_epoch(epoch).or_log("a straggler gets no answer") else { return };
         if let Some(answer) = answer_straggler(message, &last) {
             self.stragglers.note_answer(from, epoch);
             self.peers.send(from, self.reader.cluster(), answer);

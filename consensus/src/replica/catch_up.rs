@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use waybill_ledger::global::{Anchor, Command, GlobalLedger};
 use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut, VerifyError};
 use waybill_ledger::scrutiny::Scrutiny;
+use waybill_storage::hint::Hint;
 use waybill_storage::journal::{Journal, Position};
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Block, Certificate, Codec, Height, LedgerId, Membership, NodeId, codec_struct};
@@ -95,12 +96,12 @@ pub(crate) fn serve(request: &Request, reader: &Reader) -> Option<Bytes> {
     let terms = reader.terms();
     let end = request.to.unwrap_or(Height::MAX).min(latest.checkpoint.height);
     let end = end.min(terms.end_of(request.from).unwrap_or(Height::MAX));
-    answer.blocks = reader.blocks(request.from, end, ANSWER_BYTES).ok()?;
+    answer.blocks = reader.blocks(request.from, end, ANSWER_BYTES).or_log("a request for blocks is refused")?;
     let last = answer.blocks.last()?.header.height;
     if request.to.is_none() {
         // Use the nearest certificate at or above the last block that fits. The peer requests the rest of the range
         // with `to`.
-        let certificate = reader.certificate_covering(last).ok().flatten()?;
+        let certificate = reader.certificate_covering(last).or_log("a request for blocks is refused")??;
         let epoch = terms.at(request.from).membership.epoch;
         answer.certificate = Some(Some(certificate).filter(|found| found.checkpoint.epoch == epoch)?.as_ref().clone());
     }
@@ -125,7 +126,8 @@ pub(crate) fn cut_off() -> Bytes {
 
 /// The cut after which we have all blocks: our own, or the one that the partition skipped to.
 pub(crate) fn serve_cut(global: &GlobalLedger, reader: &Reader) -> Option<Bytes> {
-    let cuts = [global.cut_of(reader.ledger()).ok()?, reader.cut().ok()?];
+    const CONSEQUENCE: &str = "a request for a cut is refused";
+    let cuts = [global.cut_of(reader.ledger()).or_log(CONSEQUENCE)?, reader.cut().or_log(CONSEQUENCE)?];
     cuts.into_iter().flatten().max_by_key(Cut::height).map(|cut| cut.to_bytes())
 }
 

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use waybill_ledger::partition::Reader;
+use waybill_storage::hint::Hint;
 use waybill_types::codec::Reader as Input;
 use waybill_types::{Block, Certificate, Codec, Epoch, Height};
 
@@ -28,7 +29,7 @@ impl Push {
         if reader.membership_at(first).epoch != certificate.checkpoint.epoch {
             return None;
         }
-        let blocks = reader.blocks(first, last, BYTES_MAX).ok()?;
+        let blocks = reader.blocks(first, last, BYTES_MAX).or_log("learners must fetch these blocks")?;
         let is_whole = blocks.last().is_some_and(|block| block.header.height == last);
         is_whole.then(|| Push::encode(certificate, &blocks)).filter(|message| message.len() <= BYTES_MAX)
     }

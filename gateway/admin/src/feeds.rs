@@ -24,6 +24,9 @@ pub struct Feed {
     pub last_batch: Option<String>,
     /// The deadline that it has missed, if nothing has come since.
     pub overdue_since: Option<String>,
+    /// Why `last_batch` and `overdue_since` are unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 impl Feed {
@@ -40,18 +43,28 @@ impl Feed {
     }
 
     pub(crate) fn of(ledgers: &Ledgers, topic: &Topic) -> Self {
-        let (expecting, last_ms) =
-            (feeds::expecting(ledgers, topic.id), feeds::last_batch_ms(&ledgers.consensus, topic));
+        let expecting = feeds::expecting(ledgers, topic.id);
+        let (last_ms, error) = match feeds::last_batch_ms(&ledgers.consensus, topic) {
+            Ok(last_ms) => (last_ms, None),
+            Err(error) => (None, Some(format!("the ledger cannot be read: {error}"))),
+        };
         Feed {
             topic: lasting_name(ledgers, topic),
             sender_header: feeds::has_sender_header(ledgers, topic.id),
             last_batch: last_ms.map(utc),
             overdue_since: expecting
                 .as_ref()
+                .filter(|_| error.is_none())
                 .and_then(|it| feeds::overdue_since(it, last_ms, ledgers.now_ms()))
                 .map(utc),
             expects: expecting.map(|it| it.expectation),
+            error,
         }
+    }
+
+    /// When its newest batch was ordered, or why there is no such time.
+    pub fn last_batch_in_words(&self) -> &str {
+        self.last_batch.as_deref().or(self.error.as_deref()).unwrap_or("none")
     }
 
     /// What it expects and whether that is met, in words. Empty if it expects nothing.

@@ -5,6 +5,7 @@ use waybill_broker::broker::Broker;
 use waybill_ledger::state_machine::{Ordering, SystemState, Topic};
 use waybill_node::health::InSync;
 use waybill_node::ledgers::Ledgers;
+use waybill_protocol::text::size;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{LedgerId, OrgId};
 
@@ -20,6 +21,8 @@ pub struct Usage {
     pub recent_bytes: u64,
     /// Likewise.
     pub recent_records: u64,
+    /// Whether a ledger cannot be read, so that the other figures are too low.
+    pub is_unreadable: bool,
 }
 
 /// What a producer of our organisation with `acks=all` would meet at this node.
@@ -47,12 +50,23 @@ impl Usage {
                     sum.recent_bytes += bytes;
                 }
                 Err(error) => {
-                    tracing::error!(ledger = %replica.ledger, %error, "the size of a partition cannot be read")
+                    tracing::error!(ledger = %replica.ledger, %error, "the size of a partition cannot be read");
+                    sum.is_unreadable = true;
                 }
             }
         }
         sum
     }
+
+    /// The stored size in words.
+    pub fn stored(&self) -> String {
+        stored_size(self.stored_bytes, self.is_unreadable)
+    }
+}
+
+/// A stored size in words, unless its ledger cannot be read.
+pub fn stored_size(bytes: u64, is_unreadable: bool) -> String {
+    if is_unreadable { "UNREADABLE".to_owned() } else { size(bytes) }
 }
 
 impl Writability {

@@ -3,11 +3,12 @@
 //! The ledgers know their network, too, but only the process that has them open can ask. The file `network` lets
 //! `waybill config check` find out while the node runs, and without changing anything.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use waybill_ledger::genesis::Genesis;
 use waybill_storage::files::{self, Readers};
+use waybill_storage::hint::Hint;
 use waybill_storage::journal::Journal;
 use waybill_storage::lock::FileLock;
 
@@ -73,7 +74,9 @@ pub fn describe(genesis: &Genesis) -> String {
 /// The network whose data is in the directory, as [`describe`] gives it. `None` if the file is missing, as it is after release 0.1,
 /// or damaged: the next start writes it again.
 pub fn network(dir: &Path) -> Option<String> {
-    let text = fs::read_to_string(dir.join(NETWORK_FILE)).ok()?;
+    let bytes =
+        files::read_if_present(&dir.join(NETWORK_FILE)).or_log("only the ledgers tell which network this is")??;
+    let text = String::from_utf8_lossy(&bytes);
     let network = text.lines().next()?;
     (text == with_checksum(network)).then(|| network.to_owned())
 }
@@ -94,6 +97,7 @@ fn with_checksum(network: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use waybill_storage::journal::Options;
 
     #[test]

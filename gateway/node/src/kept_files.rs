@@ -9,6 +9,7 @@ use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::sinks::{Mark, Unwritten};
 use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
+use waybill_storage::hint::Hint;
 use waybill_types::files::DropReason;
 use waybill_types::{Codec, LedgerId, NodeId, Offset, TopicId};
 
@@ -40,10 +41,9 @@ impl KeptFiles {
     }
 
     pub fn has_file(&self, file: Offset) -> bool {
-        // If the ledger cannot be read, the file stays.
         let is_archived = |(global, ledger, mark): &(Arc<GlobalLedger>, LedgerId, Mark)| {
-            file < mark.deleted_before
-                || matches!(global.dropped_at(*ledger, file), Ok(Some(leaf_index)) if leaf_index < mark.tree_size)
+            let dropped_at = || global.dropped_at(*ledger, file).or_log("a dropped file stays").flatten();
+            file < mark.deleted_before || dropped_at().is_some_and(|leaf_index| leaf_index < mark.tree_size)
         };
         self.sinks.iter().any(|unwritten| unwritten.contains(file)) || !self.archived.iter().all(is_archived)
     }

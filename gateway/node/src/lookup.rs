@@ -5,6 +5,7 @@ use std::sync::Arc;
 use waybill_ledger::global::KnownTopic;
 use waybill_ledger::organisation::NameTarget;
 use waybill_ledger::state_machine::{Topic, described_by};
+use waybill_storage::hint::Hint;
 use waybill_types::TopicId;
 
 /// The topic with ledgers that our clients know by this name. One of ours may also have our name before it, as lists print it.
@@ -53,7 +54,7 @@ pub fn former(naming: &Naming) -> impl Iterator<Item = Arc<KnownTopic>> {
 /// A ledger that cannot be read counts, so that the export says what is wrong with it.
 fn has_evidence(naming: &Naming, topic: &Topic) -> bool {
     let (global, org) = (naming.ledgers.consensus.global(), &naming.ledgers.org);
-    topic.ledgers().any(|ledger| global.has_evidence_of(ledger, org).unwrap_or(true))
+    topic.ledgers().any(|ledger| global.has_evidence_of(ledger, org).or_log("the topic counts as ours") != Some(false))
 }
 
 fn last_named(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {

@@ -64,7 +64,7 @@ fn table(all: &[Feed]) -> String {
     let row = |feed: &Feed| {
         let header = feed.sender_header.then(|| format!("has the header {SENDER_HEADER}"));
         let state = Vec::from_iter(Some(feed.standing()).filter(|it| !it.is_empty()).into_iter().chain(header));
-        format!("{:width$}  {:24}  {}", feed.topic, feed.last_batch.as_deref().unwrap_or("none"), state.join("; "))
+        format!("{:width$}  {:24}  {}", feed.topic, feed.last_batch_in_words(), state.join("; "))
     };
     let heading = format!("{:width$}  {:24}  STATE", "TOPIC", "LAST BATCH");
     Vec::from_iter([heading].into_iter().chain(all.into_iter().map(row))).join("\n")

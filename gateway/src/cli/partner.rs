@@ -110,7 +110,7 @@ fn report(profile: &Profile) -> String {
     out.extend(facts.map(|(fact, value)| format!("  {fact:<18} {value}\n")));
 
     let feed = |feed: &Feed| {
-        let line = format!("{}: last batch {}", feed.topic, feed.last_batch.as_deref().unwrap_or("none"));
+        let line = format!("{}: last batch {}", feed.topic, feed.last_batch_in_words());
         if feed.expects.is_some() { format!("{line}; {}", feed.standing()) } else { line }
     };
     let alert = |it: &Noted| {

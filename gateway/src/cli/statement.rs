@@ -66,8 +66,10 @@ pub(super) fn run(Arguments { partner, month, output, node }: Arguments, out: &O
     };
     fs::rename(unfinished.path(), &output).map_err(unwritable)?;
     let _ = unfinished.keep();
-    let entries = fs::read_dir(&output).into_iter().flatten().flatten();
-    let files: BTreeSet<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    let names = fs::read_dir(&output).and_then(|entries| {
+        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect::<io::Result<BTreeSet<_>>>()
+    });
+    let files = names.map_err(|error| CliError::file(&output, error))?;
     let dir = super::output::path(&output);
     out.fields(json!({ "partner": partner.as_str(), "month": month.to_string(), "dir": dir, "files": files }));
     out.say(format_args!("{summary}\nThe statement, its table and its receipts are in {}", output.display()))

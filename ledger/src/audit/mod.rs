@@ -241,6 +241,7 @@ pub fn query<'a>(global: &'a GlobalLedger, query: &Query) -> Result<Rows<'a>, Au
 /// The ledgers of a topic, or that of one of its partitions.
 fn ledgers(global: &GlobalLedger, name: &str, partition: Option<u32>) -> Result<Vec<LedgerId>, AuditError> {
     let topic = global.topic(name).ok_or_else(|| AuditError::UnknownTopic(name.to_owned()))?;
+    global.check_readable(topic.topic.id)?;
     let partitions = topic.topic.partitions.len();
     if let Some(asked) = partition.filter(|asked| *asked as usize >= partitions) {
         return Err(AuditError::UnknownPartition { topic: name.to_owned(), partitions, asked });

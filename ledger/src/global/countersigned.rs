@@ -3,8 +3,9 @@
 use super::keys::Key;
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, LedgerView, StoreError};
-use crate::fork::History;
+use crate::fork::{History, LEFT_OUT};
 use crate::witness::Countersigned;
+use waybill_storage::hint::Hint;
 use waybill_types::{Certificate, Header, Height, LedgerId};
 
 /// How many records an export tries. Only a dishonest orderer sends any that are of no use.
@@ -109,15 +110,15 @@ impl GlobalLedger {
 
 impl History for LedgerView<'_> {
     fn header_at(&self, height: Height) -> Option<Header> {
-        self.global.header(self.ledger, height).ok()?
+        self.global.header(self.ledger, height).or_log(LEFT_OUT)?
     }
 
     fn certificate_from(&self, height: Height) -> Option<Certificate> {
         let found = Stage::new(&self.global.archive).at_or_after(&Key::Certificate(self.ledger, height));
-        Some(found.ok()??.1)
+        Some(found.or_log(LEFT_OUT)??.1)
     }
 
     fn newest_certificate(&self) -> Option<Certificate> {
-        self.global.latest_certificate(self.ledger).ok()?
+        self.global.latest_certificate(self.ledger).or_log(LEFT_OUT)?
     }
 }

@@ -161,6 +161,21 @@ impl GlobalLedger {
         self.find(id, |memory| memory.topics.get(&id).or_else(|| memory.home_topics.get(&id)).cloned(), read)
     }
 
+    /// Fails if a deleted topic's rows cannot be read. The lookups of topics and tips would take them for absent, so a
+    /// report must call this first, or it would show such a topic as empty.
+    pub fn check_readable(&self, id: TopicId) -> Result<(), StoreError> {
+        if !self.system().is_deleted(id) {
+            return Ok(());
+        }
+        let stage = Stage::new(&self.archive);
+        for key in [Key::Topic(id), Key::HomeTopic(id)] {
+            for ledger in stage.get::<KnownTopic>(&key)?.iter().flat_map(|known| known.topic.ledgers()) {
+                stage.get::<LedgerRow>(&Key::Ledger(ledger))?;
+            }
+        }
+        Ok(())
+    }
+
     /// The ledgers of the topics that were deleted after an earlier state of the system ledger, or of all deleted topics.
     pub fn deleted_ledgers(&self, since: Option<&SystemState>) -> Vec<LedgerId> {
         let topics = self.system().deleted_since(since).into_iter().filter_map(|id| self.topic_by_id(id));

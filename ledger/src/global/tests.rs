@@ -224,6 +224,20 @@ fn another_clusters_chain_is_rejected_and_another_block_is_a_conflict() {
 }
 
 #[test]
+fn a_deleted_topic_whose_tip_is_damaged_is_an_error_and_not_an_empty_audit() {
+    let (archive, global, mut system, _) = filled(&four());
+    system.execute(START_MS + 6_000, vec![(1, vec![LedgerEntry::System(SystemChange::DeleteTopic(ORDERS))])]);
+    system.certify(&[1, 2, 3]);
+    apply(&global, 3, &whole(&system));
+    let query = crate::audit::EvidenceQuery { topic: Some("orders".into()), partition: None };
+    assert!(crate::audit::evidence(&global, &query).is_ok());
+
+    archive.write([(super::keys::Key::Ledger(ORDERS_0).encode(), Some(vec![0xff]))]);
+    assert!(matches!(global.check_readable(ORDERS), Err(StoreError::Corrupt { .. })));
+    assert!(crate::audit::evidence(&global, &query).is_err());
+}
+
+#[test]
 fn a_topics_blocks_are_taken_after_its_deletion_too() {
     let genesis = four();
     let (archive, global, mut system, mut orders) = filled(&genesis);

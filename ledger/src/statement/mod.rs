@@ -89,7 +89,11 @@ pub fn write(
     let access = Access::of(global, query)?;
     let system = global.system();
     let ids = system.topics().map(|topic| topic.id).chain(system.deleted_since(None));
-    let mut topics = Vec::from_iter(ids.filter_map(|id| global.topic_by_id(id)));
+    let mut topics = Vec::new();
+    for id in ids {
+        global.check_readable(id)?;
+        topics.extend(global.topic_by_id(id));
+    }
     topics.retain(|known| !known.topic.is_at_home() && access.had_both(&known.topic));
     topics.sort_by_key(|known| (known.topic.owner.clone(), known.topic.name.clone(), known.topic.created_ms));
 

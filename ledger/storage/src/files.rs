@@ -48,12 +48,17 @@ pub fn store(path: &Path, content: &[u8]) -> io::Result<()> {
     replace(path, &with_checksum(content).repeat(2), Readers::Owner)
 }
 
+/// Reads a whole file. `None` if there is no such file, which is the only failure that means "nothing".
+pub fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
 /// Reads what [`store`] has written. `None` if there is no such file.
 pub fn load(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let bytes = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        read => read?,
-    };
+    let Some(bytes) = read_if_present(path)? else { return Ok(None) };
     let (first, second) = bytes.split_at(bytes.len() / 2);
     let content = checked(first).or_else(|| checked(second));
     content

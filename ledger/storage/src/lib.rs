@@ -20,6 +20,7 @@
 //! | [`archive`] | the table with the rows of all ledgers of a node, and the thread that flushes it |
 //! | [`derived`] | handling of damaged databases that can be rebuilt |
 //! | [`files`] | atomic replacement of small files |
+//! | [`hint`] | going on after a read has failed |
 //! | [`lock`] | locks that keep a second process out of a directory |
 //! | [`text_file`] | text files that people edit or send, however an editor saved them |
 //! | `vital` | threads whose panic aborts the process, and how they wait |
@@ -34,6 +35,7 @@
 pub mod archive;
 pub mod derived;
 pub mod files;
+pub mod hint;
 pub mod journal;
 pub mod lock;
 pub mod parity;

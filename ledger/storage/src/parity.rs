@@ -11,6 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crate::files::{checked, with_checksum};
+use crate::hint::Hint;
 
 const DIR: &str = "parity";
 const PAGE_BYTES: usize = 4096;
@@ -84,7 +85,9 @@ impl Protected {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Condition::Intact),
             file => file?,
         };
-        let Some(expected) = fs::read(&self.parity).ok().and_then(|bytes| Parity::decode(checked(&bytes)?)) else {
+        let stored =
+            crate::files::read_if_present(&self.parity).or_log("a file of the archive counts as one without parity");
+        let Some(expected) = stored.flatten().and_then(|bytes| Parity::decode(checked(&bytes)?)) else {
             if adopts {
                 fs::write(&self.parity, with_checksum(&Parity::of(&file, file.metadata()?.len() as usize).encode()))?;
             }

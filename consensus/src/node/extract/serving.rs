@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use waybill_identity::{Identity, Peer};
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
 use waybill_ledger::global::{Completeness, GlobalLedger, ListingWanted};
+use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Certificate, Codec, LedgerId, OrgId, Signature};
 
@@ -102,7 +103,8 @@ impl Serving {
             && last.cluster == global.genesis().system_cluster()
             && global
                 .header(LedgerId::SYSTEM, end)
-                .is_ok_and(|ours| ours.is_some_and(|ours| ours.tree_size < last.tree_size))
+                .or_log("a member's checkpoint is compared at its next request")
+                .is_some_and(|ours| ours.is_some_and(|ours| ours.tree_size < last.tree_size))
             && theirs.verify(&signers.membership).is_ok();
         if is_left_out {
             let finding = Finding::failed(Check::LongerHistory, Subject::Topic).on(LedgerId::SYSTEM);

@@ -10,14 +10,15 @@ use crate::peers::Service;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 use waybill_identity::Peer;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::fork::{Fork, HEADERS_MAX};
 use waybill_ledger::scrutiny::Suspect;
 use waybill_storage::files::{self, Readers};
+use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Certificate, Checkpoint, Codec, Epoch, Height, LedgerId, NodeId};
 
@@ -44,7 +45,13 @@ struct Known {
 
 impl Forks {
     pub fn open(context: Context, dir: PathBuf) -> Arc<Self> {
-        let stored = fs::read_dir(&dir).into_iter().flatten().flatten().filter_map(|file| read(&file.path()));
+        let listed = match fs::read_dir(&dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            listed => listed.and_then(Iterator::collect),
+        };
+        let files: Vec<fs::DirEntry> =
+            listed.or_log("earlier forks are unknown until a peer proves them").unwrap_or_default();
+        let stored = files.into_iter().filter_map(|file| read(&file.path()));
         let known = stored.map(|(fork, reason)| {
             let Checkpoint { ledger, epoch, .. } = fork.earlier.checkpoint;
             (ledger, Known { epoch, reason, told: BTreeSet::new() })
@@ -213,7 +220,10 @@ impl Forks {
 
 fn read(file: &Path) -> Option<(Fork, String)> {
     // A file that was being written when the node stopped has an extension.
-    let bytes = fs::read(file).ok().filter(|_| file.extension().is_none())?;
+    if file.extension().is_some() {
+        return None;
+    }
+    let bytes = files::read_if_present(file).or_log("a fork is unknown until a peer proves it")??;
     let stored = Codec::from_bytes(&bytes.into());
     stored.inspect_err(|error| tracing::error!(file = %file.display(), %error, "the proof of a fork is damaged")).ok()
 }

@@ -18,6 +18,7 @@ use waybill_ledger::partition::Reader;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::Topic;
 use waybill_ledger::witness::{Countersigned, Extension};
+use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Certificate, Checkpoint, Height, LedgerId, NodeId, OrgId};
 
@@ -161,7 +162,9 @@ impl Offering {
                 // If what it signed last is cut off here, it can go on from what its global ledger has.
                 let anchored = || {
                     let shared = global.certificate(reader.ledger(), global.shared_height(reader.ledger()));
-                    shared.ok()?.map(|shared| place(&shared.checkpoint))
+                    shared
+                        .or_log("a witness is offered no proof in this round")?
+                        .map(|shared| place(&shared.checkpoint))
                 };
                 let extends = signed.and_then(|signed| prove(signed).or_else(|| prove(anchored()?)));
                 offers.entry(witness).or_default().push(Offer { certificate, extends });
@@ -202,7 +205,7 @@ impl Offering {
                 let (global, orderers) = (context.network.global(), turn.replica.reader.membership_at(offered.height));
                 if signed.node == witness && signed.verifies(offered, &orderers, &global.scrutiny().keyring()) {
                     let new = Countersigned { certificate: turn.certificate.clone(), countersignatures: vec![signed] };
-                    state.newest = Some(global.keep_countersigned(new).ok()?);
+                    state.newest = Some(global.keep_countersigned(new).or_log("the witness is asked again")?);
                     state.told.clear();
                     state.signed.insert(witness, place(offered));
                 }
@@ -244,7 +247,9 @@ impl Offering {
 /// `None` if we lack the last leaf of the tree of `old_size`, for example because it is cut off.
 fn extension(reader: &Reader, old_size: u64, new: &Checkpoint) -> Option<Extension> {
     let index = old_size.checked_sub(1)?;
-    Some(Extension { leaf: reader.leaf(index).ok()??.hash(), path: reader.inclusion(index, new.tree_size).ok()?? })
+    let proof = reader.leaf(index).and_then(|leaf| Ok(leaf.zip(reader.inclusion(index, new.tree_size)?)));
+    let (leaf, path) = proof.or_log("a witness is offered no proof in this round")??;
+    Some(Extension { leaf: leaf.hash(), path })
 }
 
 fn place(checkpoint: &Checkpoint) -> (Height, u64) {

@@ -18,6 +18,7 @@ use waybill_ledger::epochs::taken_over;
 use waybill_ledger::evidence::LedgerSource;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::global::CheckedListing;
+use waybill_storage::hint::Hint;
 use waybill_types::{Certificate, Codec, Epoch, Header, Height, LedgerId, Membership, NodeId, Takeover};
 
 /// How many ledgers are asked about concurrently.
@@ -200,7 +201,9 @@ fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &E
 /// The takeover that has begun an epoch, if one has.
 pub(super) fn takeover_of(context: &Context, ledger: LedgerId, epoch: Epoch) -> Option<Takeover> {
     let view = context.network.global().view(ledger);
-    let signed = view.signed_leaf(view.leaf_of_epoch(epoch).ok()??).ok()??;
+    let signed = view.leaf_of_epoch(epoch).and_then(|index| index.map_or(Ok(None), |index| view.signed_leaf(index)));
+    // Without it a witness signs nothing new, and a follower asks again.
+    let signed = signed.or_log("a takeover is neither shown nor relied on")??;
     taken_over(&signed.leaf).cloned()
 }
 
@@ -235,8 +238,12 @@ fn reached(context: &Context, replica: &ReplicaHandle) -> Option<(Header, Certif
 
 /// The header of a block, also if the ledger is cut after it.
 pub(super) fn header_at(context: &Context, replica: &ReplicaHandle, height: Height) -> Option<Header> {
-    replica.reader.header(height).ok()?.or_else(|| {
-        let cuts = [replica.reader.cut().ok()?, context.network.global().cut_of(replica.ledger).ok()?];
+    const CONSEQUENCE: &str = "this node offers no copy of the ledger for a takeover";
+    replica.reader.header(height).or_log(CONSEQUENCE)?.or_else(|| {
+        let cuts = [
+            replica.reader.cut().or_log(CONSEQUENCE)?,
+            context.network.global().cut_of(replica.ledger).or_log(CONSEQUENCE)?,
+        ];
         cuts.iter().flatten().find(|cut| cut.height() == height).map(|cut| cut.header().clone())
     })
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use waybill_identity::{Identity, Peer};
 use waybill_ledger::fork::{Fork, History};
 use waybill_ledger::witness::{CLOCK_TOLERANCE_MS, COUNTERSIGNATURES_MAX, Countersignature, Countersigned, Memory};
+use waybill_storage::hint::Hint;
 use waybill_types::{Certificate, Checkpoint, Codec, Digest, Height, LedgerId, Member, Membership};
 
 pub(super) struct Witness {
@@ -172,7 +173,11 @@ impl Witness {
             if !orderers.is_some_and(is_usable) {
                 is_complete = false;
             } else if !self.context.contradicts(&record.certificate) {
-                self.context.network.global().keep_countersigned(record).ok()?;
+                self.context
+                    .network
+                    .global()
+                    .keep_countersigned(record)
+                    .or_log("countersignatures are refused for now")?;
             }
         }
         is_complete.then(|| true.to_bytes())

@@ -1,6 +1,7 @@
 //! Finds where our copy of a ledger and another node's part.
 
 use waybill_ledger::partition::Reader;
+use waybill_storage::hint::Hint;
 use waybill_types::{Codec, Header, Height, LedgerId, NodeId};
 
 use super::{ANSWER_TIMEOUT, Answer, Request};
@@ -32,7 +33,7 @@ pub(crate) async fn last_shared(
 /// Whether the node shows another block than ours at this height, which leads to a valid certificate.
 pub(crate) async fn proves_other_block(peers: &Peers, node: NodeId, reader: &Reader, height: Height) -> bool {
     let ledger = reader.ledger();
-    let Ok(Some(ours)) = reader.header(height) else { return false };
+    let Some(Some(ours)) = reader.header(height).or_log("nothing is proved against our block") else { return false };
     let Ok(Answer { mut blocks, certificate: Some(certificate) }) =
         ask(peers, node, Request { ledger, from: height, to: None }).await
     else {

@@ -26,6 +26,9 @@ pub enum NetworkError {
     /// It dismisses the only nodes that have some batches, and the operator has not forced it.
     #[error("{}", describe_loss(.0))]
     WouldLoseBatches(Dismissal),
+    /// This node's storage has failed, and the operator has not forced the change.
+    #[error("this node cannot tell which batches only the leaving nodes have: {0}. Ask another node, or add --force")]
+    Uncounted(String),
     /// This node's list of proposals has not taken the command.
     #[error(transparent)]
     Proposal(#[from] ProposalError),
@@ -90,6 +93,7 @@ async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Resul
 
 pub(super) async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), NetworkError> {
     let dismissal = only_copies::count(&broker.ledgers.consensus, broker.reconciler.as_deref(), &change.part).await;
+    let dismissal = dismissal.map_err(NetworkError::Uncounted)?;
     if dismissal.count.batches == 0 { Ok(()) } else { Err(NetworkError::WouldLoseBatches(dismissal)) }
 }
 

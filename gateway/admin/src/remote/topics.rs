@@ -1,6 +1,8 @@
 //! `waybill topic`, but for its [records](super::records). It shows what the web page shows, and its changes have the
 //! permissions of Kafka's requests.
 
+pub use crate::topics::stored_size;
+
 use super::Question;
 use super::call::{Call, refused};
 use crate::reply::Refused;
@@ -91,6 +93,9 @@ pub struct Summary {
     pub partition_count: usize,
     /// Of the batches that are retained, wherever they are.
     pub stored_bytes: u64,
+    /// Whether the node cannot read the ledger, so that `stored_bytes` is too low.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unreadable: bool,
     /// The organisations besides the owner that may read it.
     pub readers: Vec<String>,
     /// Those that may write to it.
@@ -130,6 +135,9 @@ pub struct Partition {
     pub next_offset: Option<Offset>,
     /// Of the batches that are retained.
     pub stored_bytes: u64,
+    /// Whether the node cannot read the ledger, so that `stored_bytes` is too low.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unreadable: bool,
     /// The organisations that have its replicas.
     pub sequenced_by: BTreeSet<String>,
 }
@@ -281,12 +289,14 @@ fn summary(Broker { ledgers, .. }: &Broker, NamedTopic { name, topic, .. }: &Nam
     let system = ledgers.system();
     let partners =
         |operation| topics::partners(&system, topic, operation, ledgers.now_ms()).map(ToString::to_string).collect();
+    let usage = Usage::of(ledgers, topic.ledgers());
     Summary {
         topic: name.clone(),
         owner: topic.owner.to_string(),
         content: if topic.has_files() { "files" } else { "records" }.into(),
         partition_count: topic.partitions.len(),
-        stored_bytes: Usage::of(ledgers, topic.ledgers()).stored_bytes,
+        stored_bytes: usage.stored_bytes,
+        is_unreadable: usage.is_unreadable,
         readers: partners(PartnerOperation::Read),
         writers: partners(PartnerOperation::Write),
     }
@@ -299,13 +309,15 @@ fn description(broker: &Broker, session: &Session, named: &NamedTopic) -> Descri
         let state = Writability::of(broker, topic, ledger, &in_sync);
         let replica = ledgers.consensus.replica(ledger);
         let orderers = replica.iter().flat_map(|replica| replica.membership().members.clone());
+        let usage = Usage::of(ledgers, [ledger]);
         Partition {
             partition: ledger.partition,
             state: state.name().into(),
             obstacle: state.obstacle().map(Into::into),
             first_offset: replica.as_ref().map(|replica| replica.reader.log_start_offset()),
             next_offset: replica.as_ref().map(|replica| replica.reader.high_watermark()),
-            stored_bytes: Usage::of(ledgers, [ledger]).stored_bytes,
+            stored_bytes: usage.stored_bytes,
+            is_unreadable: usage.is_unreadable,
             sequenced_by: orderers.map(|member| member.org.to_string()).collect(),
         }
     });

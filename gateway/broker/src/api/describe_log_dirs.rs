@@ -12,6 +12,7 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, 
 use std::path::Path;
 use std::sync::Arc;
 use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::partition::ReadError;
 use waybill_ledger::state_machine::Topic;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
@@ -35,14 +36,24 @@ pub fn handle(
         session,
         request.topics.as_ref().map(|all| all.iter().map(|it| (it.topic.as_str(), &it.partitions))),
     );
-    let topics = asked.into_iter().filter_map(|(topic, indexes)| {
-        let partitions: Vec<_> =
-            indexes.into_iter().filter_map(|index| partition(ledgers, &topic.topic, index)).collect();
-        let name = TopicName(topic.name.clone().into());
-        (!partitions.is_empty()).then(|| DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions))
-    });
-    let result =
-        DescribeLogDirsResult::default().with_log_dir(dir.display().to_string().into()).with_topics(topics.collect());
+    let result = DescribeLogDirsResult::default().with_log_dir(dir.display().to_string().into());
+    let mut topics = Vec::new();
+    for (topic, indexes) in asked {
+        let described = indexes.into_iter().filter_map(|index| partition(ledgers, &topic.topic, index));
+        let partitions: Vec<_> = match described.collect() {
+            Ok(partitions) => partitions,
+            // Kafka has an error code only for the whole directory.
+            Err(error) => {
+                tracing::error!(topic = %topic.name, %error, "the size of a partition cannot be read");
+                return response.with_results(vec![result.with_error_code(Refusal::StoreUnavailable.code())]);
+            }
+        };
+        if !partitions.is_empty() {
+            let name = TopicName(topic.name.clone().into());
+            topics.push(DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions));
+        }
+    }
+    let result = result.with_topics(topics);
     let result = match DiskSpace::of(dir) {
         Ok(room) => result.with_total_bytes(signed(room.total_bytes)).with_usable_bytes(signed(room.usable_bytes)),
         Err(error) => {
@@ -53,12 +64,13 @@ pub fn handle(
     response.with_results(vec![result])
 }
 
-fn partition(ledgers: &Ledgers, topic: &Arc<Topic>, index: i32) -> Option<DescribeLogDirsPartition> {
+/// `None` if this node does not serve the partition.
+fn partition(ledgers: &Ledgers, topic: &Arc<Topic>, index: i32) -> Option<Result<DescribeLogDirsPartition, ReadError>> {
     let partition = ledgers.partition(topic, index).ok()?;
     // A witness stores no payloads.
     let bytes = if ledgers.trades { partition.replica.reader.log_bytes() } else { Ok(0) };
-    let bytes = bytes.inspect_err(|error| tracing::error!(%error, "the size of a partition cannot be read")).ok()?;
-    Some(DescribeLogDirsPartition::default().with_partition_index(index).with_partition_size(signed(bytes)))
+    let described = DescribeLogDirsPartition::default().with_partition_index(index);
+    Some(bytes.map(|bytes| described.with_partition_size(signed(bytes))))
 }
 
 fn signed(bytes: u64) -> i64 {

@@ -25,6 +25,7 @@ use waybill_node::payloads::{Payloads, at_once, canonical, with_records};
 use waybill_node::{feeds, holds};
 use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, empty, with_header, without};
 use waybill_protocol::error::Refusal;
+use waybill_storage::hint::Hint;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{Commitment, Offset, OrgId};
 
@@ -410,7 +411,8 @@ async fn without_erased(entry: Arc<BatchEntry>, batch: &Canonical, erasures: Era
 }
 
 fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &BatchEntry, error: &DeliverError) -> Refusal {
-    let now = partition.replica.reader.entry_at(entry.base_offset).ok().flatten();
+    let now =
+        partition.replica.reader.entry_at(entry.base_offset).or_log("the fetch fails with its first error").flatten();
     if matches!(error, DeliverError::Pull(PullError::Rewritten { .. })) || now.is_some_and(|now| now.send != entry.send)
     {
         // It was rewritten meanwhile. Nothing has failed, and the next fetch finds it.

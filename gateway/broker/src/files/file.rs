@@ -158,7 +158,12 @@ impl File {
     /// Refuses a file that does not match. One that has gone during the read is nobody's fault.
     pub(super) fn failed(&self, error: FileError) -> FileError {
         let log = &self.topic.log;
-        if log.entries(&[self.entry.base_offset]).is_ok_and(|now| now.iter().all(|it| self.topic.is_gone(it))) {
+        let now = match log.entries(&[self.entry.base_offset]) {
+            Ok(now) => now,
+            // Without the ledger we cannot tell whether the sender is to blame.
+            Err(unreadable) => return unreadable,
+        };
+        if now.iter().all(|it| self.topic.is_gone(it)) {
             return FileError::NoFile;
         }
         if error == FileError::Mismatch {

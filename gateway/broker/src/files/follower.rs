@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::{BatchEntry, Reader, Withheld};
+use waybill_storage::hint::Hint;
 use waybill_types::files::DropReason;
 use waybill_types::{Height, Offset};
 
@@ -137,7 +138,9 @@ async fn await_room_or_reader(log: &Log, offsets: &[Offset]) -> Result<(), FileE
 
 /// Returns the manifests that cannot be read now. The store reads some parts on other threads while this one takes in the rest.
 async fn read_page(log: &Log, page: Vec<Offset>) -> Vec<Offset> {
-    let read = |part| async move { read_names(log, part).await.unwrap_or_else(|_| part.to_vec()) };
+    let read = |part| async move {
+        read_names(log, part).await.or_log("the names of files are read later").unwrap_or_else(|| part.to_vec())
+    };
     join_all(page.chunks(AT_ONCE / 2).map(read)).await.concat()
 }
 

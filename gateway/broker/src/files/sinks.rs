@@ -2,6 +2,7 @@
 
 use super::{Delivery, File, FileError, FileTopic, checking, delivery};
 use waybill_ledger::partition::BatchEntry;
+use waybill_storage::hint::Hint;
 use waybill_types::Offset;
 
 impl FileTopic {
@@ -20,7 +21,8 @@ impl FileTopic {
         match error {
             FileError::NoFile | FileError::Mismatch => true,
             FileError::OriginalGone => {
-                self.log.entries(&[manifest]).is_ok_and(|found| found.iter().all(|it| self.has_reached_a_reader(it)))
+                let found = self.log.entries(&[manifest]).or_log("the file is checked again");
+                found.is_some_and(|found| found.iter().all(|it| self.has_reached_a_reader(it)))
             }
             _ => false,
         }
@@ -30,7 +32,8 @@ impl FileTopic {
     pub fn has_reached_a_reader(&self, manifest: &BatchEntry) -> bool {
         let Ok(partition) = self.log.partition() else { return false };
         delivery::deliveries(&self.log, &partition, manifest.base_offset, &manifest.sender)
-            .is_ok_and(|all| all.values().any(|delivery| matches!(delivery, Delivery::Checked(_))))
+            .or_log("the file's original is still expected back")
+            .is_some_and(|all| all.values().any(|delivery| matches!(delivery, Delivery::Checked(_))))
     }
 }
 

@@ -17,6 +17,7 @@ use waybill_consensus::replica::Deferral;
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::names::events_topic;
 use waybill_node::participation;
+use waybill_storage::hint::Hint;
 use waybill_tasks::{BoxFuture, Tasks, contain_now};
 use waybill_types::entry::Commit;
 use waybill_types::{Digest, LedgerEntry, LedgerId, Offset, TopicId};
@@ -118,8 +119,8 @@ impl Commits {
             for (topic, partition, committed) in organisation.committed_all(&group) {
                 let Some(replica) = node.replica(LedgerId::new(topic, partition)) else { continue };
                 let passed = committed.offset - 1;
-                let ledgered =
-                    passed < 0 || replica.reader.commits(passed).is_ok_and(|orgs| orgs.contains_key(node.org()));
+                let committers = || replica.reader.commits(passed).or_log("a commit is submitted again");
+                let ledgered = passed < 0 || committers().is_some_and(|orgs| orgs.contains_key(node.org()));
                 if !ledgered {
                     self.passed(&group, topic, partition, committed.offset);
                 }

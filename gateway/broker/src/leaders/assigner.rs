@@ -15,6 +15,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::organisation::{Assignment, LeaderChange, Registration};
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::ledgers::Ledgers;
+use waybill_storage::hint::Hint;
 use waybill_types::{LedgerId, NodeId};
 
 /// How often busy partitions are looked at.
@@ -179,7 +180,7 @@ impl<'a> Assigner<'a> {
     /// The connector of the newest batch, if a partner sent that. Each of our nodes has a copy of our own.
     fn partners_connector(&self, replica: &ReplicaHandle) -> Option<NodeId> {
         let last = Some(replica.reader.high_watermark() - 1).filter(|last| *last >= 0)?;
-        let newest = replica.reader.entry_at(last).ok()??;
+        let newest = replica.reader.entry_at(last).or_log("a leader is chosen without regard to the sender")??;
         (newest.sender != self.ledgers.org).then_some(newest.origin)
     }
 }

@@ -7,6 +7,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_groups::share::{Batch, Log};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::events_topic;
+use waybill_storage::hint::Hint;
 use waybill_types::Offset;
 
 /// How many entries are looked up at first. Each further look-up has twice as many.
@@ -49,7 +50,7 @@ impl Log for PartitionLog {
     fn batch_at(&mut self, offset: Offset) -> Option<Batch> {
         if !self.looked_up.contains(&offset) {
             let (reader, count) = (&self.replica.reader, (2 * self.batches.len()).clamp(ENTRIES_MIN, ENTRIES_MAX));
-            let entries = reader.entries(offset, count).map_err(deliver::internal).ok()?;
+            let entries = reader.entries(offset, count).or_log("a share group waits at this offset")?;
             let erasures = reader.erasures();
             let batches = entries.iter().map(|entry| {
                 let is_served = deliver::has_records(entry, &erasures) && !(self.reads_committed && entry.is_aborted());
@@ -64,7 +65,7 @@ impl Log for PartitionLog {
 
     /// The start of the record's batch: to find the record itself we would have to pull it.
     fn offset_at(&mut self, time_ms: u64) -> Option<Offset> {
-        let found = self.replica.reader.entry_for_timestamp(time_ms as i64).map_err(deliver::internal).ok()?;
+        let found = self.replica.reader.entry_for_timestamp(time_ms as i64).or_log("a share group cannot begin yet")?;
         Some(found.map_or(self.end(), |entry| entry.base_offset.min(self.end())))
     }
 }

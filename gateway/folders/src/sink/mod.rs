@@ -48,6 +48,7 @@ use waybill_broker::files::{Backlog, Event, FileError, SinkView, Stage};
 use waybill_ledger::findings::Check;
 use waybill_ledger::partition::BatchEntry;
 use waybill_node::kept_files;
+use waybill_storage::hint::Hint;
 use waybill_storage::table::Change;
 use waybill_tasks::{BoxFuture, tick};
 use waybill_types::{Offset, OrgId, codec_struct, hex};
@@ -275,7 +276,13 @@ impl SinkView for Sink {
 
     fn event(&self, manifest: Offset) -> Option<Event> {
         let mut unwritten = self.unwritten.lock();
-        let Some(waiting) = unwritten.get(manifest) else { return self.session.state.read(Row::Event(manifest)).ok()? };
+        let Some(waiting) = unwritten.get(manifest) else {
+            return self
+                .session
+                .state
+                .read(Row::Event(manifest))
+                .or_log("a file's log lacks what its sink has done")?;
+        };
         let reason = match self.is_recovered.load(Ordering::Relaxed) {
             true => "it is being written, or waits for an earlier file",
             false => "the sink is paused: see `waybill alerts`",

@@ -135,11 +135,16 @@ impl Source {
         }
         let topic = if copies { topic.copying() } else { topic.in_place(original) };
         let earlier = self.uploads.lock().remove(&key);
-        if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.description == description)
-            && let Ok(upload) = topic.upload(earlier.id).await
-            && let Ok(writer) = upload.resume().await
-        {
-            return Ok((writer, Some(upload)));
+        if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.description == description) {
+            let resuming = async {
+                let upload = topic.upload(earlier.id).await?;
+                Ok::<_, FileError>((upload.resume().await?, Some(upload)))
+            };
+            match resuming.await {
+                Ok(resumed) => return Ok(resumed),
+                // The file is still at its source, so nothing is lost but time.
+                Err(error) => tracing::debug!(%error, "an upload cannot be resumed, and begins again"),
+            }
         }
         abort(earlier).await;
         if stamp.size <= RESUMED_BYTES {

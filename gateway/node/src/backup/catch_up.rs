@@ -25,6 +25,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::state_machine::may_write;
 use waybill_storage::files::{self, Readers};
+use waybill_storage::hint::Hint;
 use waybill_tasks::{Backoff, spawn_blocking};
 use waybill_types::txn::{Ending, Marker, TxnId};
 use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Takeover, codec_struct};
@@ -150,7 +151,10 @@ impl RestoreCatchUp {
         let Some(shared) = &self.0 else { return Vec::new() };
         let mut behind = shared.state.read().behind.clone();
         behind.retain(|ledger| {
-            let has_received = || !matches!(node.global().last_received(*ledger, node.org()), Ok(None));
+            let has_received = || {
+                node.global().last_received(*ledger, node.org()).or_log("the partition is listed as withheld")
+                    != Some(None)
+            };
             self.withholds(*ledger)
                 && !node.has_dropped(ledger.topic)
                 && (node.replica(*ledger).is_some_and(|replica| is_followed(&replica)) || has_received())
@@ -182,7 +186,10 @@ impl RestoreCatchUp {
         let RestoreState { backup_ms, is_confirmed, .. } = *shared.state.read();
         let is_whole = |replica: &ReplicaHandle| {
             let takeovers = takeovers_since(&replica.reader, backup_ms);
-            is_confirmed || takeovers.is_ok_and(|takeovers| takeovers.iter().all(|it| it.without.is_empty()))
+            is_confirmed
+                || takeovers
+                    .or_log("the partition stays withheld")
+                    .is_some_and(|takeovers| takeovers.iter().all(|it| it.without.is_empty()))
         };
         let (knows_revocations, mut barriers) =
             (node.is_hidden() || node.replica(LedgerId::SYSTEM).is_some_and(|it| is_whole(&it)), Vec::new());

@@ -159,7 +159,8 @@ impl Branches {
     /// As a successor: takes a follower's blocks.
     async fn hear(&self, shown: Shown) -> Result<(), Failure> {
         let (node, ledger) = (self.ledgers.consensus.clone(), shown.start.ledger);
-        let mut found = blocking(move || restrictions::ours_in(&node, &shown)).await.unwrap_or_default();
+        // After an error the follower shows them again. After a success it never does.
+        let mut found = blocking(move || restrictions::ours_in(&node, &shown)).await?;
         let heard = self.state.lock().await.heard.clone();
         found.retain(|(block, _)| !heard.contains(block));
         if found.is_empty() {
@@ -193,19 +194,11 @@ impl Branches {
 
     /// Deletes the files with records whose offsets the ledger has skipped, and erased since.
     async fn carry_out_erasures(&self) -> Result<(), Failure> {
-        let is_erased = |Content { ledger, sender, first, last, .. }: &Content| {
-            self.ledgers.consensus.replica(*ledger).is_some_and(|replica| {
-                let is_skipped = |offset| matches!(replica.reader.entry_at(offset), Ok(Some(entry)) if entry.is_gap());
-                replica
-                    .reader
-                    .erasures()
-                    .iter()
-                    .filter(|it| it.sender.as_ref().is_none_or(|eraser| eraser == sender))
-                    .any(|it| it.first <= *last && *first <= it.last && is_skipped(it.last.min(*last)))
-            })
-        };
-        let erased: Vec<_> = self.state.lock().await.content.iter().filter(|it| is_erased(it)).cloned().collect();
-        for content in erased {
+        let kept = self.state.lock().await.content.clone();
+        for content in kept {
+            if !self.is_erased(&content)? {
+                continue;
+            }
             for extension in export::EXTENSIONS {
                 match std::fs::remove_file(self.dir.join(content.file(extension))) {
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
@@ -216,6 +209,20 @@ impl Branches {
                 .await?;
         }
         Ok(())
+    }
+
+    fn is_erased(&self, Content { ledger, sender, first, last, .. }: &Content) -> Result<bool, Failure> {
+        let Some(replica) = self.ledgers.consensus.replica(*ledger) else { return Ok(false) };
+        for erasure in replica.reader.erasures().iter() {
+            if erasure.sender.as_ref().is_none_or(|eraser| eraser == sender)
+                && erasure.first <= *last
+                && *first <= erasure.last
+                && replica.reader.entry_at(erasure.last.min(*last))?.is_some_and(|entry| entry.is_gap())
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn change(&self, change: impl FnOnce(&mut State)) -> Result<(), Failure> {

@@ -13,7 +13,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::Anchor;
 use waybill_ledger::partition::decode_body;
 use waybill_protocol::error::Refusal;
-use waybill_types::entry::Erase;
+use waybill_storage::hint::Hint;
 use waybill_types::{Body, Digest, Header, Height, LedgerEntry, LedgerId, Membership, NodeId, codec_struct};
 
 use super::branch::restriction;
@@ -55,23 +55,15 @@ pub(super) async fn tell(node: &Node, successor: NodeId, shown: Bytes) -> bool {
     node.call(successor, Service::Branch, shown, TIMEOUT).await.is_ok()
 }
 
-/// Our organisation's restrictions in blocks that a takeover has left out, by the hash of their block. `None` for any other blocks.
-pub(super) fn ours_in(node: &Node, Shown { start, restricting }: &Shown) -> Option<Vec<(Digest, Vec<LedgerEntry>)>> {
-    let (replica, epoch, roster) = (node.replica(start.ledger)?, start.certificate.checkpoint.epoch, node.roster());
-    let lost = replica.reader.terms().of(epoch)?.membership.clone();
-    let first = &start.blocks.first()?.header;
-    let shared = replica.reader.header(first.height.checked_sub(1)?).ok()??;
-    let is_branch = first.previous == shared.hash()
-        && takeovers_since(&replica.reader, 0).ok()?.iter().any(|takeover| takeover.epoch > epoch)
-        // A partner that has ordered the blocks could have put any old envelope of ours into them.
-        && lost.members.iter().any(|member| member.org == *node.org())
-        && [start, restricting].into_iter().all(|range| is_left_out(&replica, &lost, range));
-    if !is_branch {
-        return None;
-    }
+/// Our organisation's restrictions in blocks that a takeover has left out, by the hash of their block. Empty for any
+/// other blocks.
+pub(super) fn ours_in(node: &Node, shown: &Shown) -> Result<Vec<(Digest, Vec<LedgerEntry>)>, Failure> {
+    let Some(shared) = last_shared(node, shown)? else { return Ok(Vec::new()) };
+    let roster = node.roster();
     let mut found = Vec::new();
-    for block in &restricting.blocks {
-        let envelopes = decode_body(&block.body).ok()?.envelopes.into_iter();
+    for block in &shown.restricting.blocks {
+        let Ok(body) = decode_body(&block.body) else { return Ok(Vec::new()) };
+        let envelopes = body.envelopes.into_iter();
         let ours = envelopes.filter(|envelope| roster.owner(envelope.header.origin) == Some(node.org()));
         let entries: Vec<_> = ours
             .flat_map(|envelope| envelope.entries)
@@ -79,26 +71,43 @@ pub(super) fn ours_in(node: &Node, Shown { start, restricting }: &Shown) -> Opti
             .collect();
         found.extend((!entries.is_empty()).then(|| (block.header.hash(), entries)));
     }
-    Some(found)
+    Ok(found)
+}
+
+/// Our last block before these. `None` unless they are of a branch that our own lost replicas have certified.
+fn last_shared(node: &Node, Shown { start, restricting }: &Shown) -> Result<Option<Header>, Failure> {
+    let epoch = start.certificate.checkpoint.epoch;
+    let Some((replica, first)) = node.replica(start.ledger).zip(start.blocks.first()) else { return Ok(None) };
+    let Some(lost) = replica.reader.terms().of(epoch).map(|term| term.membership.clone()) else { return Ok(None) };
+    let Some(shared) = replica.reader.header(first.header.height.saturating_sub(1))? else { return Ok(None) };
+    let is_branch = first.header.previous == shared.hash()
+        && takeovers_since(&replica.reader, 0)?.iter().any(|takeover| takeover.epoch > epoch)
+        // A partner that has ordered the blocks could have put any old envelope of ours into them.
+        && lost.members.iter().any(|member| member.org == *node.org())
+        && is_left_out(&replica, &lost, start)?
+        && is_left_out(&replica, &lost, restricting)?;
+    Ok(is_branch.then_some(shared))
 }
 
 /// Whether the lost replicas have certified these blocks, and our ledger has none of them.
-fn is_left_out(replica: &ReplicaHandle, lost: &Membership, Anchor { blocks, certificate, .. }: &Anchor) -> bool {
-    let (reader, checkpoint) = (&replica.reader, &certificate.checkpoint);
+fn is_left_out(replica: &ReplicaHandle, lost: &Membership, range: &Anchor) -> Result<bool, Failure> {
+    let (reader, checkpoint) = (&replica.reader, &range.certificate.checkpoint);
     // They may have begun further epochs in the branch.
     let signers = Membership { epoch: checkpoint.epoch, ..lost.clone() };
-    let is_unknown = |header: &Header| {
-        header.height > reader.executed_height()
-            || matches!(reader.header(header.height), Ok(Some(ours)) if ours != *header)
-    };
+    if checkpoint.cluster != replica.cluster || range.certificate.verify(&signers).is_err() {
+        return Ok(false);
+    }
     let mut head = checkpoint.head;
-    checkpoint.cluster == replica.cluster
-        && certificate.verify(&signers).is_ok()
-        && blocks.iter().rev().all(|block| {
-            block.header.hash() == std::mem::replace(&mut head, block.header.previous)
-                && block.header.body == Body::digest(&block.body)
-                && is_unknown(&block.header)
-        })
+    for block in range.blocks.iter().rev() {
+        let header = &block.header;
+        let is_unknown = header.height > reader.executed_height()
+            || reader.header(header.height)?.is_some_and(|ours| ours != *header);
+        if header.hash() != head || header.body != Body::digest(&block.body) || !is_unknown {
+            return Ok(false);
+        }
+        head = header.previous;
+    }
+    Ok(true)
 }
 
 /// False if it must be tried again. The ledger may well reject it, if it has it already.
@@ -106,9 +115,14 @@ pub(super) async fn submit(ledgers: &Ledgers, ledger: LedgerId, entry: LedgerEnt
     let node = &ledgers.consensus;
     let LedgerEntry::System(change) = entry else {
         let Some(replica) = node.replica(ledger) else { return ledgers.system().is_deleted(ledger.topic) };
-        return !node.roster().has_lost(&replica.reader.membership())
-            && (matches!(&entry, LedgerEntry::Erase(erase) if is_recorded(node, ledger, erase))
-                || is_executed(&replica, "an erasure from a branch", entry).await);
+        if node.roster().has_lost(&replica.reader.membership()) {
+            return false;
+        }
+        return match is_recorded(node, ledger, &entry).or_log("an erasure from a branch is submitted later") {
+            Some(true) => true,
+            Some(false) => is_executed(&replica, "an erasure from a branch", entry).await,
+            None => false,
+        };
     };
     if node.roster().has_lost(&node.system_replicas()) || !registry::reaches_system(ledgers) {
         return false;
@@ -118,8 +132,9 @@ pub(super) async fn submit(ledgers: &Ledgers, ledger: LedgerId, entry: LedgerEnt
 }
 
 /// The state machine forgets an erasure when the log start passes it, and would then take it again.
-fn is_recorded(node: &Node, ledger: LedgerId, erase: &Erase) -> bool {
+fn is_recorded(node: &Node, ledger: LedgerId, entry: &LedgerEntry) -> Result<bool, Failure> {
+    let LedgerEntry::Erase(erase) = entry else { return Ok(false) };
     let ours = (erase.records_only.then(|| node.org()), erase.first, erase.last);
-    let known = node.global().erasures(ledger, erase.first..=erase.last).unwrap_or_default();
-    known.iter().any(|it| (it.sender.as_ref(), it.first, it.last) == ours)
+    let known = node.global().erasures(ledger, erase.first..=erase.last)?;
+    Ok(known.iter().any(|it| (it.sender.as_ref(), it.first, it.last) == ours))
 }

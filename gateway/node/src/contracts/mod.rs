@@ -21,6 +21,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::state_machine::{NoticeKind, Settings, conditions};
 use waybill_protocol::error::Refusal;
 use waybill_sandbox::{Hook, Module};
+use waybill_storage::hint::Hint;
 use waybill_types::conditions::Declaration;
 use waybill_types::{Commitment, Digest, Height, Rules};
 
@@ -61,7 +62,8 @@ fn declare(
 pub async fn denial(partition: &Partition, after: Height, batch: Commitment) -> String {
     let replica = &partition.replica;
     let reason = || {
-        replica.reader.notices(after + 1..=Height::MAX).ok()?.into_iter().find_map(|notice| match notice.kind {
+        let notices = replica.reader.notices(after + 1..=Height::MAX).or_log("a denial lacks the contract's reason")?;
+        notices.into_iter().find_map(|notice| match notice.kind {
             NoticeKind::Denied { commitment, reason } if commitment == batch => Some(reason),
             _ => None,
         })

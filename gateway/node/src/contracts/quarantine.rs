@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use std::ops::RangeInclusive;
 use waybill_consensus::replica::SubmitError;
 use waybill_ledger::state_machine::{DECISION_REASON_BYTES_MAX, NoticeKind};
+use waybill_storage::hint::Hint;
 use waybill_types::conditions::{Decide, Ruling};
 use waybill_types::{Height, LedgerEntry, Offset, OrgId, Outcome, Rejection};
 
@@ -79,8 +80,8 @@ async fn submit(partition: &Partition, decide: Decide) -> Result<(), NotDecided>
     Err(match order(&partition.replica, LedgerEntry::Decide(decide)).await {
         Ok(Outcome::Recorded) => return Ok(()),
         Ok(Outcome::Rejected(Rejection::ContractDenied)) => {
-            let mut notices = reader.notices(after + 1..=Height::MAX).unwrap_or_default().into_iter();
-            let reason = notices.find_map(|notice| match notice.kind {
+            let notices = reader.notices(after + 1..=Height::MAX).or_log("a denial lacks the contract's reason");
+            let reason = notices.into_iter().flatten().find_map(|notice| match notice.kind {
                 NoticeKind::DecisionDenied { first, reason } if first == offset => Some(reason),
                 _ => None,
             });

@@ -7,6 +7,7 @@ use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_ledger::partition::Reader;
 use waybill_ledger::state_machine::may_read;
+use waybill_storage::hint::Hint;
 use waybill_types::{NodeId, Offset, Rules};
 
 /// From a nearer sender ordinary pulls are nearly as quick, and cheaper, since each takes many batches.
@@ -26,7 +27,10 @@ pub fn sources(node: &Node, partition: &Partition, offset: Offset) -> (BTreeSet<
     let is_awaited = reader.rules().is_some_and(Rules::deliver_at_once)
         && reader.config().is_some_and(|config| may_read(&config, node.org()) && !config.has_files)
         && !holds::pauses_our_pulls(node, replica)
-        && reader.bytes_sent_from(offset).is_ok_and(|bytes| bytes <= if is_lazy { 0 } else { BEHIND_BYTES_MAX });
+        && reader
+            .bytes_sent_from(offset)
+            .or_log("no pull is kept open")
+            .is_some_and(|bytes| bytes <= if is_lazy { 0 } else { BEHIND_BYTES_MAX });
     if !is_awaited {
         return Default::default();
     }
@@ -45,7 +49,7 @@ pub fn sources(node: &Node, partition: &Partition, offset: Offset) -> (BTreeSet<
 fn recent_connectors(reader: &Reader) -> BTreeSet<NodeId> {
     let (start, mut end) = (reader.log_start_offset(), reader.log_end_offset());
     let earlier = || {
-        let entry = (end > start).then(|| reader.entry_at(end - 1).ok())???;
+        let entry = (end > start).then(|| reader.entry_at(end - 1).or_log("fewer pulls are kept open"))???;
         end = entry.base_offset;
         Some(entry)
     };

@@ -12,6 +12,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::{ReplicaHandle, SubmitError, executed_by};
 use waybill_ledger::partition::{BatchEntry, Withheld};
 use waybill_ledger::state_machine::{Denied, FetchDenied, ReadPermit, authorise_sender, may_read};
+use waybill_storage::hint::Hint;
 use waybill_tasks::BoxFuture;
 use waybill_types::access::PartnerOperation;
 use waybill_types::entry::{Config, SendEntry};
@@ -61,7 +62,9 @@ impl OwnLedgers {
         if is_reader && !is_held && offset >= deleted.before && deleted.erasures.is_empty() {
             return Ok((replica, config));
         }
-        let entry = replica.reader.entry_at(offset).ok().flatten().filter(|entry| entry.base_offset <= offset);
+        // Any other refusal would be final, and some are recorded on the ledger.
+        let entry = replica.reader.entry_at(offset).or_log("a pull must be repeated").ok_or(Refusal::NotReached)?;
+        let entry = entry.filter(|entry| entry.base_offset <= offset);
         // A sender may get its own batches back, even from a topic that it may not read.
         let is_sender = entry.as_ref().is_some_and(|entry| entry.sender == *org);
         // A partner that declines or accepts may have pulls under way before we know, or before it has seen the partition's configuration.
@@ -154,8 +157,10 @@ impl Permissions for OwnLedgers {
             let mut progress = self.node.replica(ledger)?.progress();
             loop {
                 let reader = self.readable(org, ledger, from).ok()?.0.reader.clone();
-                let entries =
-                    reader.rules().is_some_and(Rules::deliver_at_once).then(|| reader.entries(from, limit).ok())??;
+                if !reader.rules().is_some_and(Rules::deliver_at_once) {
+                    return None;
+                }
+                let entries = reader.entries(from, limit).or_log("an open pull ends")?;
                 if !entries.is_empty() {
                     return Some(entries);
                 }

@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::partition::Reader;
+use waybill_storage::hint::Hint;
 use waybill_types::entry::Retrieve;
 use waybill_types::request::Request;
 use waybill_types::{LedgerEntry, Offset, OrgId, Outcome, PublicKey, Rejection, Rules};
@@ -156,7 +157,10 @@ fn join(mut served: Vec<Retrieve>, may_span: impl Fn(Offset, Offset) -> bool) ->
 
 /// A `Retrieve` says nothing about entries that are not its sender's batches.
 fn sent_none_between(reader: &Reader, org: &OrgId, after: Offset, before: Offset) -> bool {
-    let entries = reader.entries(after + 1, GAP_ENTRIES_MAX + 1).unwrap_or_default();
+    let Some(entries) = reader.entries(after + 1, GAP_ENTRIES_MAX + 1).or_log("deliveries are reported separately")
+    else {
+        return false;
+    };
     let next_own = entries.iter().find(|entry| entry.sender == *org && !entry.is_marker());
     next_own.is_some_and(|entry| entry.base_offset == before)
 }

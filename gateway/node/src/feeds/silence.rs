@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Topic;
+use waybill_storage::hint::Hint;
 use waybill_tasks::blocking;
 use waybill_types::calendar::utc;
 use waybill_types::{LedgerId, TopicId};
@@ -72,7 +74,8 @@ impl Watched {
     }
 
     fn look(&mut self, node: &Node, topic: &Topic, now_ms: u64) {
-        self.last_ms = self.last_ms.max(last_batch_ms(node, topic));
+        let Some(last_ms) = last_batch_ms(node, topic).or_log("no partner is blamed for a silent feed") else { return };
+        self.last_ms = self.last_ms.max(last_ms);
         let deadline_ms = self.schedule.next_deadline(self.expecting.since_ms, self.last_ms).unwrap_or(u64::MAX);
         if now_ms < deadline_ms {
             (self.look_at_ms, self.raised_ms) = (deadline_ms.min(now_ms + REPEAT_AFTER_MS), None);
@@ -102,18 +105,18 @@ pub fn overdue_since(expecting: &Expecting, last_ms: Option<u64>, now_ms: u64) -
 }
 
 /// When a topic's newest batch was ordered, in milliseconds since 1970. It may read the disk.
-pub fn last_batch_ms(node: &Node, topic: &Topic) -> Option<u64> {
-    topic.ledgers().filter_map(|ledger| last_of_partition(node, ledger)).max()
+pub fn last_batch_ms(node: &Node, topic: &Topic) -> Result<Option<u64>, SourceError> {
+    topic.ledgers().try_fold(None, |newest_ms: Option<u64>, ledger| Ok(newest_ms.max(last_of_partition(node, ledger)?)))
 }
 
-fn last_of_partition(node: &Node, ledger: LedgerId) -> Option<u64> {
-    let mut end = node.replica(ledger)?.reader.log_end_offset();
+fn last_of_partition(node: &Node, ledger: LedgerId) -> Result<Option<u64>, SourceError> {
+    let mut end = node.replica(ledger).map_or(0, |replica| replica.reader.log_end_offset());
     for _ in 0..SKIPPED_MAX {
-        let entries = own_batches::entries(node, ledger, Some(end - 1).filter(|last| *last >= 0)?, 1).ok()?;
-        match entries.first()? {
-            entry if entry.is_marker() || entry.is_gap() || entry.is_aborted() => end = entry.base_offset,
-            entry => return Some(entry.time_ms),
+        let last = if end > 0 { own_batches::entries(node, ledger, end - 1, 1)?.pop() } else { None };
+        match last {
+            Some(entry) if entry.is_marker() || entry.is_gap() || entry.is_aborted() => end = entry.base_offset,
+            last => return Ok(last.map(|entry| entry.time_ms)),
         }
     }
-    None
+    Ok(None)
 }

@@ -48,11 +48,13 @@ pub fn risk_to_system_ledger(node: &Node, backup_ms: Option<u64>) -> Option<Stri
     if !system.hides_members() || !system.roster().is_core(node.org()) || keepers.any(|it| it.id != node.id()) {
         return None;
     }
-    let changed_ms = global.header(LedgerId::SYSTEM, global.system_version()).ok().flatten().map(|last| last.time_ms);
-    let state = match backup_ms {
-        None => "It has no backup",
-        Some(_) if backup_ms < changed_ms => "It has CHANGED since the last backup",
-        Some(_) => "The last backup has all of it",
+    let state = match (backup_ms, global.header(LedgerId::SYSTEM, global.system_version())) {
+        (None, _) => "It has no backup".to_owned(),
+        (Some(_), Err(error)) => format!("It CANNOT BE READ, so the last backup may lack changes: {error}"),
+        (Some(backup_ms), Ok(Some(last))) if backup_ms < last.time_ms => {
+            "It has CHANGED since the last backup".to_owned()
+        }
+        (Some(_), Ok(_)) => "The last backup has all of it".to_owned(),
     };
     Some(format!(
         "only this node has the system ledger, since members are hidden: add two more nodes, or back up after every new partner, \

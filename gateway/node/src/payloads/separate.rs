@@ -19,6 +19,7 @@ use waybill_connector::{
 use waybill_consensus::replica::{Executed, Progress, ReplicaHandle};
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_protocol::error::Refusal;
+use waybill_storage::hint::Hint;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::entry::SendEntry;
 use waybill_types::{Commitment, NodeId, Outcome};
@@ -129,7 +130,8 @@ async fn drive(Separate { connector, tasks }: Separate, replica: ReplicaHandle, 
 async fn follow(replica: &ReplicaHandle, connector: NodeId, waiters: &Waiters) {
     let (mut progress, mut next) = (replica.progress(), replica.reader.log_end_offset());
     loop {
-        while let Ok(entries) = replica.reader.entries(next, ENTRIES_PER_LOOKUP)
+        while let Some(entries) =
+            replica.reader.entries(next, ENTRIES_PER_LOOKUP).or_log("producers wait for the connector's answer")
             && let Some(last) = entries.last()
         {
             next = last.last_offset() + 1;

@@ -26,6 +26,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::state_machine::authorise_sender;
+use waybill_storage::hint::Hint;
 use waybill_types::{LedgerId, Offset, OrgId};
 
 /// How often a busy ledger is looked at.
@@ -322,7 +323,11 @@ impl Work<'_> {
 
     /// What each of our batches needs. A repeated attempt reads all: one that is here may be damaged.
     async fn sort_own(self, entries: &[Arc<BatchEntry>], attempt: &Attempt) -> Vec<Need> {
-        let holdings = if attempt.kind == Kind::Repeated { None } else { self.connector.holdings(entries).await.ok() };
+        let holdings = if attempt.kind == Kind::Repeated {
+            None
+        } else {
+            self.connector.holdings(entries).await.or_log("batches count as unavailable")
+        };
         let now_ms = self.node.clock().now_ms();
         let need = |(place, entry): (usize, &Arc<BatchEntry>)| match holdings.as_ref().map(|holdings| holdings[place]) {
             Some(holding) if holding.is_whole() => Need::Nothing,
@@ -393,7 +398,7 @@ impl Work<'_> {
     async fn await_reissues(self, entries: &[Arc<BatchEntry>], obtained: &mut [Result<(), Lack>]) {
         let mut readable = Vec::new();
         if obtained.contains(&Err(Lack::Outdated)) {
-            readable = self.all.has_each(entries).await.unwrap_or_default();
+            readable = self.all.has_each(entries).await.or_log("our other nodes are asked").unwrap_or_default();
         }
         let is_unreadable = |place: usize, got: Result<(), Lack>| match got {
             Err(Lack::Lost) => !entries[place].former().is_empty(),

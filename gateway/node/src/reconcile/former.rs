@@ -12,6 +12,7 @@ use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::peers::Service;
 use waybill_ledger::global::{Deletions, DeletionsWanted};
 use waybill_ledger::state_machine::Visibility;
+use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Codec, LedgerId, NodeId};
 
@@ -29,9 +30,11 @@ pub(super) fn answer_others(node: &Node) {
         global.system().topic(ledger.topic).filter(|topic| !topic.is_at_home())?;
         let has_sent = || ours.replica(ledger).is_some_and(|it| it.reader.involved().senders.contains(&from.org));
         if global.visibility(ledger) == Visibility::Parties && !has_sent() {
-            wanted.end = wanted.end.min(global.last_obtained(ledger, &from.org).ok()?? + 1);
+            wanted.end = wanted
+                .end
+                .min(global.last_obtained(ledger, &from.org).or_log("a request for deletions is refused")?? + 1);
         }
-        Some(global.prove_deletions(&wanted).ok()?.to_bytes())
+        Some(global.prove_deletions(&wanted).or_log("a request for deletions is refused")?.to_bytes())
     });
 }
 
@@ -48,7 +51,7 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
                 && !source.is_deleted
                 && (node.is_member() || global.visibility(ledger) == Visibility::Parties)
                 && global.deletions_wanted(ledger, &partition.heard.lock()).is_some()
-                && all.work(partition).may_have_copies().unwrap_or(true)
+                && all.work(partition).may_have_copies().or_log("others are asked for deletions") != Some(false)
         });
         for _ in 0..former.len().min(LEDGERS_PER_ROUND) {
             let (partition, turn) = (former[asked % former.len()].clone(), asked / former.len());

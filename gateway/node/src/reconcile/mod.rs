@@ -72,6 +72,7 @@ use waybill_ledger::organisation::sinks::Mark;
 use waybill_ledger::partition::ReadError;
 use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasure;
+use waybill_storage::hint::Hint;
 use waybill_tasks::Tasks;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
 
@@ -286,7 +287,8 @@ impl Reconciler {
             let ledger = missed[0].0;
             let Some((partition, replica)) = self.partition(ledger).zip(self.node.replica(ledger)) else { continue };
             let is_received = |offsets: &Range<Offset>| {
-                let entry = replica.reader.entry_at(offsets.start).ok().flatten();
+                let entry =
+                    replica.reader.entry_at(offsets.start).or_log("a missed batch is left to the scrub").flatten();
                 entry.is_some_and(|entry| entry.sender != *self.node.org())
             };
             let (received, sent): (Vec<_>, Vec<_>) =
@@ -316,7 +318,11 @@ impl Reconciler {
 
     /// Whether a deleted partition has no worker, and has left nothing for one.
     pub(crate) async fn is_done_with(&self, deleted: LedgerId) -> bool {
-        self.partition(deleted).is_none() && self.work(&Partition::new(deleted)).is_all_removed().await.unwrap_or(false)
+        if self.partition(deleted).is_some() {
+            return false;
+        }
+        let is_all_removed = self.work(&Partition::new(deleted)).is_all_removed().await;
+        is_all_removed.or_log("a deleted partition is worked on again") == Some(true)
     }
 
     fn partition(&self, ledger: LedgerId) -> Option<Arc<Partition>> {

@@ -19,6 +19,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::{BatchEntry, Reader};
+use waybill_storage::hint::Hint;
 use waybill_types::network::OrganisationNodes;
 use waybill_types::{Codec, LedgerId, NodeId, Offset, codec_struct};
 
@@ -55,7 +56,8 @@ pub struct Dismissal {
 /// Asks an organisation's nodes what it would lose by changing them to `next`. `ours` is this node's reconciler.
 ///
 /// Nodes that do not answer are left out. If none does, as after the loss of an organisation's only disk, the count is 0.
-pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNodes) -> Dismissal {
+/// Fails, with the reason, if this node cannot read its own ledgers or stores.
+pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNodes) -> Result<Dismissal, String> {
     let roster = node.roster();
     let connectors: Vec<_> =
         roster.nodes_of(&next.org.id).iter().filter(|it| it.connector_address.is_some()).map(|it| it.id).collect();
@@ -63,23 +65,23 @@ pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNo
     let leaving: Vec<_> = connectors.iter().copied().filter(|id| !stays(id)).collect();
     // An organisation that leaves takes its batches with it.
     if leaving.is_empty() || next.nodes.is_empty() {
-        return Dismissal { leaving, ..Dismissal::default() };
+        return Ok(Dismissal { leaving, ..Dismissal::default() });
     }
     let ask = async |id: NodeId| match ours.filter(|_| id == node.id()) {
-        Some(ours) => ours.only_copies(&leaving).await.ok(),
+        Some(ours) => ours.only_copies(&leaving).await.map(Some).map_err(|error| error.to_string()),
         None => {
-            OnlyCopies::from_bytes(&node.call(id, Service::OnlyCopies, leaving.to_bytes(), ANSWER_TIMEOUT).await.ok()?)
-                .ok()
+            let answer = node.call(id, Service::OnlyCopies, leaving.to_bytes(), ANSWER_TIMEOUT).await;
+            Ok(answer.ok().and_then(|answer| OnlyCopies::from_bytes(&answer).ok()))
         }
     };
-    let answers = join_all(connectors.iter().copied().map(ask)).await;
+    let answers = join_all(connectors.iter().copied().map(ask)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let silent = connectors
         .iter()
         .zip(&answers)
         .filter(|(id, answer)| stays(id) && answer.is_none())
         .map(|(id, _)| *id)
         .collect();
-    Dismissal { leaving, silent, count: answers.into_iter().flatten().max().unwrap_or_default() }
+    Ok(Dismissal { leaving, silent, count: answers.into_iter().flatten().max().unwrap_or_default() })
 }
 
 /// Any node may submit a change, so any may ask. One count at a time bounds what that costs.
@@ -89,7 +91,8 @@ pub(super) fn answer_others(reconciler: &Arc<Reconciler>) {
         let (ours, turn) = (ours.clone(), turn.clone());
         async move {
             let _turn = timeout(COUNT_FOR, turn.acquire()).await.ok()?;
-            Some(ours.only_copies(&Vec::from_bytes(&request).ok()?).await.ok()?.to_bytes())
+            let count = ours.only_copies(&Vec::from_bytes(&request).ok()?).await;
+            Some(count.or_log("a request to count copies is refused")?.to_bytes())
         }
     });
     let ours = reconciler.clone();
@@ -98,8 +101,10 @@ pub(super) fn answer_others(reconciler: &Arc<Reconciler>) {
         async move {
             let (ledger, offsets) = <(LedgerId, Vec<Offset>)>::from_bytes(&request).ok()?;
             let reader = ours.node.replica(ledger)?.reader.clone();
-            let entries: Vec<_> = offsets.into_iter().map_while(|offset| reader.entry_at(offset).ok()?).collect();
-            Some(ours.has_each(&entries).await.ok()?.to_bytes())
+            const CONSEQUENCE: &str = "another of our nodes is not told which batches are here";
+            let entries = offsets.into_iter().map_while(|offset| reader.entry_at(offset).transpose());
+            let entries = entries.collect::<Result<Vec<_>, _>>().or_log(CONSEQUENCE)?;
+            Some(ours.has_each(&entries).await.or_log(CONSEQUENCE)?.to_bytes())
         }
     });
 }

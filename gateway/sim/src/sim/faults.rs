@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use waybill_storage::table::{Resources, Table};
 
 impl Sim {
     /// The machine loses its memory, and some or all of its unsynced writes. Others hear nothing until it starts again.
@@ -82,6 +83,20 @@ impl Sim {
             }
         }
         panic!("{name}/{dir} has no record with {text:?}");
+    }
+
+    /// Makes all rows of one kind undecodable in the archive of a node that does not run. The kind is the first byte of
+    /// their keys. The files' checksums stay right, so nothing repairs that, and every read of such a row fails.
+    #[track_caller]
+    pub fn damage_rows(&mut self, name: &str, kind: u8, is_chosen: impl Fn(&[u8]) -> bool) {
+        assert!(!self.is_running(name), "{name} runs");
+        self.note(format_args!("rows of kind {kind:#x} are damaged at {name}"));
+        let table = Table::open(&Path::new(name).join("data/archive"), &Resources::new(1 << 20)).expect("an archive");
+        let keys = table.scan(&[kind]).map(|row| row.expect("a readable archive").0.to_vec());
+        let damaged: Vec<_> = keys.filter(|key| is_chosen(key)).map(|key| (key, Some(vec![0xff; 3]))).collect();
+        assert!(!damaged.is_empty(), "{name} has no such row");
+        table.seal(damaged);
+        table.flush().expect("a writable archive");
     }
 
     /// Writes half a record behind the last whole one of a node's journal.

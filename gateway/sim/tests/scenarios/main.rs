@@ -39,3 +39,4 @@ mod snapshots;
 mod stalls;
 mod takeovers;
 mod transactions;
+mod unreadable;

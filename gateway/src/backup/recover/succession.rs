@@ -15,6 +15,7 @@ use waybill_connector::{Connector, NetworkContext, Stores};
 use waybill_consensus::node::{Node, Seeding};
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::Agreement;
+use waybill_ledger::partition::ReadError;
 use waybill_node::backup::{INHERITED_BACKUP_FILE, Index, LastBackup, RestoreCatchUp, RestoreState, State};
 use waybill_node::branches::{self, Branch, Branches};
 use waybill_node::data_dir;
@@ -229,7 +230,7 @@ impl Handover {
         }
         let (organisation, time_ms) = match (newer, copy) {
             (Some(newer), _) => (newer.state.organisation.clone(), newer.index.time_ms),
-            (None, Some(copy)) => (copy.node.organisation().snapshot(), last_block_ms(&copy.node)),
+            (None, Some(copy)) => (copy.node.organisation().snapshot(), last_block_ms(&copy.node)?),
             (None, None) if !kept.is_empty() => (Default::default(), wall_ms()),
             (None, None) => return Err("this node's journal is lost, and with it its users, groups and private topics: name a backup with --backup".into()),
         };
@@ -326,12 +327,17 @@ impl Handover {
 }
 
 /// The time of the newest batch or change. The copy may have added empty blocks.
-fn last_block_ms(node: &Node) -> u64 {
-    let last_leaf = |replica: waybill_consensus::replica::ReplicaHandle| {
-        let size = replica.reader.latest_certificate()?.checkpoint.tree_size;
-        Some(replica.reader.leaf(size.checked_sub(1)?).ok()??.time_ms)
-    };
-    node.replicas().into_iter().filter_map(last_leaf).max().unwrap_or(0)
+fn last_block_ms(node: &Node) -> Result<u64, ReadError> {
+    let mut newest_ms = 0;
+    for replica in node.replicas() {
+        let certificate = replica.reader.latest_certificate();
+        if let Some(last) = certificate.and_then(|certificate| certificate.checkpoint.tree_size.checked_sub(1))
+            && let Some(leaf) = replica.reader.leaf(last)?
+        {
+            newest_ms = newest_ms.max(leaf.time_ms);
+        }
+    }
+    Ok(newest_ms)
 }
 
 /// Moves file by file, since the node may have begun to write the same branch.

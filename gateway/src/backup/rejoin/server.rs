@@ -18,6 +18,7 @@ use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_node::joining::{Invitations, Issued};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
+use waybill_storage::hint::Hint;
 use waybill_tasks::{BoxFuture, Tasks, blocking};
 use waybill_transport::Port;
 use waybill_types::entry::SystemChange;
@@ -120,7 +121,9 @@ impl RejoinServer {
     async fn view(&self, org: &OrgId) -> Option<NetworkView> {
         let (node, system) = (&self.ledgers.consensus, self.ledgers.system());
         let (global, adopted, asking) = (node.global().clone(), self.adopted.lock().await.clone(), org.clone());
-        let mut changes = blocking(move || global.network_changes_for(&asking)).await.ok()?;
+        let mut changes = blocking(move || global.network_changes_for(&asking))
+            .await
+            .or_log("a successor gets no answer from this node")?;
         let beyond = following(system.roster(), adopted).0.into_iter();
         changes.extend(beyond.filter(|change| system.shows_organisation(org, &change.part.org.id)));
         let departed = self.removal.changes().await;

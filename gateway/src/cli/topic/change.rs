@@ -7,8 +7,9 @@ use crate::cli::{CliError, Output, confirm};
 use clap::value_parser;
 use serde_json::json;
 use std::collections::BTreeMap;
+use waybill_admin::remote::topics::stored_size;
 use waybill_admin::remote::topics::{AddPartitions, Configure, Create, Created, Delete, Deleted};
-use waybill_protocol::text::{plain, size};
+use waybill_protocol::text::plain;
 use waybill_types::plural::count;
 
 #[derive(Debug, clap::Args)]
@@ -116,7 +117,7 @@ fn warning(topic: &str, deleted: &Deleted) -> String {
             partners.sort_unstable();
             partners.dedup();
             let shared = (!partners.is_empty()).then(|| format!(" It is shared with {}.", partners.join(", ")));
-            let stored = size(summary.stored_bytes);
+            let stored = stored_size(summary.stored_bytes, summary.is_unreadable);
             format!(
                 "This deletes {topic} and its {stored} of {} for good.{}",
                 summary.content,

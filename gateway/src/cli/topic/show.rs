@@ -3,8 +3,9 @@
 use crate::cli::remote::Remote;
 use crate::cli::table::{Table, or_dash};
 use crate::cli::{CliError, Output, unwritten};
+use waybill_admin::remote::topics::stored_size;
 use waybill_admin::remote::topics::{Describe, Description, List, Partition, Setting, Summary};
-use waybill_protocol::text::{plain, size};
+use waybill_protocol::text::plain;
 use waybill_types::calendar::utc;
 
 #[derive(Debug, clap::Args)]
@@ -23,7 +24,15 @@ pub(super) async fn list(remote: &mut Remote, out: &Output) -> Result<(), CliErr
     }
     let row = |it: Summary| {
         let [readers, writers] = [it.readers, it.writers].map(|all| or_dash((!all.is_empty()).then(|| all.join(","))));
-        [it.topic, it.owner, it.content, it.partition_count.to_string(), size(it.stored_bytes), readers, writers]
+        [
+            it.topic,
+            it.owner,
+            it.content,
+            it.partition_count.to_string(),
+            stored_size(it.stored_bytes, it.is_unreadable),
+            readers,
+            writers,
+        ]
     };
     let headings = ["TOPIC", "OWNER", "CONTENT", "PARTITIONS", "STORED", "READERS", "WRITERS"];
     Table::new(headings, out).print(topics, row).map_err(unwritten)
@@ -58,7 +67,7 @@ fn facts(Description { summary, created_ms, ordering, unaccepted, .. }: &Descrip
         ("Owner", summary.owner.clone()),
         ("Created", utc(*created_ms)),
         ("Content", summary.content.clone()),
-        ("Stored", size(summary.stored_bytes)),
+        ("Stored", stored_size(summary.stored_bytes, summary.is_unreadable)),
         ("Readers", partners(&summary.readers)),
         ("Writers", partners(&summary.writers)),
         ("Ordering", ordering.clone()),
@@ -71,7 +80,7 @@ fn partition(it: Partition) -> [String; 6] {
         it.partition.to_string(),
         or_dash(it.first_offset),
         or_dash(it.next_offset),
-        size(it.stored_bytes),
+        stored_size(it.stored_bytes, it.is_unreadable),
         Vec::from_iter(it.sequenced_by).join(","),
         it.obstacle.map_or(it.state.clone(), |why| format!("{}: {why}", it.state)),
     ]

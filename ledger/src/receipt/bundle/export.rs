@@ -198,6 +198,7 @@ impl<'a> Cursor<'a> {
                 view.certificate_covering(batch.leaf_index)?.ok_or(ExportError::NotCertified(offset))?;
             }
         }
+        global.check_readable(known.topic.id).map_err(SourceError::from)?;
         let ledgers = known.topic.ledgers().filter(|ledger| {
             partition.is_none_or(|only| only == ledger.partition)
                 && (only.is_none() || listed.contains(&ledger.partition))

@@ -93,7 +93,12 @@ async fn prepare_one(
     bytes: Bytes,
     resend_before: Offset,
 ) -> Result<Staged, FileError> {
-    if let Ok(File { manifest, entry, .. }) = topic.current(&description.name).await
+    let current = topic.current(&description.name).await;
+    if let Err(FileError::Unavailable(reason)) = &current {
+        // A second version of a file does less harm than a sender that stops.
+        tracing::debug!(%reason, "a file is sent without a comparison with its current version");
+    }
+    if let Ok(File { manifest, entry, .. }) = current
         && entry.base_offset >= resend_before
         && (&entry.sender, manifest.size, &manifest.metadata) == (org, bytes.len() as u64, &description.metadata)
     {

@@ -47,7 +47,7 @@ pub(super) fn list(visit: &Visit, named: &NamedTopic) -> Markup {
             cells[2..].clone_from_slice(&[
                 text(replica.reader.log_start_offset()),
                 text(replica.reader.high_watermark()),
-                text(size(usage.stored_bytes)),
+                text(usage.stored()),
                 text(rate(usage.recent_bytes)),
                 text(Vec::from_iter(orderers).join(", ")),
             ]);

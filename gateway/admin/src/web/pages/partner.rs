@@ -58,7 +58,7 @@ fn topics(visit: &Visit, id: &str, feeds: &[Feed]) -> Markup {
             @if feed.overdue_since.is_some() { (badge(Tone::Bad, "silent")) " " }
             @if let Some(expects) = &feed.expects { (text(expects)) }
         };
-        (feed.topic.clone(), [topic_link(&feed.topic), text(feed.last_batch.as_deref().unwrap_or("none")), expected])
+        (feed.topic.clone(), [topic_link(&feed.topic), text(feed.last_batch_in_words()), expected])
     })
 }
 

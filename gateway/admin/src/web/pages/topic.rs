@@ -5,7 +5,7 @@ use super::partitions;
 use super::{Page, Unavailable, Visit, backlogs, batches, deliveries, find, grants, holds, records, settings, topics};
 use crate::topics::{Usage, ordering};
 use crate::web::request::link;
-use crate::web::widgets::{date, facts, section, size, text};
+use crate::web::widgets::{date, facts, section, text};
 use maud::html;
 use waybill_types::access::PartnerOperation;
 
@@ -23,7 +23,7 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
         (facts([
             ("Owner", text(&topic.owner)),
             ("Created", date(topic.created_ms)),
-            ("Stored", text(size(usage.stored_bytes))),
+            ("Stored", text(usage.stored())),
             ("Throughput in the last minute", text(partitions::throughput(&usage))),
             ("Readers", partners(PartnerOperation::Read)),
             ("Writers", partners(PartnerOperation::Write)),

@@ -5,7 +5,7 @@ use super::{Page, Visit};
 use crate::topics::{self, Usage};
 use crate::web::actions::CREATE_TOPIC;
 use crate::web::lists::{List, search};
-use crate::web::widgets::{Tone, badge, choice, count, folded, form, number, panel, size, text, topic_link};
+use crate::web::widgets::{Tone, badge, choice, count, folded, form, number, panel, text, topic_link};
 use maud::{Markup, html};
 use waybill_ledger::state_machine::{Topic, Unaccepted};
 use waybill_node::names::NamedTopic;
@@ -31,7 +31,7 @@ pub(super) fn page(visit: &Visit) -> Page {
                 topic_link(&named.name),
                 text(&named.topic.owner),
                 html! { (number(named.topic.partitions.len())) },
-                html! { (size(usage.stored_bytes)) },
+                html! { (usage.stored()) },
                 html! { (rate(usage.recent_bytes)) },
                 partners(visit, &named.topic, PartnerOperation::Read).unwrap_or_default(),
                 partners(visit, &named.topic, PartnerOperation::Write).unwrap_or_default(),

@@ -46,6 +46,7 @@ use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_protocol::wire::request::PRODUCE_FIRST_SERVED;
 use waybill_protocol::wire::response::Response;
+use waybill_storage::hint::Hint;
 use waybill_types::{LedgerId, Offset, OrgId};
 
 /// The first version in which batches may be compressed with zstd (KIP-110).
@@ -344,14 +345,14 @@ async fn await_first(
     (id, org): (i64, &OrgId),
     deadline: Instant,
 ) -> Result<(), Refused> {
+    let is_known = || {
+        let producers = partition.replica.reader.producers().or_log("the producer must try again");
+        producers.is_some_and(|known| known.contains_key(&(id, org.clone())))
+    };
     match timeout_at(deadline, fate.wait_for(|fate| *fate == Fate::Ordered)).await {
         Ok(Ok(_)) => Ok(()),
         // Its retry may have gone to another gateway.
-        Ok(Err(_))
-            if partition.replica.reader.producers().is_ok_and(|known| known.contains_key(&(id, org.clone()))) =>
-        {
-            Ok(())
-        }
+        Ok(Err(_)) if is_known() => Ok(()),
         _ => Err(Refused::because(Refusal::QuorumUnavailable, "the producer's first batch is not sequenced yet")),
     }
 }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use waybill_ledger::partition::BatchEntry;
 use waybill_node::ledgers::Partition;
+use waybill_storage::hint::Hint;
 use waybill_types::{LedgerId, Offset};
 
 /// How many responses are read ahead. With one, a quick consumer would ask for it before it is there.
@@ -50,7 +51,8 @@ pub(super) fn read_after(
     let count = RESPONSES * served.len() + 1;
     exchange.tasks.job("read-ahead", async move {
         // The fetch that needs them reports a failure.
-        let (mut entries, erasures) = (reader.entries(offsets.start, count).unwrap_or_default(), reader.erasures());
+        let Some(mut entries) = reader.entries(offsets.start, count).or_log("nothing is read ahead") else { return };
+        let erasures = reader.erasures();
         entries.retain(|entry| offsets.contains(&entry.base_offset) && has_records(entry, &erasures));
         let mut bytes = 0;
         entries.retain(|entry| {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_consensus::peers::Service;
+use waybill_storage::hint::Hint;
 use waybill_types::{Codec, NodeId, codec_enum};
 
 /// A node that takes longer loses its amounts of one round.
@@ -42,7 +43,7 @@ fn answer(detection: &Detection, request: &Bytes) -> Option<Bytes> {
         (Call::Fetch, _) => {
             // Loading sets a damaged file aside, so that it is not offered again.
             detection.store.load()?;
-            detection.store.read().ok()
+            detection.store.read().or_log("a request for the detector's state is refused")
         }
         (Call::Keep, state) => {
             let kept = detection.store.keep(&state);

@@ -13,6 +13,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{authorise, conditions};
+use waybill_storage::hint::Hint;
 use waybill_types::{Offset, Rules};
 
 const ENTRIES_AT_ONCE: usize = 256;
@@ -55,7 +56,8 @@ impl Follower {
             next = (pulls_ahead && self.node.looks_after(self.replica.ledger))
                 .then(|| next.unwrap_or_else(|| self.start()));
             while let Some(first) = next.filter(|first| *first < end)
-                && let Ok(mut entries) = self.replica.reader.entries(first, ENTRIES_AT_ONCE)
+                && let Some(mut entries) =
+                    self.replica.reader.entries(first, ENTRIES_AT_ONCE).or_log("batches are checked later")
             {
                 entries.retain(|entry| entry.base_offset < end);
                 entries.truncate(at_once(&entries));
@@ -77,15 +79,21 @@ impl Follower {
         let reader = &self.replica.reader;
         (0..RECHECKED_BATCHES).fold(first_unacknowledged(&self.node, &self.replica), |offset, _| {
             let before = reader.entry_at((offset - 1).max(reader.log_start_offset()));
-            before.ok().flatten().map_or(offset, |entry| entry.base_offset)
+            before
+                .or_log("earlier batches are checked only when they are fetched")
+                .flatten()
+                .map_or(offset, |entry| entry.base_offset)
         })
     }
 
     async fn retry(&mut self) {
         for offset in std::mem::take(&mut self.missed) {
             let reader = &self.replica.reader;
-            if reader.receives(offset).is_ok_and(|receivers| receivers.contains_key(self.node.org())) {
-                self.check(reader.entries(offset, 1).unwrap_or_default()).await;
+            let received = reader.receives(offset).and_then(|receivers| {
+                receivers.contains_key(self.node.org()).then(|| reader.entries(offset, 1)).transpose()
+            });
+            if let Some(Some(entries)) = received.or_log("a batch is checked later") {
+                self.check(entries).await;
             } else if offset >= reader.log_start_offset() {
                 self.missed.push(offset);
             }
@@ -101,7 +109,8 @@ impl Follower {
             let is_kept = last >= reader.log_start_offset() && !erasures.touch(first, last);
             let Some(permit) = authorise(&config, org, &entry).ok().filter(|_| is_kept) else { continue };
             let fits = self.connector.tally().room(&entry.sender) > 0
-                || self.connector.has(&entry.sender, entry.send.commitment).await == Ok(true);
+                || self.connector.has(&entry.sender, entry.send.commitment).await.or_log("a batch is checked later")
+                    == Some(true);
             match self.checker.module_for(&entry).await {
                 Ok(None) => {}
                 Ok(Some(_)) if fits && reader.may_fetch(org, &entry, self.node.clock().now_ms()).is_ok() => {

@@ -16,6 +16,7 @@ use waybill_ledger::state_machine::RefuseReason;
 use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::Refusal;
 use waybill_sandbox::{Hook, Module};
+use waybill_storage::hint::Hint;
 use waybill_types::entry::Refuse;
 use waybill_types::{Commitment, LedgerEntry, LedgerId, Offset, OrgId, Outcome};
 
@@ -145,7 +146,8 @@ impl Checker {
         }
         let org = self.node.org();
         while let Some(replica) = self.node.replica(ledger)
-            && replica.reader.failed_checks(offset).is_ok_and(|refusers| !refusers.contains_key(org))
+            && let refusers = replica.reader.failed_checks(offset).or_log("a refusal may be submitted twice")
+            && refusers.is_none_or(|refusers| !refusers.contains_key(org))
         {
             let refuse = Refuse { to: org.clone(), offset, reason: RefuseReason::FailedCheck as u16 };
             match replica.submit(LedgerEntry::Refuse(refuse)) {

@@ -13,6 +13,7 @@ use waybill_connector::DeliverError;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{Erasures, ReadPermit, authorise_sender};
 use waybill_protocol::batch::{Canonical, HEADER_BYTES, WholeRecord, WholeRecords};
+use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Height, NodeId, Offset};
 
@@ -108,7 +109,9 @@ impl<'a> Log<'a> {
     /// Whether reading a partner's batch needs no pull.
     async fn has_copy(self, entry: &Arc<BatchEntry>) -> bool {
         let holdings = self.connector.holdings(std::slice::from_ref(entry)).await;
-        holdings.is_ok_and(|holdings| holdings[0].has_current || holdings[0].former.is_some())
+        holdings
+            .or_log("the batch counts as unavailable")
+            .is_some_and(|holdings| holdings[0].has_current || holdings[0].former.is_some())
     }
 
     /// None if our organisation may not have the batch.

@@ -10,6 +10,7 @@ use waybill_ledger::organisation::Configured;
 use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::state_machine::SystemState;
 use waybill_protocol::error::Refusal;
+use waybill_storage::hint::Hint;
 use waybill_types::conditions::Sealing;
 use waybill_types::{OrgId, TopicId};
 
@@ -29,13 +30,17 @@ pub async fn choose(ledgers: &Ledgers, topic: TopicId, skip: bool) -> Result<(),
 
 /// Whether consumers skip a batch that has just failed with this error.
 pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Arc<BatchEntry>, error: &DeliverError) -> bool {
+    const NOT_SKIPPED: &str = "consumers wait at a batch that they might skip";
     let (org, offset, system) = (&ledgers.org, entry.last_offset(), ledgers.system());
-    let is_unserved =
-        || !is_served_once_received(entry) || reader.receives(offset).is_ok_and(|orgs| !orgs.contains_key(org));
+    let is_unserved = || {
+        !is_served_once_received(entry)
+            || reader.receives(offset).or_log(NOT_SKIPPED).is_some_and(|orgs| !orgs.contains_key(org))
+    };
     let node = &ledgers.consensus;
     let is_no_loss = || {
         let Some(replica) = node.replica(entry.ledger) else { return false };
-        Wants::of(node, &replica, std::slice::from_ref(entry)).is_ok_and(|wants| wants.want(entry) == Want::IfAny)
+        let wants = Wants::of(node, &replica, std::slice::from_ref(entry)).or_log(NOT_SKIPPED);
+        wants.is_some_and(|wants| wants.want(entry) == Want::IfAny)
     };
     // A time-out may only mean that our inbox is slow. What we have lost may be in a backup, so consumers wait for the operator.
     let is_orphaned = matches!(error, DeliverError::Pull(PullError::NoConnector { .. } | PullError::PeerLost { .. }))
@@ -46,7 +51,7 @@ pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Arc<BatchEntry>, error
     let is_given_up = || {
         super::is_senders_fault(error)
             && is_chosen(ledgers, entry.ledger.topic)
-            && reader.claims(offset).is_ok_and(|orgs| orgs.contains_key(org))
+            && reader.claims(offset).or_log(NOT_SKIPPED).is_some_and(|orgs| orgs.contains_key(org))
             && is_unserved()
     };
     let reason = match (is_lost, is_orphaned) {
