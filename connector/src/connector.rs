@@ -6,7 +6,7 @@ mod receipts;
 mod rewrites;
 mod stores;
 
-pub use rewrites::Replacement;
+pub use rewrites::{NewPayloads, Replacement};
 pub use stores::Stores;
 
 use crate::backup::{self, Exported};
@@ -21,7 +21,7 @@ use crate::model::{
 };
 use crate::options::Options;
 use crate::outbox::{Outbox, Stored};
-use crate::proposals::Proposals;
+use crate::proposals::{Proposal, Proposals};
 use crate::pull::open::Awaited;
 use crate::pull::reach::AskToDialBack;
 use crate::request::SignedPullRequest;
@@ -110,8 +110,8 @@ impl Connector {
         };
         reporting.graceful("evidence", reporter.drive(events, closing));
         Arc::new(Connector {
+            rewrites: Rewrites::new(delivery.clone(), intake.clone()),
             intake,
-            rewrites: Rewrites::new(delivery.clone(), stores.progress.rewriting.clone()),
             receipts: Receipts::new(delivery.clone(), stores.requests),
             progress: stores.progress,
             tally,
@@ -191,6 +191,7 @@ impl Connector {
 
     /// Frees the memory for a deleted topic's ledger, once nothing is left of it.
     pub fn forget(&self, deleted: LedgerId) {
+        self.rewrites.forget(deleted);
         self.intake.proposals.forget(deleted);
         self.delivery.storage.forget(deleted);
     }
@@ -392,22 +393,31 @@ impl Connector {
 
 /// Rewrites.
 impl Connector {
-    /// Stores new payloads for batches of one ledger, as its [pending rewrite](Self::pending_rewrite). There must be no other.
-    pub fn begin_rewrite(
-        &self,
-        ledger: LedgerId,
-        erased_through: Height,
-        batches: Vec<(Arc<BatchEntry>, Vec<Bytes>)>,
-    ) -> BoxFuture<'_, Result<(), KeepError>> {
-        Box::pin(self.rewrites.begin(ledger, erased_through, batches))
+    /// Whether so many of our nodes are down that a rewrite would get too few copies.
+    pub fn lacks_takers_of_rewrites(&self) -> bool {
+        self.intake.takers_of_rewrite().is_err()
     }
 
-    /// The rewrite that was begun and not ended. After a failure not all of its payloads are [stored](Self::has).
-    pub fn pending_rewrite(&self, ledger: LedgerId) -> Result<Option<Rewrite>, StoreError> {
+    /// Begins the proposal for a rewrite. An erasure in a later block is not confirmed until that is decided, so the
+    /// caller must look for earlier erasures after this call.
+    pub fn propose_rewrite(&self, ledger: LedgerId) -> Proposal {
+        self.intake.propose(ledger)
+    }
+
+    /// Stores new payloads here and on our other nodes, as the ledger's [pending rewrite](Self::pending_rewrite). There
+    /// must be no other. One can be pending after an error too.
+    pub fn begin_rewrite(&self, proposal: Proposal, new: NewPayloads) -> BoxFuture<'_, Result<(), KeepError>> {
+        Box::pin(self.rewrites.begin(proposal, new))
+    }
+
+    /// The rewrite that this process has begun and not ended. It has only the batches whose payloads are on enough
+    /// nodes, which may be none.
+    pub fn pending_rewrite(&self, ledger: LedgerId) -> Option<Rewrite> {
         self.rewrites.pending(ledger)
     }
 
-    /// Ends the pending rewrite, and destroys those of its payloads that the ledger does not use.
+    /// Ends the pending rewrite once an entry has executed in its name, and destroys the payloads that the ledger does
+    /// not use.
     pub fn end_rewrite(&self, ledger: LedgerId, unused: Vec<Commitment>) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.rewrites.end(ledger, unused))
     }

@@ -131,7 +131,8 @@ impl Delivery {
     }
 
     /// For each batch of ours whose key is lost, opens the newest earlier payload that is here and has a key. `tried` names the payloads
-    /// that had none. A rewrite is not copied before it is ordered, so its key can be lost with one disk while its payload survives.
+    /// that had none. A rewrite's key can be lost with a single node's disk while its payload survives in a bucket or a
+    /// database.
     async fn open_earlier(
         self: &Arc<Self>,
         permits: &[ReadPermit],

@@ -1,11 +1,12 @@
-//! Takes in our own clients' batches: stores each here while it is copied to the organisation's other nodes.
+//! Takes in our own clients' batches and our rewrites: stores each here while it is copied to the organisation's other
+//! nodes.
 //!
 //! Every reachable node is sent a copy, but only as many are waited for as the producer needs. The quickest get theirs at once,
 //! and the others a little later, in fewer requests. A node that misses one pulls it later.
 
 use crate::deliver::Delivery;
 use crate::in_place::Recipe;
-use crate::model::{Acks, KeepError, Verified};
+use crate::model::{Acks, KeepError, Label, Verified};
 use crate::proposals::{Proposal, Proposals};
 use crate::pull::replicator::{Replicator, Urgency};
 use crate::sealing::cipher::DataKey;
@@ -28,6 +29,17 @@ pub(crate) struct Intake {
     replicators: Mutex<BTreeMap<NodeId, Arc<Replicator>>>,
 }
 
+/// Where the copies of a payload go.
+#[derive(Debug)]
+pub(crate) struct Takers {
+    /// The other nodes that can take a copy now.
+    others: Vec<NodeId>,
+    /// How many nodes must have the payload, this one included.
+    needed: usize,
+    /// How many nodes are waited for, unless their copies fail. Never fewer than `needed`.
+    awaited: usize,
+}
+
 impl Intake {
     pub fn new(delivery: Arc<Delivery>, outlives_the_disk: bool) -> Self {
         Intake { delivery, proposals: Proposals::default(), outlives_the_disk, replicators: Mutex::default() }
@@ -41,35 +53,56 @@ impl Intake {
         key: Option<DataKey>,
         acks: Acks,
     ) -> Result<Proposal, KeepError> {
-        let Delivery { ledgers, storage, node, .. } = &*self.delivery;
-        let (others, needed) = self.takers(acks, key.is_some())?;
-        let proposal = self.proposals.open(ledger, || ledgers.position(ledger));
-        let label = proposal.label(*node);
+        let takers = self.takers(acks, key.is_some())?;
+        let proposal = self.propose(ledger);
+        self.keep_on(&takers, payload, key, proposal.label(self.delivery.node)).await?;
+        Ok(proposal)
+    }
+
+    /// Begins a proposal at our replica's present position.
+    pub fn propose(&self, ledger: LedgerId) -> Proposal {
+        self.proposals.open(ledger, || self.delivery.ledgers.position(ledger))
+    }
+
+    /// Resolves when a proposed payload and its key are durable here, and on enough of the `takers`.
+    pub async fn keep_on(
+        &self,
+        takers: &Takers,
+        payload: Verified,
+        key: Option<DataKey>,
+        label: Label,
+    ) -> Result<(), KeepError> {
         let parcel = Parcel { payload: payload.clone(), key, label, acks: Acks::One };
-        let replicators = self.replicators(&others);
+        let replicators = self.replicators(&takers.others);
         // With `acks=1` too, one other node gets it at once.
-        let urgencies = repeat_n(Urgency::Awaited, needed.max(2) - 1).chain(repeat(Urgency::Spare));
+        let urgencies = repeat_n(Urgency::Awaited, takers.awaited.max(2) - 1).chain(repeat(Urgency::Spare));
         let mut copies: FuturesUnordered<_> = replicators
             .iter()
             .zip(urgencies)
             .map(|(replicator, urgency)| replicator.carry(parcel.clone(), urgency))
             .collect();
-        let (mut here, mut is_here, mut missing) =
-            (pin!(storage.keep_proposed(payload, None, key, label)), false, needed - 1);
-        while !is_here || missing > 0 {
-            if copies.len() < missing {
+        let mut here = pin!(self.delivery.storage.keep_proposed(payload, None, key, label));
+        let mut is_here = false;
+        let mut copied = 0;
+        loop {
+            let nodes_possible = 1 + copied + copies.len();
+            if nodes_possible < takers.needed {
                 return Err(KeepError::TooFewCopies);
+            }
+            if is_here && 1 + copied >= takers.awaited.min(nodes_possible) {
+                return Ok(());
             }
             tokio::select! {
                 biased;
-                Some(copied) = copies.next() => match copied {
-                    Ok(()) => missing = missing.saturating_sub(1),
-                    Err(error) => tracing::debug!(%ledger, %error, "a batch was not copied to another node"),
+                Some(outcome) = copies.next() => match outcome {
+                    Ok(()) => copied += 1,
+                    Err(error) => {
+                        tracing::debug!(ledger = %label.ledger, %error, "a batch was not copied to another node");
+                    }
                 },
                 kept = &mut here, if !is_here => is_here = kept.map(|()| true)?,
             }
         }
-        Ok(proposal)
     }
 
     /// Resolves when a payload's recipe and its key are durable here. No other node could use them.
@@ -80,19 +113,36 @@ impl Intake {
         recipe: Recipe,
         key: Option<DataKey>,
     ) -> Result<Proposal, KeepError> {
-        let Delivery { ledgers, storage, node, .. } = &*self.delivery;
-        let proposal = self.proposals.open(ledger, || ledgers.position(ledger));
+        let Delivery { storage, node, .. } = &*self.delivery;
+        let proposal = self.propose(ledger);
         storage.keep_proposed(payload, Some(recipe), key, proposal.label(*node)).await.map(|()| proposal)
     }
 
-    /// The other nodes that can take a copy now, and how many nodes must have one.
-    pub fn takers(&self, acks: Acks, is_sealed: bool) -> Result<(Vec<NodeId>, usize), KeepError> {
+    /// Where the copies of a new batch go. Fails if too few nodes are up.
+    pub fn takers(&self, acks: Acks, is_sealed: bool) -> Result<Takers, KeepError> {
+        // Keys are always on the local disk.
+        self.reachable_takers(if self.outlives_the_disk && !is_sealed { Acks::One } else { acks })
+    }
+
+    /// Where the copies of a rewrite go. Fails if too few nodes are up.
+    ///
+    /// Once a rewrite is sequenced, no node serves the earlier payload while the node with the new one is away. So a
+    /// bucket or a database does not replace the copies, since no other node can read this one's part of it. And of two
+    /// nodes the other is waited for, although it is not needed.
+    pub fn takers_of_rewrite(&self) -> Result<Takers, KeepError> {
+        let takers = self.reachable_takers(Acks::All(1))?;
+        Ok(Takers { awaited: takers.needed.max(2), ..takers })
+    }
+
+    fn reachable_takers(&self, acks: Acks) -> Result<Takers, KeepError> {
         let ledgers = &self.delivery.ledgers;
         let mut others = ledgers.copy_takers();
-        // Keys are always on the local disk.
-        let needed = if self.outlives_the_disk && !is_sealed { 1 } else { acks.nodes_needed(others.len() + 1) };
+        let needed = acks.nodes_needed(others.len() + 1);
         others.retain(|other| ledgers.is_reachable(*other));
-        if others.len() + 1 < needed { Err(KeepError::TooFewCopies) } else { Ok((others, needed)) }
+        if others.len() + 1 < needed {
+            return Err(KeepError::TooFewCopies);
+        }
+        Ok(Takers { others, needed, awaited: needed })
     }
 
     pub fn reaches_all_takers(&self) -> bool {

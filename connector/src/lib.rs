@@ -23,7 +23,7 @@
 //! | [`store`] | storage backends: disk, bucket, database |
 //! | `options` | every limit |
 //! | [`request`] | signed pull requests |
-//! | `proposals` | stored batches that may still be submitted |
+//! | `proposals` | stored batches and rewrites that may still be submitted |
 //! | `sealing` | encrypted batches and their keys |
 //! | `in_place` | batches that are rebuilt from their originals |
 //! | `wire` | the protocol between connectors |
@@ -35,7 +35,7 @@
 //! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits; open pulls |
 //! | `deliver` | from a permit to bytes, on demand or in advance |
 //! | [`backup`] | payloads and keys for a backup, encryption to the root, and where a backup is kept |
-//! | `intake` | storing our clients' batches, here and on our other nodes |
+//! | `intake` | storing our clients' batches and our rewrites, here and on our other nodes |
 //! | `serve` | the HTTPS server: on its own port, on the node's, and on connections that it dials back |
 //! | `connector` | the assembled [`Connector`] that a gateway uses |
 //! | `separate` | [`SeparateConnector`], for a gateway whose connector is another process |
@@ -86,7 +86,7 @@ mod tally;
 mod verified_store;
 mod wire;
 
-pub use connector::{Connector, Replacement, Stores};
+pub use connector::{Connector, NewPayloads, Replacement, Stores};
 pub use deliver::{Lack, OwnCopy, STORE_EVERY};
 pub use model::{
     Acks, BatchCopy, DeliverError, Extent, Fate, InPlace, KeepError, Keeping, Mismatch, NetworkContext, NodeLedgers,

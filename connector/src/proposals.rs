@@ -1,8 +1,9 @@
-//! The batches that this node has stored and may still put on a ledger.
+//! The new batches and the rewrites that this node has stored and may still put on a ledger.
 //!
-//! That no entry names a payload does not show that none ever will: its `Send` may be waiting in a queue, here or at a replica, even
-//! one from before a restart. But a node's ledger entries execute in the order in which it submitted them, and a later one shuts out
-//! all earlier ones that have not. So once any later entry of ours has executed, a proposal's fate is on the ledger.
+//! That no entry names a payload does not show that none ever will: its entry may be waiting in a queue, here or at a
+//! replica, even one from before a restart. But a node's ledger entries execute in the order in which it submitted
+//! them, and a later one shuts out all earlier ones that have not. So once any later entry of ours has executed, a
+//! proposal's fate is on the ledger.
 
 use crate::model::{Label, Origin};
 use parking_lot::Mutex;
@@ -47,7 +48,7 @@ struct Parked {
     sweep_at: usize,
 }
 
-/// The right to submit one ledger entry. Nothing may be submitted in its name after it is dropped.
+/// The right to submit one ledger entry, also repeatedly. Nothing may be submitted in its name after it is dropped.
 #[derive(Debug)]
 pub struct Proposal {
     ledgers: Arc<Mutex<HashMap<LedgerId, OfLedger>>>,
@@ -120,8 +121,18 @@ impl Proposal {
         self.is_used = Some(is_used);
     }
 
+    pub(crate) fn ledger(&self) -> LedgerId {
+        self.ledger
+    }
+
+    /// The label of a new batch.
     pub(crate) fn label(&self, node: NodeId) -> Label {
-        Label { ledger: self.ledger, origin: Origin::Proposed { node, after: self.after, from: self.from } }
+        self.label_from(node, self.from)
+    }
+
+    /// The label of a payload whose batch begins at `from` or later.
+    pub(crate) fn label_from(&self, node: NodeId, from: Offset) -> Label {
+        Label { ledger: self.ledger, origin: Origin::Proposed { node, after: self.after, from } }
     }
 }
 

@@ -1,22 +1,39 @@
 //! Stores the payloads of rewritten batches. The caller decides which records to drop, and whether a partner's rewrite
 //! is valid.
 //!
-//! A new payload is noted before it is stored, and the note stays until the ledger has decided. So a crash in between
-//! leaves no untracked copy of any record. A bucket, a database or a backup can outlive the note, so an erasure also looks for
-//! payloads that [the ledger does not name](Rewrites::unnamed).
+//! Our rewrites pass through the [intake](crate::intake) like new batches. Their label is each node's note of its copy:
+//! it names the [proposal](crate::proposals), so a copy that the ledger never comes to use is found and destroyed,
+//! whichever node has crashed.
 
 use crate::deliver::Delivery;
-use crate::model::{BatchRef, DeliverError, Fate, KeepError, Removal, Verified};
+use crate::intake::{Intake, Takers};
+use crate::model::{BatchRef, DeliverError, Fate, KeepError, Removal, Verified, Write};
+use crate::proposals::Proposal;
+use crate::sealing::cipher::DataKey;
 use crate::sealing::{Slot, cipher};
-use crate::store::{Disposal, Notes, StoreError};
+use crate::store::{Disposal, StoreError};
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_types::entry::{Rewrite, Rewritten};
 use waybill_types::{Commitment, Height, LedgerId};
+
+/// New payloads for batches of one ledger.
+#[derive(Debug)]
+pub struct NewPayloads {
+    /// The newest erasure whose records they lack.
+    pub erased_through: Height,
+    /// The batches in ascending order, each with the parts of its new payload.
+    pub batches: Vec<(Arc<BatchEntry>, Vec<Bytes>)>,
+    /// Whether the network's rules [allow copies](waybill_types::Rules::copy_rewrites). Otherwise the payloads are
+    /// stored on this node alone, under the label that earlier releases expect.
+    pub are_copied: bool,
+}
 
 /// Our copy of a partner's batch, and the payload that is to replace it.
 #[derive(Debug)]
@@ -31,63 +48,104 @@ pub struct Replacement {
 #[derive(Debug)]
 pub(super) struct Rewrites {
     delivery: Arc<Delivery>,
-    /// For each ledger, the rewrite that is being submitted.
-    pending: Notes,
+    intake: Arc<Intake>,
+    /// For each ledger, the rewrite that is being submitted. It is submitted until it has an outcome, so that a
+    /// partition without a quorum does not fill the stores with further attempts.
+    pending: Mutex<HashMap<LedgerId, PendingRewrite>>,
+}
+
+#[derive(Debug)]
+struct PendingRewrite {
+    proposal: Proposal,
+    /// The batches whose new payloads are on enough nodes.
+    rewrite: Rewrite,
+    /// The other new payloads. They are never submitted, but some nodes may have stored them.
+    failed: Vec<Commitment>,
 }
 
 impl Rewrites {
-    pub fn new(delivery: Arc<Delivery>, pending: Notes) -> Self {
-        Rewrites { delivery, pending }
+    pub fn new(delivery: Arc<Delivery>, intake: Arc<Intake>) -> Self {
+        Rewrites { delivery, intake, pending: Mutex::default() }
     }
 
-    pub async fn begin(
-        &self,
-        ledger: LedgerId,
-        erased_through: Height,
-        batches: Vec<(Arc<BatchEntry>, Vec<Bytes>)>,
-    ) -> Result<(), KeepError> {
-        let (mut rewrite, mut payloads, mut keys) =
-            (Rewrite { erased_through, batches: Vec::new() }, Vec::new(), Vec::new());
-        let (storage, mut writes) = (&self.delivery.storage, Vec::new());
-        for (entry, parts) in batches {
+    pub async fn begin(&self, proposal: Proposal, new: NewPayloads) -> Result<(), KeepError> {
+        let takers = new.are_copied.then(|| self.intake.takers_of_rewrite()).transpose()?;
+        let storage = &self.delivery.storage;
+        let mut batches = Vec::new();
+        let mut keeping = Vec::new();
+        for (entry, parts) in new.batches {
             let batch = BatchRef::from(&*entry);
             // It may have been erased whole since it was read.
             let (write, Fate::Kept) = storage.begin_write(&batch, batch.commitment) else { continue };
-            writes.push(write);
             // Under a new key, so that the old one can be destroyed with the removed records.
             let (payload, key, stored) = storage.outbox.commit(parts, batch.sealing.is_some()).await?;
-            let (slot, label) = (Slot::new(&entry.sender, stored.commitment()), Some(batch.label()));
-            keys.extend(key.map(|key| storage.keyring.keep(slot, key, label)));
-            payloads.push(storage.outbox.keep(payload, label));
-            rewrite.batches.push(Rewritten {
+            batches.push(Rewritten {
                 first: entry.base_offset,
                 last: entry.last_offset(),
                 before: entry.send.commitment,
                 after: stored.commitment(),
                 size_bytes: stored.size_bytes(),
             });
+            keeping.push(self.keep(&proposal, takers.as_ref(), batch, payload, key, write));
         }
-        self.pending.write(ledger, &rewrite)?;
-        self.pending.flush().await?;
-        // Keys first: after a crash, every payload that is found stored goes on the ledger.
-        try_join_all(keys).await?;
-        // Concurrently, so that they share syncs.
-        join_all(payloads).await.into_iter().collect()
+        // Concurrently, so that they share syncs and requests.
+        let outcomes = join_all(keeping).await;
+        let mut rewrite = Rewrite { erased_through: new.erased_through, batches: Vec::new() };
+        let mut failed = Vec::new();
+        for (batch, outcome) in batches.into_iter().zip(&outcomes) {
+            match outcome {
+                Ok(()) => rewrite.batches.push(batch),
+                Err(_) => failed.push(batch.after),
+            }
+        }
+        let earlier = self.pending.lock().insert(proposal.ledger(), PendingRewrite { proposal, rewrite, failed });
+        debug_assert!(earlier.is_none(), "a ledger has one pending rewrite at a time");
+        outcomes.into_iter().collect()
     }
 
-    pub fn pending(&self, ledger: LedgerId) -> Result<Option<Rewrite>, StoreError> {
-        self.pending.read(ledger)
+    async fn keep(
+        &self,
+        proposal: &Proposal,
+        takers: Option<&Takers>,
+        batch: BatchRef,
+        payload: Verified,
+        key: Option<DataKey>,
+        _write: Write,
+    ) -> Result<(), KeepError> {
+        if let Some(takers) = takers {
+            let label = proposal.label_from(self.delivery.node, batch.first);
+            return self.intake.keep_on(takers, payload, key, label).await;
+        }
+        let storage = &self.delivery.storage;
+        if let Some(key) = key {
+            storage.keyring.keep(Slot::new(&storage.org, payload.commitment()), key, Some(batch.label())).await?;
+        }
+        storage.outbox.keep(payload, Some(batch.label())).await
     }
 
-    pub async fn end(&self, ledger: LedgerId, unused: Vec<Commitment>) -> Result<(), StoreError> {
+    pub fn pending(&self, ledger: LedgerId) -> Option<Rewrite> {
+        self.pending.lock().get(&ledger).map(|pending| pending.rewrite.clone())
+    }
+
+    /// Our other nodes destroy their copies of the `unused` payloads when they learn that the proposal is decided.
+    pub async fn end(&self, ledger: LedgerId, mut unused: Vec<Commitment>) -> Result<(), StoreError> {
+        unused.extend(self.pending.lock().get(&ledger).iter().flat_map(|pending| &pending.failed));
+        let storage = &self.delivery.storage;
+        let unused: Vec<_> =
+            unused.into_iter().map(|commitment| Removal { sender: storage.org.clone(), commitment }).collect();
         if !unused.is_empty() {
-            let storage = &self.delivery.storage;
-            let unused: Vec<_> =
-                unused.into_iter().map(|commitment| Removal { sender: storage.org.clone(), commitment }).collect();
             storage.settle().await?;
             storage.dispose(&unused, &[], Disposal::Destroy).await?;
         }
-        self.pending.remove(ledger)
+        let ended = self.pending.lock().remove(&ledger);
+        if let Some(ended) = ended {
+            ended.proposal.executed(unused.is_empty());
+        }
+        Ok(())
+    }
+
+    pub fn forget(&self, deleted: LedgerId) {
+        self.pending.lock().remove(&deleted);
     }
 
     pub async fn unnamed(&self, batch: &BatchEntry, listed: Commitment) -> Result<Option<Bytes>, StoreError> {

@@ -15,20 +15,20 @@ pub struct Label {
 /// How far a batch had come when its payload was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Origin {
-    /// It was on the ledger: the payload was pulled, or is a rewrite.
+    /// It was on the ledger: the payload was pulled or restored, or is a rewrite from before rules 0.5.
     Ordered {
         /// The batch's first offset.
         first: Offset,
         /// Its last offset.
         last: Offset,
     },
-    /// A node of ours was about to submit it. It may never have reached the ledger.
+    /// A node of ours was about to submit it, as a new batch or as a rewrite. It may never have reached the ledger.
     Proposed {
         /// The only node that can submit it.
         node: NodeId,
         /// That node's last executed block at the time. The batch is in a later one, if in any.
         after: Height,
-        /// Where the log ended then.
+        /// The lowest offset that the batch can have: where the log ended then, or where a rewritten batch begins.
         from: Offset,
     },
 }

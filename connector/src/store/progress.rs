@@ -26,8 +26,6 @@ pub struct Progress {
     pub expired: Notes,
     /// The cleaner's progress.
     pub cleaned: Notes,
-    /// The rewrite that is being submitted to the ledger.
-    pub(crate) rewriting: Notes,
     /// The last block whose receipts are checked.
     pub checked: Notes,
     /// The first offset that may be neither received nor claimed as not served.
@@ -101,7 +99,6 @@ impl Progress {
             kept: open("kept")?,
             expired: open("expired")?,
             cleaned: open("cleaned")?,
-            rewriting: open("rewriting")?,
             checked: open("checked")?,
             awaited: open("awaited")?,
             filled: open("filled")?,

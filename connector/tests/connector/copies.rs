@@ -2,17 +2,22 @@
 
 use crate::network::*;
 use std::sync::Arc;
+use waybill_connector::store::choice::Choice;
 use waybill_connector::store::{Disposal, Label, Origin};
-use waybill_connector::{Acks, KeepError, Keeping, Lack, Removal};
+use waybill_connector::{Acks, KeepError, Keeping, Lack, Options, Removal};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::versions::Version;
 use waybill_types::conditions::Sealing;
 use waybill_types::entry::SendEntry;
 
 fn three() -> [Site; 3] {
-    let members = network(["acme"; 3]);
+    siblings(&quick())
+}
+
+fn siblings<const N: usize>(options: &Options) -> [Site; N] {
+    let members = network(["acme"; N]);
     members.each_ref().map(|member| {
-        let site = Site::serve(member, &["acme"], quick());
+        let site = Site::serve(member, &["acme"], options.clone());
         site.reports.copy_takers.write().extend(members.iter().map(Member::node).filter(|node| *node != site.node));
         site
     })
@@ -63,6 +68,50 @@ async fn a_copy_that_comes_after_its_proposal_was_decided_is_not_stored() {
     for other in &others {
         assert_eq!(other.connector.list(all, 10).await.unwrap(), []);
     }
+}
+
+#[tokio::test]
+async fn a_rewrite_needs_a_second_node_even_where_a_database_spares_a_new_batch_its_copies() {
+    // Only the choice counts here. The stores are in memory, and nothing connects to this address.
+    let store = Choice::parse("postgresql://waybill@127.0.0.1/payloads", &|_| None).unwrap();
+    let [site, second, third] = &siblings(&Options { store, ..quick() });
+    site.reports.down.write().extend([second.node, third.node]);
+    let sent = site.send(0, 10, bytes(1, 1000), &[]).await;
+    assert_eq!(site.rewrite(&sent, bytes(2, 500)).await, Err(KeepError::TooFewCopies));
+    assert_eq!(site.connector.pending_rewrite(LEDGER), None);
+
+    site.reports.down.write().pop();
+    let rewritten = site.rewrite(&sent, bytes(2, 500)).await.unwrap();
+    for site in [site, third] {
+        assert_eq!(site.connector.has(&site.org, rewritten.commitment).await, Ok(true));
+    }
+}
+
+#[tokio::test]
+async fn a_rewrite_that_too_few_nodes_have_taken_is_not_submitted_and_is_destroyed() {
+    let [site, others @ ..] = three();
+    let sent = site.send(0, 10, bytes(1, 1000), &[]).await;
+    others.iter().for_each(|other| other.connector.close_proposals(LEDGER, site.node, 1).unwrap());
+    assert_eq!(site.rewrite(&sent, bytes(2, 500)).await, Err(KeepError::TooFewCopies));
+    assert_eq!(site.connector.pending_rewrite(LEDGER).unwrap().batches, []);
+
+    site.connector.end_rewrite(LEDGER, Vec::new()).await.unwrap();
+    let all = Label { ledger: LEDGER, origin: Origin::Ordered { first: 0, last: 0 } }.start();
+    let left = site.connector.list(all, 10).await.unwrap();
+    assert_eq!(Vec::from_iter(left.iter().map(|listed| listed.key)), [sent.send.commitment]);
+}
+
+#[tokio::test]
+async fn the_other_of_two_nodes_is_waited_for_but_cannot_stop_a_rewrite() {
+    let [site, other] = siblings(&quick());
+    let sent = site.send(0, 10, bytes(1, 1000), &[]).await;
+    let rewritten = site.rewrite(&sent, bytes(2, 500)).await.unwrap();
+    assert_eq!(other.connector.has(&site.org, rewritten.commitment).await, Ok(true));
+    site.connector.end_rewrite(LEDGER, Vec::new()).await.unwrap();
+
+    other.connector.close_proposals(LEDGER, site.node, 1).unwrap();
+    let rewritten = site.rewrite(&sent, bytes(3, 500)).await.unwrap();
+    assert_eq!(other.connector.has(&site.org, rewritten.commitment).await, Ok(false));
 }
 
 #[tokio::test]

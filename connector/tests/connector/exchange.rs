@@ -70,8 +70,7 @@ async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_u
     let check = async |name| sender.connector.check_receive(&org(name), &[sender.permit(0)], salts, soon()).await;
     assert_eq!([check("globex").await, check("initech").await], [Some(true), Some(false)]);
 
-    sender.connector.begin_rewrite(LEDGER, 0, vec![(sent.clone(), vec![thinned.clone().into()])]).await.unwrap();
-    let commitment = sender.connector.pending_rewrite(LEDGER).unwrap().unwrap().batches[0].after;
+    let commitment = sender.rewrite(&sent, thinned.clone()).await.unwrap().commitment;
     let versions = Some([sent.version(), Version { commitment, size_bytes: 1000, erased_through: 0 }].into());
     let send = SendEntry { commitment, size_bytes: 1000, ..sent.send.clone() };
     let rewritten = Arc::new(BatchEntry { send, versions, ..(*sent).clone() });

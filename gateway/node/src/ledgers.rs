@@ -13,7 +13,7 @@ use waybill_ledger::organisation::{Answer, Command, Organisation};
 use waybill_ledger::partition::ReadError;
 use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_protocol::error::Refusal;
-use waybill_types::entry::Config;
+use waybill_types::entry::{Advance, Config};
 use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, OrgId, Outcome};
 
 /// How long to wait for the outcome of an entry on a partition's ledger.
@@ -238,6 +238,11 @@ pub(crate) async fn when_ready<T>(submit: impl Fn() -> Result<T, SubmitError>) -
 /// Submits a ledger entry once, and waits for its outcome for up to [`ORDERED_WITHIN`].
 pub async fn order(replica: &ReplicaHandle, entry: LedgerEntry) -> Result<Outcome, SubmitError> {
     replica.order(entry, Instant::now() + ORDERED_WITHIN).await
+}
+
+/// A ledger entry that changes nothing. Once it has executed, none that this node has submitted earlier can.
+pub(crate) fn no_op() -> LedgerEntry {
+    LedgerEntry::Advance(Advance { log_start: 0 })
 }
 
 /// Like [`order`], for callers to whom every outcome is as good, and who try again without one. Logs why `what` has none.

@@ -6,7 +6,7 @@ use crate::requests::*;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use waybill_connector::{Connector, Removal};
+use waybill_connector::{Connector, NewPayloads, Proposals, Removal};
 use waybill_ledger::partition::BatchEntry;
 use waybill_protocol::batch::{produced, without};
 use waybill_types::LedgerId;
@@ -22,16 +22,17 @@ fn first_batch(topic: &str) -> Arc<BatchEntry> {
 }
 
 /// Stores a rewrite without these records and forgets it, as a node does whose bucket outlives its disk.
-fn abandon_rewrite(entry: &Arc<BatchEntry>, sent: &Bytes, removed: &[i32]) -> Removal {
+fn abandon_rewrite(entry: &Arc<BatchEntry>, sent: &Bytes, removed: &[i32], are_copied: bool) -> Removal {
     let thinned = without(&produced(sent.clone()).unwrap(), |record| removed.contains(&record.offset_delta));
     let (header, records) = thinned.unwrap().expect("fewer records").into_parts();
     let batches = vec![(entry.clone(), vec![Bytes::copy_from_slice(&header), records])];
-    // The note is filed under another ledger, where no cleaner can find it and submit the rewrite.
-    let elsewhere = LedgerId::new(entry.ledger.topic, 1);
+    // A proposal from far ahead is like one from blocks that a takeover has left out: no search decides it. It is not
+    // one of the connector's own, which the erasure would wait for.
+    let proposal = Proposals::default().open(entry.ledger, || (1_000_000, 0));
     network().runtime.block_on(async {
-        connector().begin_rewrite(elsewhere, 0, batches).await.unwrap();
-        let commitment = connector().pending_rewrite(elsewhere).unwrap().unwrap().batches[0].after;
-        connector().end_rewrite(elsewhere, Vec::new()).await.unwrap();
+        connector().begin_rewrite(proposal, NewPayloads { erased_through: 0, batches, are_copied }).await.unwrap();
+        let commitment = connector().pending_rewrite(entry.ledger).unwrap().batches[0].after;
+        connector().end_rewrite(entry.ledger, Vec::new()).await.unwrap();
         Removal { sender: entry.sender.clone(), commitment }
     })
 }
@@ -51,18 +52,18 @@ fn erase(topic: &str, offset: i64) {
 
 #[test]
 fn a_forgotten_rewrite_goes_with_its_erased_record_and_stays_if_the_ledger_may_yet_name_it() {
-    for sealing in ["none", "key-on-pull"] {
-        let topic = format!("erasures-forgotten-{sealing}");
+    for (sealing, are_copied) in [("none", false), ("key-on-pull", false), ("none", true), ("key-on-pull", true)] {
+        let topic = format!("erasures-forgotten-{sealing}-{are_copied}");
         let mut client = acme_with(creatable(&topic).with_configs(vec![config("waybill.sealing", sealing)]));
         let sent = batch(&["first", "second", "third"]);
         append(&mut client, &topic, sent.clone());
         let entry = first_batch(&topic);
-        let rewrites = [abandon_rewrite(&entry, &sent, &[0]), abandon_rewrite(&entry, &sent, &[0, 1])];
+        let rewrites = [&[0][..], &[0, 1]].map(|removed| abandon_rewrite(&entry, &sent, removed, are_copied));
         let stored = || network().runtime.block_on(connector().find(&rewrites)).unwrap().0;
         assert_eq!(stored(), rewrites);
 
         erase(&topic, 1);
-        assert_eq!(stored(), rewrites[1..], "{sealing}");
+        assert_eq!(stored(), rewrites[1..], "{topic}");
         let left = records_from(&mut client, &topic, 0);
         let has = |value: &str| left.windows(value.len()).any(|bytes| bytes == value.as_bytes());
         assert_eq!(["first", "second", "third"].map(has), [true, false, true]);

@@ -17,13 +17,14 @@ use tokio::time::{Instant, timeout};
 use waybill_connector::store::Progress;
 use waybill_connector::store::{Disposal, Pending, memory::MemoryStore};
 use waybill_connector::{
-    Acks, BatchCopy, Connector, Fate, Keeping, NetworkContext, NodeLedgers, Options, Ordered, Permissions, Refusal,
-    Removal, Stored, Stores, Submitted,
+    Acks, BatchCopy, Connector, Fate, KeepError, Keeping, NetworkContext, NewPayloads, NodeLedgers, Options, Ordered,
+    Permissions, Refusal, Removal, Stored, Stores, Submitted,
 };
 use waybill_identity::{Directory, Identity, node_name};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{ReadPermit, authorise};
+use waybill_ledger::versions::Version;
 use waybill_tasks::Tasks;
 use waybill_types::entry::SystemChange;
 use waybill_types::entry::{Config, SendEntry};
@@ -461,6 +462,15 @@ impl Site {
             site.view.append(entry.clone());
         }
         entry
+    }
+
+    /// Stores a new payload for a batch, and returns it as the pending rewrite names it.
+    pub async fn rewrite(&self, sent: &Arc<BatchEntry>, batch: Vec<u8>) -> Result<Version, KeepError> {
+        let new =
+            NewPayloads { erased_through: 0, batches: vec![(sent.clone(), vec![batch.into()])], are_copied: true };
+        self.connector.begin_rewrite(self.connector.propose_rewrite(LEDGER), new).await?;
+        let rewritten = &self.connector.pending_rewrite(LEDGER).unwrap().batches[0];
+        Ok(Version { commitment: rewritten.after, size_bytes: rewritten.size_bytes, erased_through: 0 })
     }
 
     pub fn permit(&self, offset: Offset) -> ReadPermit {

@@ -2,7 +2,7 @@
 //!
 //! Whole batches are destroyed at once. A batch that loses single records is first replaced by the
 //! [cleaner](crate::deletion::cleaner). A node has carried out an erasure when its earlier writes are settled, the copies from
-//! producers' retries are gone, and the stores show nothing else.
+//! producers' retries and from rewrites that were never sequenced are gone, and the stores show nothing else.
 //!
 //! There is no cursor: after a start every erasure is checked again, since the stores may have been restored from a backup.
 
@@ -11,7 +11,7 @@ use super::source::{AT_ONCE, Source};
 use super::{Reconciler, StepError, Work, orphans};
 use crate::ledgers::order;
 use crate::payloads::{canonical, with_records};
-use crate::{participation, siblings};
+use crate::{participation, received, siblings};
 use futures_util::future::join_all;
 use std::collections::{HashMap, HashSet};
 use std::future::ready;
@@ -72,7 +72,8 @@ enum Anchored {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Seen,
-    /// The payloads that the ledger names are gone. Some of the batches are ours, so a producer's retries may have left others.
+    /// The payloads that the ledger names are gone. Some of the batches are ours, so retries and rewrites may have left
+    /// others.
     Destroyed,
     CarriedOut,
     /// Our organisation's answer is on the ledger, or none is due at our standing.
@@ -165,7 +166,7 @@ impl Work<'_> {
         if let Some(newest) = destroyed.iter().map(|erasure| erasure.height).max()
             && self.destroy_orphans(replica, orphans, Some(newest)).await?
         {
-            // Until now another node's copy of the ordered batch could still arrive.
+            // Until now another node's copy of the ordered batch, or of a rewrite, could still arrive.
             for (erasure, stage) in self.destroy_erased(source, destroyed).await? {
                 state.stages.insert(erasure, if stage == Stage::Destroyed { Stage::CarriedOut } else { stage });
             }
@@ -206,6 +207,9 @@ impl Work<'_> {
                 let cause = match (stage, sender) {
                     (Stage::Seen, Some(sender)) if sender != self.node.org() => {
                         format!("{sender} to serve the rewritten batch, or for our store")
+                    }
+                    (Stage::Seen, Some(_)) if self.connector.lacks_takers_of_rewrites() => {
+                        "more of our nodes to be up, since most of them must store the rewritten batch".to_owned()
                     }
                     (Stage::Seen, _) => "our store, or for its rewrite to be sequenced: the log says why".to_owned(),
                     _ => "our other nodes, or for the partition to sequence our answer".to_owned(),
@@ -274,8 +278,35 @@ impl Work<'_> {
             reached.push((erasure, stage));
             self.destroy(&mut pending, AT_ONCE).await?;
         }
+        self.find_undecided_rewrites(source, &reached, &mut pending).await?;
         self.destroy(&mut pending, 1).await?;
         pending.failure.map_or(Ok(reached), |error| Err(error.into()))
+    }
+
+    /// Gathers the proposed rewrites that have records of erasures whose other payloads are gathered already.
+    async fn find_undecided_rewrites(
+        self,
+        source: &Source,
+        reached: &[(Erasure, Stage)],
+        pending: &mut Pending,
+    ) -> Result<(), StepError> {
+        let gathered = reached.iter().filter(|(_, stage)| matches!(stage, Stage::Destroyed | Stage::CarriedOut));
+        let erasures: Vec<_> = gathered.map(|(erasure, _)| erasure.clone()).collect();
+        // A replica that no longer follows its ledger still has the batches that we have sent.
+        let Some(replica) = self.node.replica(self.ledger) else { return Ok(()) };
+        if erasures.is_empty() || self.all.keeps_erased.is_some() {
+            return Ok(());
+        }
+        for (entry, key) in self.undecided_rewrites(&replica.reader, &erasures).await? {
+            for erasure in erasures.iter().filter(|erasure| received::touches(erasure, &entry)) {
+                if erasure.sender.is_none() || !replica.reader.is_live(&entry) {
+                    pending.listed.push(key);
+                } else if source.replica().is_some() {
+                    pending.payloads.extend(self.unused_rewrite(&entry, key, erasure).await?);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Destroys what has been gathered, if that is at least so much.
@@ -306,11 +337,6 @@ impl Work<'_> {
         }
         if self.all.keeps_erased.is_some() {
             return Ok(Stage::CarriedOut);
-        }
-        let mut rewriting =
-            self.connector.pending_rewrite(self.ledger)?.into_iter().flat_map(|pending| pending.batches);
-        if rewriting.any(|batch| batch.first <= erasure.last && batch.last >= erasure.first) {
-            return Ok(Stage::Seen);
         }
         let (mut next, mut stage) = (erasure.first, Stage::CarriedOut);
         while next <= erasure.last {

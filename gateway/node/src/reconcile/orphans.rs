@@ -1,5 +1,6 @@
-//! Destroys the payloads that were stored for a `Send` that can never execute any more: it was refused, a duplicate, or lost with a
-//! process. They hold the same records as the producer's retry, which may be erased one day.
+//! Destroys the payloads that were stored for a `Send` or a `Rewrite` that can never take effect any more: it was
+//! refused, a duplicate, or lost with a process. They hold the same records as the next attempt, which may be erased
+//! one day.
 //!
 //! Only the node that proposed a batch knows whether it is still under way, so it is asked: see [`Proposals`]. The cursor has a height
 //! for each such node.
@@ -10,6 +11,7 @@
 use super::removal::LISTED_AT_ONCE;
 use super::source::{AT_ONCE, Source};
 use super::{Reconciler, StepError, Work};
+use crate::ledgers::no_op;
 use crate::siblings;
 use std::collections::{BTreeSet, HashMap};
 use std::future::ready;
@@ -23,10 +25,10 @@ use waybill_connector::{Decided, Proposals};
 use waybill_consensus::node::Node;
 use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::partition::ReadError;
+use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
+use waybill_ledger::state_machine::Erasure;
 use waybill_tasks::Tasks;
-use waybill_types::entry::Advance;
-use waybill_types::{Codec, Commitment, Height, LedgerEntry, LedgerId, NodeId, Offset, codec_struct};
+use waybill_types::{Codec, Commitment, Height, LedgerId, NodeId, Offset, codec_struct};
 
 /// How often a partition that is written to is searched.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
@@ -79,7 +81,7 @@ fn verdict(
     }
     let turn = fence?.try_acquire_owned().ok()?;
     let proposal = proposals.open(replica.ledger, || (reader.executed_height(), reader.log_end_offset()));
-    let executed = match replica.submit(LedgerEntry::Advance(Advance { log_start: 0 })) {
+    let executed = match replica.submit(no_op()) {
         Ok(executed) => executed,
         Err(error) => {
             tracing::debug!(ledger = %replica.ledger, %error, "the fence for abandoned proposals was not submitted");
@@ -187,13 +189,13 @@ impl Work<'_> {
             let mut page: Vec<_> = listed.iter().filter_map(|listed| Proposed::by(origin, listed)).collect();
             let has_later = page.extract_if(.., |it| below.is_some_and(|below| it.after >= below)).count() > 0;
             let is_last = page.len() < LISTED_AT_ONCE;
-            let mut unnamed = self.compare_with_log(replica, origin, page).await?;
+            let mut unnamed = self.compare_with_log(replica, page).await?;
             if !unnamed.is_empty() {
                 // Only a verdict from after the listing covers them for certain: a node that restarts may go back a few blocks.
                 let Some(now_below) = self.ask(replica, origin, true).await.filter(|_| below.is_some()) else {
                     return Ok((from, false));
                 };
-                unnamed = self.compare_with_log(replica, origin, unnamed).await?;
+                unnamed = self.compare_with_log(replica, unnamed).await?;
                 if unnamed.iter().any(|it| it.after >= now_below) {
                     return Ok((from, false));
                 }
@@ -234,12 +236,7 @@ impl Work<'_> {
     }
 
     /// Destroys those of the payloads that are stale. Returns those that no entry from the log's cut to its end names.
-    async fn compare_with_log(
-        self,
-        replica: &ReplicaHandle,
-        origin: NodeId,
-        page: Vec<Proposed>,
-    ) -> Result<Vec<Proposed>, StepError> {
+    async fn compare_with_log(self, replica: &ReplicaHandle, page: Vec<Proposed>) -> Result<Vec<Proposed>, StepError> {
         let (reader, Some(mut next)) = (&replica.reader, page.iter().map(|it| it.from).min()) else { return Ok(page) };
         let (mut unnamed, end): (HashMap<_, _>, _) =
             (page.into_iter().map(|it| (it.key, it)).collect(), reader.log_end_offset());
@@ -252,25 +249,59 @@ impl Work<'_> {
                 _ => return Err(ReadError::Corrupt("a run of batches").into()),
             }
             let mut changed = Vec::new();
-            for entry in entries.iter().filter(|entry| entry.origin == origin) {
-                let sent = entry.former().first().map_or(entry.send.commitment, |version| version.commitment);
-                let listed = self.connector.keys_of(entry, sent).filter_map(|key| unnamed.remove(&key)).count();
-                if listed > 0 && (sent != entry.send.commitment || !reader.is_live(entry)) {
-                    changed.push(entry.clone());
+            for entry in entries.iter().filter(|entry| entry.sender == *self.node.org() && !entry.is_marker()) {
+                let mut is_stale = false;
+                for payload in entry.all_versions().map(|version| version.commitment) {
+                    let listed = self.connector.keys_of(entry, payload).filter_map(|key| unnamed.remove(&key)).count();
+                    is_stale |= listed > 0 && (payload != entry.send.commitment || !reader.is_live(entry));
                 }
+                changed.extend(is_stale.then(|| entry.clone()));
             }
             if !changed.is_empty() {
                 let holdings = self.connector.holdings(&changed).await?;
                 self.destroy_stale(replica, &Vec::from_iter(changed.into_iter().zip(holdings))).await?;
             }
-            next = entries[entries.len() - 1].last_offset() + 1;
+            // A rewritten batch can lie far before the new ones, and the log in between need not be read.
+            let lowest_left = unnamed.values().map(|proposed| proposed.from).min().unwrap_or(end);
+            next = lowest_left.max(entries[entries.len() - 1].last_offset() + 1);
             tokio::task::yield_now().await;
         }
         Ok(unnamed.into_values().collect())
     }
+
+    /// The payloads and data keys that were proposed as rewrites of the batches that these erasures touch, and that no
+    /// search has passed yet. Each comes with its batch.
+    ///
+    /// An erasure cannot leave them all to the search. That decides nothing on a ledger which takes no more entries,
+    /// nor about a proposal from blocks that a takeover has left out.
+    pub(super) async fn undecided_rewrites(
+        self,
+        reader: &Reader,
+        erasures: &[Erasure],
+    ) -> Result<Vec<(Arc<BatchEntry>, Commitment)>, StepError> {
+        let mut touched = Vec::new();
+        for erasure in erasures {
+            touched.extend(reader.entry_at(erasure.first)?.map(|first| first.base_offset..=erasure.last));
+        }
+        let decided: Decided = self.connector.progress().decided.read(self.ledger)?.unwrap_or_default();
+        let mut rewrites = Vec::new();
+        for origin in self.origins(&decided).await? {
+            let mut at = Some(self.start(origin, decided.get(&origin).copied().unwrap_or(0)));
+            while let Some(after) = at {
+                let listed = self.connector.list(after, LISTED_AT_ONCE).await?;
+                let page: Vec<_> = listed.iter().filter_map(|listed| Proposed::by(origin, listed)).collect();
+                at = listed.last().copied().filter(|_| page.len() == LISTED_AT_ONCE);
+                for proposed in page.iter().filter(|it| touched.iter().any(|offsets| offsets.contains(&it.from))) {
+                    let rewritten = reader.entry_at(proposed.from)?.filter(|entry| proposed.is_rewrite_of(entry));
+                    rewrites.extend(rewritten.map(|entry| (entry, proposed.key)));
+                }
+            }
+        }
+        Ok(rewrites)
+    }
 }
 
-/// A payload or data key that was stored before its batch was ordered.
+/// A payload or data key that was stored before the ledger named it.
 struct Proposed {
     key: Commitment,
     after: Height,
@@ -281,5 +312,10 @@ impl Proposed {
     fn by(origin: NodeId, listed: &Labelled) -> Option<Self> {
         let Origin::Proposed { node, after, from } = listed.label.origin else { return None };
         (node == origin).then_some(Proposed { key: listed.key, after, from })
+    }
+
+    /// A new batch is proposed while the log ends at `from`, so the entry at that offset is in a later block.
+    fn is_rewrite_of(&self, entry: &BatchEntry) -> bool {
+        entry.base_offset == self.from && entry.height <= self.after && !entry.is_marker()
     }
 }

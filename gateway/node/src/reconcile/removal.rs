@@ -58,11 +58,6 @@ impl Work<'_> {
             return Ok(false);
         }
         let _turn = self.all.disposing.acquire().await;
-        if source.is_deleted
-            && let Some(pending) = self.connector.pending_rewrite(self.ledger)?
-        {
-            self.connector.end_rewrite(self.ledger, pending.batches.iter().map(|batch| batch.after).collect()).await?;
-        }
         self.connector.settle().await?;
         let mut offsets = next..end.min(wanted);
         if let Some(reader) = source.replica().map(|it| &it.reader).filter(|it| it.has_files()) {
@@ -98,7 +93,6 @@ impl Work<'_> {
         let (global, ledger) = (self.node.global(), self.ledger);
         Ok(self.connector.progress().removed.read(ledger)?.unwrap_or(0) >= global.deleted_before(ledger)
             && global.erasures(ledger, 0..=Offset::MAX - 1)?.is_empty()
-            && self.connector.pending_rewrite(ledger)?.is_none()
             && self.connector.list(Labelled::start_of(ledger), 1).await?.is_empty())
     }
 

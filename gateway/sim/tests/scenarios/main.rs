@@ -31,6 +31,7 @@ mod received;
 mod removed;
 mod renewals;
 mod restores;
+mod rewrites;
 mod sealing;
 mod seeds;
 mod shares;

@@ -2,7 +2,7 @@
 //! erased.
 //!
 //! ```text
-//! sender     compact, erase -> rewrite: new payloads in the outbox, their commitments on the ledger
+//! sender     compact, erase -> rewrite: new payloads in our nodes' outboxes, their commitments on the ledger
 //! everyone   replace: pull the new payloads -> check -> remove the old copies
 //! ```
 //!
@@ -43,6 +43,7 @@ use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasures;
+use waybill_storage::hint::Hint;
 use waybill_types::{Height, LedgerId, NodeId, Offset, Outcome, Rules, codec_struct};
 
 /// How often to check for erasures.
@@ -108,9 +109,9 @@ fn may_need_cleaning(connector: &Connector, replica: &ReplicaHandle) -> bool {
     reader.is_rewritten()
         || !reader.erasures().is_empty()
         || reader.config().is_some_and(|config| config.compacted)
-        || !matches!(deleted_of_first_batch(reader), Ok(None))
+        || deleted_of_first_batch(reader).or_log("the cleaner looks at the partition") != Some(None)
         // A pending rewrite blocks an erasure's confirmation, even after the log start has passed its batch.
-        || !matches!(connector.pending_rewrite(replica.ledger), Ok(None))
+        || connector.pending_rewrite(replica.ledger).is_some()
 }
 
 /// The offsets before the log start that are in the same batch as it.

@@ -1,18 +1,19 @@
-//! Rewrites our own batches: stores payloads with fewer records, and puts their commitments on the ledger.
+//! Rewrites our own batches: stores payloads with fewer records on enough of our nodes, and then puts their commitments
+//! on the ledger.
 
 use super::batches::{Batches, KeyId, Opened, offset_of};
 use super::{CleanError, Log};
-use crate::ledgers::order;
+use crate::ledgers::{no_op, order};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use waybill_connector::Removal;
+use waybill_connector::{NewPayloads, Removal};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{BATCHES_PER_REWRITE_MAX, Erasures};
 use waybill_protocol::batch::{Canonical, RecordsError, WholeRecord, empty, taken_out, without};
 use waybill_tasks::spawn_blocking;
-use waybill_types::entry::Rewrite;
-use waybill_types::{LedgerEntry, Offset, Outcome};
+use waybill_types::{Height, LedgerEntry, Offset, Outcome};
 
 impl Log<'_> {
     /// Rewrites our batches that still have erased records. False while any is left, also if another of our nodes should do it: that
@@ -92,25 +93,40 @@ impl Log<'_> {
             let thinned;
             (thinned, state) = thinning.await?;
             for run in thinned.chunks(BATCHES_PER_REWRITE_MAX) {
-                self.connector.begin_rewrite(self.replica.ledger, erased_through, run.to_vec()).await?;
+                self.begin_rewrite(erased_through, run.to_vec()).await?;
                 self.finish_rewrite().await?;
             }
         }
         Ok(state)
     }
 
-    /// Submits the pending rewrite, if any: either the one just begun, or one left by a failure.
-    pub(super) async fn finish_rewrite(self) -> Result<(), CleanError> {
-        let Some(pending) = self.connector.pending_rewrite(self.replica.ledger)? else { return Ok(()) };
-        let mut batches = Vec::new();
-        for batch in &pending.batches {
-            if self.connector.has(self.node.org(), batch.after).await? {
-                batches.push(batch.clone());
-            }
+    /// Stores new payloads that lack the records of all erasures up to the block `erased_through`.
+    async fn begin_rewrite(
+        self,
+        erased_through: Height,
+        batches: Vec<(Arc<BatchEntry>, Vec<Bytes>)>,
+    ) -> Result<(), CleanError> {
+        let proposal = self.connector.propose_rewrite(self.replica.ledger);
+        // An erasure waits only for the proposals that began before it, so a later one must not store its records.
+        let erasures = self.erasures()?;
+        if batches.iter().any(|(entry, _)| erasures.newest_in(entry) > erased_through) {
+            return Err(CleanError::Erased);
         }
-        let outcome =
-            if batches.is_empty() { Outcome::Recorded } else { self.order(Rewrite { batches, ..pending }).await? };
-        let (mut rewritten, mut unused) = (0, Vec::new());
+        let are_copied = self.node.global().system().rules().copy_rewrites();
+        Ok(self.connector.begin_rewrite(proposal, NewPayloads { erased_through, batches, are_copied }).await?)
+    }
+
+    /// Submits the pending rewrite, if any: either the one just begun, or one left by a failure. It is harmless if a
+    /// rewrite is sequenced twice.
+    pub(super) async fn finish_rewrite(self) -> Result<(), CleanError> {
+        let Some(pending) = self.connector.pending_rewrite(self.replica.ledger) else { return Ok(()) };
+        // Without any batch, our other nodes still need a block to learn that the copies which they have got are
+        // unused.
+        let entry = if pending.batches.is_empty() { no_op() } else { LedgerEntry::Rewrite(pending.clone()) };
+        let outcome = order(self.replica, entry).await.map_err(CleanError::NotOrdered)?;
+        let is_refused = outcome != Outcome::Recorded && !pending.batches.is_empty();
+        let mut rewritten = 0;
+        let mut unused = Vec::new();
         for batch in pending.batches {
             let counts = |entry: &BatchEntry| {
                 self.replica.reader.is_live(entry)
@@ -123,12 +139,7 @@ impl Log<'_> {
         }
         self.connector.end_rewrite(self.replica.ledger, unused).await?;
         metrics::counter!("waybill_cleaner_rewritten_batches_total").increment(rewritten);
-        if outcome == Outcome::Recorded { Ok(()) } else { Err(CleanError::Refused(outcome)) }
-    }
-
-    /// The caller resubmits after an error. It is harmless if the rewrite is ordered twice.
-    async fn order(self, rewrite: Rewrite) -> Result<Outcome, CleanError> {
-        order(self.replica, LedgerEntry::Rewrite(rewrite)).await.map_err(CleanError::NotOrdered)
+        if is_refused { Err(CleanError::Refused(outcome)) } else { Ok(()) }
     }
 }
 
