@@ -19,6 +19,7 @@
 //! | `stranded` | gets partners' ledgers from other nodes when their replicas give us no blocks |
 //! | `groups` | runs the two Raft groups |
 //! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger; and from there to the core |
+//! | `barrier` | waits for evidence, and says what may still be missing |
 //! | `hurrying` | has deferred upkeep done at once, here and at a ledger's other nodes |
 //! | `succession`, `admission`, `rules` | votes for a ledger's next epoch, and on who may submit; decides when newer rules apply |
 //! | `oversight` | countersigns what one organisation orders alone; proves forks; takes over from lost replicas |
@@ -30,6 +31,7 @@
 
 mod admission;
 mod anchor;
+mod barrier;
 mod contacts;
 mod copies;
 mod disclosure;
@@ -72,12 +74,12 @@ mod time;
 mod waits;
 
 pub use crate::events::{Changed, TopicEvents};
+pub use barrier::{Awaited, Lack, Outstanding};
 pub use contacts::Contact;
 pub use copies::{Seeded, Seeding, Stretch};
 pub use ending::{ShownBy, Stop, Superseded};
 pub use following::Following;
 pub use history::{History, Statement};
-pub use hurrying::Awaited;
 pub use oversight::{Diverged, Obstacle, Plan};
 pub use presence::Siblings;
 pub use rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};

@@ -1,10 +1,12 @@
-//! Has [deferred](crate::replica::Upkeep) upkeep done at once, for whoever is about to read evidence or to end a party's access.
+//! Has [deferred](crate::replica::Upkeep) upkeep done at once, here and at other nodes, for the
+//! [barrier](super::barrier).
 //!
-//! A call lists ledgers. The answer has for each the height that includes the called node's evidence, if it had deferred any.
+//! A call lists ledgers. The answer has for each the height that includes the called node's evidence, if it had any
+//! outstanding, or else [`UNSEQUENCED`].
 
 use super::replicas::Replicas;
 use super::{Node, Services};
-use crate::peers::{BoxFuture, Service};
+use crate::peers::Service;
 use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -12,87 +14,121 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
-use waybill_types::{Codec, Height, LedgerId, NodeId};
+use waybill_types::{Codec, Height, LedgerId, NodeId, Rules};
 
 /// How long a called node waits for its evidence to be ordered.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
+/// The pause before a node is asked again. Without it, one that answers at once could keep us busy.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 const LEDGERS_PER_CALL_MAX: usize = 4096;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Stands in an answer for evidence that was not sequenced in time.
+const UNSEQUENCED: Height = Height::MAX;
 
-/// What a hurry waits for.
+/// What has become of one node's evidence on one ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Awaited {
-    /// Our copy of the global ledger has this node's evidence.
-    OwnEvidence,
-    /// It has that of all nodes which respond.
-    Evidence,
-    /// It has a countersignature of that too, if the ledger gets any.
-    Countersignature,
+pub(super) enum Flushed {
+    /// The node had none outstanding.
+    Nothing,
+    /// It is in the blocks up to this height.
+    Through(Height),
+    /// It was not sequenced in time.
+    Unsequenced,
+    /// The node has not answered.
+    Unknown,
+}
+
+/// Waits until the evidence that this node has deferred or submitted is sequenced, but not beyond the deadline.
+pub(super) async fn flush(replica: &ReplicaHandle, deadline: Instant) -> Flushed {
+    let end = replica.reader.log_end_offset();
+    // A hurry wakes the replica's task, and a node can have thousands that are idle.
+    let had_deferred = replica.upkeep.is_recent() && replica.upkeep.hurry();
+    if replica.upkeep.has_open_evidence(end) {
+        if timeout_at(deadline, replica.upkeep.await_evidence(end)).await.is_err() {
+            return Flushed::Unsequenced;
+        }
+    } else if !had_deferred {
+        return Flushed::Nothing;
+    }
+    Flushed::Through(replica.reader.executed_height())
 }
 
 impl Node {
-    /// Waits for the deferred upkeep of these ledgers, but not beyond the deadline: a partner may be slow, or lie. Ledgers without a
-    /// recent batch cost nothing.
-    pub fn hurry(&self, ledgers: Vec<LedgerId>, awaited: Awaited, deadline: Instant) -> BoxFuture<'_, ()> {
-        let is_recent = |replica: &ReplicaHandle| {
-            let progress = *replica.progress.borrow();
-            replica.upkeep.is_recent() && progress.high_watermark > 0 && progress.takes_part() && !progress.halted
-        };
-        let replicas: Vec<_> = ledgers.into_iter().filter_map(|it| self.replica(it)).filter(is_recent).collect();
-        let hurrying = async move {
-            let own = join_all(replicas.iter().map(hurry));
-            let others = if awaited == Awaited::OwnEvidence { &[] } else { &replicas[..] };
-            let (own, mut heights) = tokio::join!(own, self.hurry_others(others));
-            heights.extend(replicas.iter().zip(own).filter_map(|(replica, height)| Some((replica.ledger, height?))));
-            // The highest for each ledger comes last.
-            heights.sort_unstable();
-            for (ledger, height) in BTreeMap::from_iter(heights) {
-                while !self.has_done_upkeep(ledger, height, awaited) {
-                    if awaited == Awaited::Countersignature {
-                        self.0.oversight.hurry();
-                    }
-                    sleep(LOOK_EVERY).await;
-                }
-            }
-        };
-        Box::pin(async move { timeout_at(deadline, hurrying).await.unwrap_or(()) })
-    }
-
-    async fn hurry_others(&self, replicas: &[ReplicaHandle]) -> Vec<(LedgerId, Height)> {
+    /// Has the other nodes that keep these ledgers, and that respond, [`flush`] their evidence.
+    pub(super) async fn flush_others(
+        &self,
+        replicas: &[&ReplicaHandle],
+        deadline: Instant,
+    ) -> Vec<(NodeId, LedgerId, Flushed)> {
         let mut asked: BTreeMap<NodeId, Vec<LedgerId>> = BTreeMap::new();
-        for replica in replicas.iter().filter(|it| it.reader.rules().is_some_and(|rules| rules.defer_evidence())) {
+        for replica in replicas.iter().filter(|replica| replica.reader.rules().is_some_and(Rules::defer_evidence)) {
             let keepers = replica.members.borrow().keepers();
             for node in keepers.into_iter().filter(|node| *node != self.id() && self.responds(*node)) {
                 asked.entry(node).or_default().push(replica.ledger);
             }
         }
-        let calls = asked.iter().flat_map(|(node, all)| all.chunks(LEDGERS_PER_CALL_MAX).map(|some| (*node, some)));
-        let answers = calls.map(|(node, ledgers)| async move {
-            let answer = self.call(node, Service::Hurry, ledgers.to_vec().to_bytes(), ANSWERED_WITHIN * 3 / 2).await;
-            let heights = answer.ok().and_then(|answer| Vec::<Option<Height>>::from_bytes(&answer).ok());
-            ledgers.iter().zip(heights.unwrap_or_default()).filter_map(|(ledger, height)| Some((*ledger, height?)))
-        });
-        join_all(answers).await.into_iter().flatten().collect()
+        let mut calls = Vec::new();
+        for (node, ledgers) in &asked {
+            calls.extend(ledgers.chunks(LEDGERS_PER_CALL_MAX).map(|ledgers| self.flush_at(*node, ledgers, deadline)));
+        }
+        join_all(calls).await.concat()
     }
 
-    fn has_done_upkeep(&self, ledger: LedgerId, height: Height, awaited: Awaited) -> bool {
-        let global = self.global();
-        let lacks_countersignature = || {
-            self.0.oversight.expects_countersignature(ledger)
-                && global.countersigned_within(ledger, height..=Height::MAX, 1).is_ok_and(|found| found.is_empty())
+    /// Asks one node, and asks again about the evidence that it could not get sequenced, while there is time and hope.
+    async fn flush_at(
+        &self,
+        node: NodeId,
+        ledgers: &[LedgerId],
+        deadline: Instant,
+    ) -> Vec<(NodeId, LedgerId, Flushed)> {
+        let mut answers: BTreeMap<_, _> = ledgers.iter().map(|ledger| (*ledger, Flushed::Unknown)).collect();
+        let asking = async {
+            let mut open = ledgers.to_vec();
+            while let Ok(answer) = self.call(node, Service::Hurry, open.to_bytes(), ANSWERED_WITHIN * 3 / 2).await
+                && let Ok(heights) = Vec::<Option<Height>>::from_bytes(&answer)
+            {
+                answers.extend(open.iter().copied().zip(heights.into_iter().map(Flushed::from_answer)));
+                open.retain(|ledger| {
+                    answers[ledger] == Flushed::Unsequenced
+                        && self.replica(*ledger).is_some_and(|replica| self.reaches_sequencers(&replica))
+                });
+                if open.is_empty() {
+                    break;
+                }
+                sleep(ASK_AGAIN_AFTER).await;
+            }
         };
-        global.whole_height(ledger) >= height && !(awaited == Awaited::Countersignature && lacks_countersignature())
+        // At the deadline, the answers so far stand.
+        let _ = timeout_at(deadline, asking).await;
+        answers.into_iter().map(|(ledger, flushed)| (node, ledger, flushed)).collect()
+    }
+
+    /// Whether enough of a ledger's replicas respond for an entry to be sequenced. A learner submits through any one of
+    /// them, and may have no link to the others.
+    pub(super) fn reaches_sequencers(&self, replica: &ReplicaHandle) -> bool {
+        let membership = replica.membership();
+        let needed = if replica.progress.borrow().member { membership.quorum() } else { 1 };
+        membership.members.iter().filter(|member| self.responds(member.node)).count() >= needed
     }
 }
 
-/// Returns the height that includes our evidence, if any upkeep was deferred.
-async fn hurry(replica: &ReplicaHandle) -> Option<Height> {
-    let end = replica.reader.log_end_offset();
-    if !replica.upkeep.hurry() {
-        return None;
+impl Flushed {
+    fn from_answer(height: Option<Height>) -> Self {
+        match height {
+            None => Flushed::Nothing,
+            Some(UNSEQUENCED) => Flushed::Unsequenced,
+            Some(height) => Flushed::Through(height),
+        }
     }
-    let _ = tokio::time::timeout(ANSWERED_WITHIN, replica.upkeep.await_evidence(end)).await;
-    Some(replica.reader.executed_height())
+
+    fn to_answer(self, replica: &ReplicaHandle) -> Option<Height> {
+        let may_say_so = replica.reader.rules().is_some_and(Rules::report_unsequenced_evidence);
+        match self {
+            Flushed::Nothing | Flushed::Unknown => None,
+            Flushed::Through(height) => Some(height),
+            Flushed::Unsequenced if may_say_so => Some(UNSEQUENCED),
+            Flushed::Unsequenced => Some(replica.reader.executed_height()),
+        }
+    }
 }
 
 /// A partner that keeps hurrying makes a ledger cost what it does without a steady flow, and no more.
@@ -104,6 +140,13 @@ pub(super) fn register(services: &Services, replicas: &Arc<Replicas>) {
 /// A ledger that the caller does not keep gets the same answer as an unknown one.
 async fn answer(replicas: Arc<Replicas>, from: NodeId, request: Bytes) -> Option<Bytes> {
     let ledgers = Vec::<LedgerId>::from_bytes(&request).ok().filter(|all| all.len() <= LEDGERS_PER_CALL_MAX)?;
+    let deadline = Instant::now() + ANSWERED_WITHIN;
     let kept = ledgers.into_iter().map(|ledger| replicas.get(ledger).filter(|replica| replica.keeps_it(from)));
-    Some(join_all(kept.map(|replica| async { hurry(&replica?).await })).await.to_bytes())
+    let heights = kept.map(|replica| async move {
+        let replica = replica?;
+        // The caller may have seen a batch that is still on its way to us.
+        replica.upkeep.hurry();
+        flush(&replica, deadline).await.to_answer(&replica)
+    });
+    Some(join_all(heights).await.to_bytes())
 }

@@ -9,6 +9,7 @@ use super::pacer::{DEFERRED_MAX, Pacer};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -22,8 +23,8 @@ const BATCHES_MAX: usize = 64;
 const HURRIED_FOR: Duration = Duration::from_secs(5);
 /// Upkeep that has become due is done within this time.
 const DONE_WITHIN: Duration = Duration::from_secs(3);
-/// Stands for evidence that is submitted, and so is due whatever it is about.
-const SUBMITTED: Offset = Offset::MIN;
+/// Evidence that is submitted is due whatever it is about. It is numbered from here on, below all real offsets.
+const FIRST_SUBMITTED: Offset = Offset::MIN;
 
 /// The task's side.
 pub(super) struct Deferring {
@@ -60,6 +61,8 @@ pub struct Upkeep {
     times: Arc<Mutex<Times>>,
     /// How many [`Deferral`]s there are for each offset.
     deferrals: watch::Sender<BTreeMap<Offset, usize>>,
+    /// The number of the next evidence that is submitted.
+    next_submitted: AtomicI64,
     inbox: Arc<Inbox>,
 }
 
@@ -75,8 +78,13 @@ impl Deferring {
     pub(super) fn new(pacer: Arc<Pacer>, reader: Reader, inbox: Arc<Inbox>) -> (Self, Upkeep) {
         let (now, (due, watched)) = (Instant::now(), watch::channel(Progress::default()));
         let times = Arc::new(Mutex::new(Times { last_batch: now, due_by: None }));
-        let upkeep =
-            Upkeep { due: watched, times: times.clone(), deferrals: watch::Sender::default(), inbox: inbox.clone() };
+        let upkeep = Upkeep {
+            due: watched,
+            times: times.clone(),
+            deferrals: watch::Sender::default(),
+            next_submitted: AtomicI64::new(FIRST_SUBMITTED),
+            inbox: inbox.clone(),
+        };
         (Deferring { pacer, reader, inbox, due, times, deferred: None, hurried_until: now }, upkeep)
     }
 
@@ -177,7 +185,7 @@ impl Upkeep {
 
     /// For evidence that is submitted, until it has its outcome.
     pub(super) fn submitted(&self) -> Deferral {
-        self.deferral(SUBMITTED)
+        self.deferral(self.next_submitted.fetch_add(1, Ordering::Relaxed))
     }
 
     fn deferral(&self, offset: Offset) -> Deferral {
@@ -199,11 +207,19 @@ impl Upkeep {
         self.times.lock().due_by.is_some_and(|due_by| Instant::now() < due_by + DONE_WITHIN)
     }
 
-    /// Waits until our deferred evidence about the offsets before `end` has its outcome.
+    /// Whether any of our evidence about the offsets before `end` is deferred, or submitted and without an outcome.
+    pub(crate) fn has_open_evidence(&self, end: Offset) -> bool {
+        self.deferrals.borrow().range(..end).next().is_some()
+    }
+
+    /// Waits until our deferred evidence about the offsets before `end` has its outcome. Evidence that is submitted
+    /// after that is not waited for, since a busy ledger always has some.
     pub(crate) async fn await_evidence(&self, end: Offset) {
-        let is_done = |all: &BTreeMap<Offset, usize>| all.first_key_value().is_none_or(|(first, _)| *first >= end);
-        // We hold a sender.
-        let _ = self.deferrals.subscribe().wait_for(is_done).await;
+        let mut deferrals = self.deferrals.subscribe();
+        // Neither wait can fail, because we hold a sender.
+        let _ = deferrals.wait_for(|all| all.range(0..end).next().is_none()).await;
+        let next_submitted = self.next_submitted.load(Ordering::Relaxed);
+        let _ = deferrals.wait_for(|all| all.range(..next_submitted).next().is_none()).await;
     }
 }
 

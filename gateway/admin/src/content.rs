@@ -1,5 +1,6 @@
 //! What commands and the web page share of exporting receipts with content.
 
+use crate::missing_evidence::MissingEvidence;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -9,6 +10,7 @@ use waybill_broker::broker::Broker;
 use waybill_broker::exchange::disclose::{self, openings, own_openings};
 use waybill_broker::files::FileError;
 use waybill_broker::observe::detector::Signal;
+use waybill_consensus::node::Awaited;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::receipt::{
@@ -43,6 +45,8 @@ pub struct FileReceipt {
     pub exported: Exported,
     /// The file's manifest.
     pub entry: Arc<BatchEntry>,
+    /// What it may lack.
+    pub(crate) missing: MissingEvidence,
 }
 
 /// Exports the receipt of a file that the organisation may read, has sent or has signed for. The user needs `Read`, or `Write` for the
@@ -54,10 +58,12 @@ pub async fn export_file(
     receiver: Option<OrgId>,
 ) -> Result<FileReceipt, FileError> {
     let entry = Box::pin(find_file(broker, session, topic, which)).await?;
+    // A file's receipt waits for its own countersignature.
+    let missing = MissingEvidence::await_topic(&broker.ledgers.consensus, entry.ledger.topic, Awaited::Evidence).await;
     let begun = session.begin(Change::export("file", "receipt", topic).with("offset", entry.base_offset));
     let proved = Box::pin(prove_file(broker, &entry, topic, receiver)).await;
     begun.end_with(proved.as_ref().err().map(ToString::to_string));
-    proved.map(|(receipt, exported)| FileReceipt { receipt, exported, entry })
+    proved.map(|(receipt, exported)| FileReceipt { receipt, exported, entry, missing })
 }
 
 /// A topic that is in use knows its newest files, and can pull their manifests. Otherwise only our own copies are searched.

@@ -12,6 +12,7 @@
 //! | [`profile`] | all about one partner |
 //! | [`feeds`] | what we expect of topics |
 //! | [`declaration`] | the file of `waybill apply`, and the steps that make it true |
+//! | [`missing_evidence`] | the warning that evidence may still be missing, for `http`, `remote` and `web` |
 //! | [`telemetry`] | the metrics of the process |
 //! | `topics`, `groups` | what `remote` and `web` show of them |
 //! | `content` | the receipt of a file, for `remote` and `web` |
@@ -30,6 +31,7 @@ pub mod declaration;
 pub mod feeds;
 mod groups;
 pub mod http;
+pub mod missing_evidence;
 pub mod partners;
 pub mod profile;
 pub mod remote;

@@ -1,35 +1,86 @@
-//! When deferred evidence must not wait: before somebody reads it, and before a party loses the means to put it on the ledger.
+//! When deferred evidence must not wait: before somebody reads it, and before a party loses the means to put it on the
+//! ledger. Each occasion passes [the barrier](Node::await_evidence) with its own ledgers and patience, and passes on
+//! what is still missing: to the reader, or else to the log.
+
+mod warnings;
+
+pub use warnings::{descriptions, warnings};
 
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_consensus::node::{Awaited, Node};
+use waybill_consensus::node::{Awaited, Lack, Node, Outstanding};
 use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_types::access::AlterAccess;
 use waybill_types::entry::SystemChange;
-use waybill_types::{LedgerId, OrgId, TopicId};
+use waybill_types::{Height, LedgerId, OrgId, TopicId};
 
 /// How long a reader of evidence waits. A countersignature that another node asks for takes up to a second.
 const READER_WAITS: Duration = Duration::from_secs(4);
 /// How long a slow partner can delay a revocation, a deletion or this node's stop.
 const CHANGE_WAITS: Duration = Duration::from_secs(1);
 
-/// Waits until this node's global ledger shows what has happened in a topic so far, or in all topics.
-pub async fn before_reading(node: &Node, topic: Option<TopicId>, awaited: Awaited) {
-    let ledgers = match topic {
-        Some(id) => node.global().system().topic(id).into_iter().flat_map(|topic| topic.ledgers()).collect(),
-        None => all(node),
+/// Which evidence somebody is about to read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// That of all ledgers that this node keeps.
+    All,
+    /// That of one topic.
+    Topic(TopicId),
+    /// What we and this partner have signed on the ledgers that concern it.
+    Partner(OrgId),
+}
+
+/// Waits until this node's global ledger shows what has happened so far.
+pub async fn before_reading(node: &Node, scope: &Scope, awaited: Awaited) -> Outstanding {
+    let system = node.global().system();
+    let ledgers = match scope {
+        Scope::All => all(node),
+        Scope::Topic(id) => system.topic(*id).into_iter().flat_map(|topic| topic.ledgers()).collect(),
+        Scope::Partner(partner) => concerning(node, partner),
     };
-    node.hurry(ledgers, awaited, Instant::now() + READER_WAITS).await;
+    let mut outstanding = node.await_evidence(ledgers, awaited, Instant::now() + READER_WAITS).await;
+    if let Scope::Partner(partner) = scope {
+        outstanding.retain(|lack, _| lack.party().is_none_or(|party| party == partner || party == node.org()));
+    }
+    outstanding
+}
+
+/// Waits until the global ledger has our own evidence and the certified blocks of these ledgers, for as long as it
+/// keeps taking blocks. After a restore it has all of them to take.
+pub async fn before_copying(node: &Node, ledgers: Vec<LedgerId>) -> Outstanding {
+    let stored_blocks = |ledgers: &[LedgerId]| ledgers.iter().map(|it| node.global().whole_height(*it)).sum::<Height>();
+    let certified: Vec<_> =
+        ledgers.iter().filter_map(|it| Some((*it, node.replica(*it)?.progress().borrow().stable))).collect();
+    loop {
+        // Only the blocks that were certified at first count, or a busy ledger could keep this going.
+        let lagging = certified.iter().filter(|(ledger, height)| node.global().whole_height(*ledger) < *height);
+        let lagging: Vec<_> = lagging.map(|(ledger, _)| *ledger).collect();
+        let stored_before = stored_blocks(&lagging);
+        let outstanding =
+            node.await_evidence(ledgers.clone(), Awaited::OwnEvidence, Instant::now() + READER_WAITS).await;
+        if !outstanding.lacks.contains_key(&Lack::Behind) || stored_blocks(&lagging) == stored_before {
+            return outstanding;
+        }
+    }
 }
 
 /// Puts this node's own evidence on the ledgers.
 pub async fn before_stop(node: &Node) {
-    node.hurry(all(node), Awaited::OwnEvidence, Instant::now() + CHANGE_WAITS).await;
+    let outstanding = node.await_evidence(all(node), Awaited::OwnEvidence, Instant::now() + CHANGE_WAITS).await;
+    log(node, &outstanding, "the node stops");
 }
 
 /// Has all parties put their evidence on ledgers that some of them are about to leave, and countersign it.
 pub(crate) async fn before_leaving(node: &Node, ledgers: Vec<LedgerId>) {
-    node.hurry(ledgers, Awaited::Countersignature, Instant::now() + CHANGE_WAITS).await;
+    let outstanding = node.await_evidence(ledgers, Awaited::Countersignature, Instant::now() + CHANGE_WAITS).await;
+    log(node, &outstanding, "a change of access goes ahead");
+}
+
+/// Logs what is missing, for work that goes on regardless and has no reader to tell.
+pub(crate) fn log(node: &Node, outstanding: &Outstanding, consequence: &str) {
+    for what in descriptions(node, outstanding) {
+        tracing::info!("{consequence} although {what}");
+    }
 }
 
 /// The same for the ledgers that a change of ours makes somebody leave.
@@ -60,4 +111,17 @@ fn left_by<'a>(system: &'a SystemState, org: &'a OrgId, change: &'a SystemChange
 
 fn all(node: &Node) -> Vec<LedgerId> {
     node.replicas().iter().map(|replica| replica.ledger).collect()
+}
+
+/// The ledgers on which a partner may send or read, or could earlier.
+fn concerning(node: &Node, partner: &OrgId) -> Vec<LedgerId> {
+    let system = node.global().system();
+    let mut replicas = node.replicas();
+    replicas.retain(|replica| {
+        let involved = replica.reader.involved();
+        system.topic(replica.ledger.topic).is_some_and(|topic| topic.parties().any(|party| party == partner))
+            || involved.senders.contains(partner)
+            || involved.former_readers.contains(partner)
+    });
+    replicas.iter().map(|replica| replica.ledger).collect()
 }

@@ -24,7 +24,7 @@
 //! | [`budgets`] | how much each partner can make our nodes hold |
 //! | [`feeds`] | what we expect of the topics that we read, and whether consumers get their senders |
 //! | [`delivery`] | permission checks, evidence and claims |
-//! | [`hurrying`] | when deferred evidence must not wait |
+//! | [`hurrying`] | when deferred evidence must not wait, and what a reader is told of missing evidence |
 //! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
 //! | [`kept_files`] | dropped files that stay until sinks have written them |

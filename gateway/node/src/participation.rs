@@ -16,14 +16,7 @@ pub fn reads(node: &Node, replica: &ReplicaHandle) -> bool {
         && replica.reader.config().is_some_and(|config| may_read(&config, node.org()))
 }
 
-/// Whether a replica can count on getting new blocks. A former writer takes itself for a learner until it sees the configuration
-/// without it, which it may never get.
+/// See [`Node::follows`].
 pub fn follows(node: &Node, replica: &ReplicaHandle) -> bool {
-    let progress = *replica.progress().borrow();
-    let is_wanted = || {
-        let system = node.global().system();
-        system.topic(replica.ledger.topic).is_none_or(|topic| topic.parties().any(|party| party == node.org()))
-            || system.wanted(replica.ledger).is_some_and(|nodes| nodes.contains(&node.id()))
-    };
-    !progress.halted && (progress.member || progress.learner && is_wanted())
+    node.follows(replica)
 }

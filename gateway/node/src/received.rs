@@ -7,9 +7,7 @@ use crate::ledgers::Ledgers;
 use crate::{holds, kept_files, participation};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
-use waybill_consensus::node::{Awaited, Node};
+use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::Covered;
 use waybill_ledger::organisation::{Answer, Command, Configure, Configured};
@@ -19,10 +17,6 @@ use waybill_ledger::state_machine::Erasure;
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{LedgerId, Offset, OrgId, TopicId};
-
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The global ledger takes a replica's blocks within this time, unless it cannot.
-const FEED_STALLED_AFTER: Duration = Duration::from_secs(3);
 
 /// How a batch has come to be the organisation's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,23 +99,6 @@ impl<'a> Wants<'a> {
             || self.unseen.is_some()
             || !entry.former().is_empty() && !self.pulls_ahead;
         if may_be_dropped || self.given_up.iter().any(|range| range.contains(&first)) { Want::IfAny } else { Want::Yes }
-    }
-}
-
-/// Waits until the global ledger has the blocks that these replicas have certified by now, or takes no more. Only then do [`Wants`]
-/// know of the receipts in them.
-pub async fn await_receipts(node: &Node, replicas: &[ReplicaHandle]) {
-    let (global, ledgers) = (node.global(), replicas.iter().map(|replica| replica.ledger).collect());
-    node.hurry(ledgers, Awaited::OwnEvidence, Instant::now() + FEED_STALLED_AFTER).await;
-    let wanted: Vec<_> = replicas.iter().map(|replica| (replica.ledger, replica.progress().borrow().stable)).collect();
-    let lacking =
-        || wanted.iter().map(|(ledger, height)| height.saturating_sub(global.whole_height(*ledger))).sum::<u64>();
-    let (mut before, mut since) = (lacking(), Instant::now());
-    while before > 0 && since.elapsed() < FEED_STALLED_AFTER {
-        sleep(LOOK_EVERY).await;
-        if lacking() < before {
-            (before, since) = (lacking(), Instant::now());
-        }
     }
 }
 

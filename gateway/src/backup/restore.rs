@@ -37,7 +37,8 @@ use waybill_ledger::partition::Reader;
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
 use waybill_node::health::some_of;
-use waybill_node::received::{self, Origin};
+use waybill_node::hurrying;
+use waybill_node::received::Origin;
 use waybill_node::{data_dir, kept_files};
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
@@ -373,7 +374,10 @@ async fn finish(
     // The node goes on with what is left.
     let _ = timeout_at(running.deadline(), catch_up.round(node)).await;
 
-    received::await_receipts(node, &node.replicas()).await;
+    let outstanding = hurrying::before_copying(node, node.replicas().iter().map(|it| it.ledger).collect()).await;
+    for what in hurrying::descriptions(node, &outstanding) {
+        say(format!("For now, {what}. The node catches up once it runs."));
+    }
     source.restore_countersignatures(node.global()).await?;
     if !kept_files::inherit(node, source.lost.id).await {
         return Err(

@@ -1,7 +1,7 @@
 //! How operators' commands talk to a node: at its HTTP port, or as a user.
 
 use super::error::AskError;
-use super::output::word;
+use super::output::{warn_of_missing_evidence, word};
 use super::remote::Remote;
 use super::{CliError, NodeArguments, Output};
 use crate::config::{HttpPort, NodeConfig, SERVICE_DIR};
@@ -251,9 +251,11 @@ impl Stream {
 
 async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result<Stream, CliError> {
     let (status, body) = match target {
-        Target::Port(address, token) => ask_port((address, token.as_deref()), method, path, body)
-            .await
-            .map(|it| (it.status(), Source::Port(it.into_body())))?,
+        Target::Port(address, token) => {
+            let response = ask_port((address, token.as_deref()), method, path, body).await?;
+            warn_of_missing_evidence(response.headers());
+            (response.status(), Source::Port(response.into_body()))
+        }
         Target::User(login) => {
             // A connection belongs to a runtime, and some commands have one for each request.
             let mut remote = login.another();

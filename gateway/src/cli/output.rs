@@ -10,6 +10,7 @@
 //! row of a list. What was done before it is still printed, and that object has `error` and `kind` too.
 
 use super::CliError;
+use hyper::HeaderMap;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::cell::{Cell, RefCell};
@@ -18,7 +19,8 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
-use waybill_protocol::text::is_disruptive;
+use waybill_admin::missing_evidence::MISSING_EVIDENCE_HEADER;
+use waybill_protocol::text::{is_disruptive, plain};
 
 /// What one command prints. It is passed along, and not global, because the simulator runs several commands in one thread.
 pub(super) struct Output {
@@ -136,6 +138,13 @@ fn print(text: impl Display) -> Result<(), CliError> {
 /// Prints an error or a warning. Unlike `eprintln!`, it does not panic if that fails.
 pub(super) fn complain(text: &str) {
     let _ = writeln!(io::stderr(), "waybill: {text}");
+}
+
+/// Passes on a node's warnings that the evidence in its response may be incomplete. The command still succeeds.
+pub(super) fn warn_of_missing_evidence(headers: &HeaderMap) {
+    for warning in headers.get_all(MISSING_EVIDENCE_HEADER) {
+        complain(&format!("warning: {}", plain(&String::from_utf8_lossy(warning.as_bytes()))));
+    }
 }
 
 /// Prints what a person should read, and a script that takes the output should not get.

@@ -38,6 +38,7 @@ mod hashes;
 pub(crate) mod keys;
 mod memory;
 mod news;
+mod one_sided;
 mod own;
 mod parties;
 mod rows;

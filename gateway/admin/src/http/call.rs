@@ -1,7 +1,9 @@
 //! A request to one of the routes, as its handler gets it.
 
 use super::Port;
+use super::query::pairs;
 use crate::commands::{self, AdminCommand, CommandError};
+use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply, text};
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -12,12 +14,23 @@ use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_consensus::node::Awaited;
 use waybill_http::{Connection, read_body};
+use waybill_node::hurrying::{self, Scope};
 use waybill_node::ledgers::Ledgers;
-use waybill_node::{hurrying, lookup};
+use waybill_node::lookup;
 use waybill_tasks::BoxFuture;
+use waybill_types::OrgId;
 
 /// The largest command in JSON, which is a contract in Base64.
 pub(super) const COMMAND_BYTES_MAX: usize = 512 << 10;
+
+/// How a request names the evidence that it reads.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum About {
+    /// By the topic in its path. Without one, it reads that of all topics.
+    Topics,
+    /// By the organisation in its path, or else in the parameter `partner`.
+    Partner,
+}
 
 pub(super) struct Call {
     pub port: Arc<Port>,
@@ -54,11 +67,29 @@ impl Call {
         Some(known.map_or_else(|| name.to_owned(), |known| known.topic.id.to_string()))
     }
 
-    /// Waits for the deferred evidence of the topic in the path or, if that names none, of all topics.
-    pub async fn hurry(&mut self, awaited: Awaited) {
-        let topic = self.parameter(0).and_then(|name| lookup::ever(&self.port.broker.naming, name));
+    /// Waits for the evidence that the request is about.
+    pub async fn await_evidence(&mut self, about: About, awaited: Awaited) -> MissingEvidence {
         let node = self.ledgers().consensus.clone();
-        hurrying::before_reading(&node, topic.map(|known| known.topic.id), awaited).await;
+        // The handler refuses a name that means nothing.
+        let Some(scope) = self.scope(about) else { return MissingEvidence::default() };
+        let mut outstanding = hurrying::before_reading(&node, &scope, awaited).await;
+        if scope == Scope::All && !self.is_insider() {
+            let system = node.global().system();
+            outstanding.retain(|_, ledger| !system.is_at_home(ledger.topic));
+        }
+        MissingEvidence::of(&node, &outstanding)
+    }
+
+    fn scope(&self, about: About) -> Option<Scope> {
+        match (about, self.parameter(0).filter(|name| !name.is_empty())) {
+            (About::Topics, None) => Some(Scope::All),
+            (About::Topics, Some(name)) => Some(Scope::Topic(lookup::ever(&self.port.broker.naming, name)?.topic.id)),
+            (About::Partner, Some(name)) => OrgId::new(name).ok().map(Scope::Partner),
+            (About::Partner, None) => {
+                let (_, name) = pairs(self.query()).find(|(parameter, _)| *parameter == "partner")?;
+                OrgId::new(&name).ok().map(Scope::Partner)
+            }
+        }
     }
 
     /// Runs a handler. Its refusal calls the topic what the path does.

@@ -55,6 +55,7 @@ pub use takeovers::{Founding, Planned, StepError};
 pub use token::Token;
 pub use unpulled::UNPULLED_PATH;
 
+use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply};
 use crate::server;
 use crate::web::{self, Site};
@@ -206,10 +207,11 @@ async fn answer(
         Some(route) => {
             let mut call = Call { port, connection, session, head, body };
             route.needs.check(&call)?;
-            if let Some(awaited) = route.awaits {
-                call.hurry(awaited).await;
-            }
-            call.answer(&*route.handler).await
+            let missing = match route.awaits {
+                Some((about, awaited)) => call.await_evidence(about, awaited).await,
+                None => MissingEvidence::default(),
+            };
+            Ok(missing.attach(call.answer(&*route.handler).await?))
         }
         None if head.method != Method::GET && !web::dropped::is_upload(&head) => {
             Err(Refused(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here".into()))

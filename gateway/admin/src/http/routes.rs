@@ -1,6 +1,6 @@
 //! The table of the operators' routes, and what a user needs for each.
 
-use super::call::Call;
+use super::call::{About, Call};
 use super::cards::{self, Publishing};
 use super::member_limits::{self, Limiting};
 use super::{
@@ -36,8 +36,8 @@ pub struct Route {
     pub is_public: bool,
     /// What a user needs for it.
     pub needs: Needs,
-    /// The deferred evidence that it waits for.
-    pub(super) awaits: Option<Awaited>,
+    /// The evidence that it waits for.
+    pub(super) awaits: Option<(About, Awaited)>,
     pub(super) handler: Box<dyn Fn(Call) -> BoxFuture<'static, Reply> + Send + Sync>,
 }
 
@@ -47,7 +47,11 @@ impl Route {
     }
 
     fn awaiting(self, awaited: Awaited) -> Self {
-        Route { awaits: Some(awaited), ..self }
+        Route { awaits: Some((About::Topics, awaited)), ..self }
+    }
+
+    fn awaiting_partner(self, awaited: Awaited) -> Self {
+        Route { awaits: Some((About::Partner, awaited)), ..self }
     }
 }
 
@@ -95,7 +99,7 @@ pub fn routes() -> Vec<Route> {
         get("/v1/receipts/{topic}", Topics, receipts::of_range).awaiting(Awaited::Countersignature),
         get("/v1/receipts/{topic}/{partition}/{offset}", Topics, receipts::of_offset)
             .awaiting(Awaited::Countersignature),
-        get("/v1/statement", Topics, statements::send).awaiting(Awaited::Countersignature),
+        get("/v1/statement", Topics, statements::send).awaiting_partner(Awaited::Countersignature),
         get("/v1/forks/{topic}/{partition}", Topics, receipts::of_fork),
         get("/v1/audit", Topics, audit::deliveries).awaiting(Awaited::Evidence),
         get("/v1/audit/{topic}", Topics, audit::deliveries).awaiting(Awaited::Evidence),
@@ -116,7 +120,7 @@ pub fn routes() -> Vec<Route> {
         command::<HoldCommand>(HoldCommand::PATH),
         get(Partner::PATH, Cluster, health::partners),
         command::<PartnerCommand>(Partner::PATH),
-        get("/v1/partners/{organisation}", Cluster, hub::partner).awaiting(Awaited::Evidence),
+        get("/v1/partners/{organisation}", Cluster, hub::partner).awaiting_partner(Awaited::Evidence),
         get(Feed::PATH, Cluster, hub::feeds),
         command::<FeedCommand>(Feed::PATH),
         get(Declaration::PATH, APPLY, hub::declaration),
@@ -127,7 +131,7 @@ pub fn routes() -> Vec<Route> {
         command::<Erasing>("/v1/erasures"),
         get(GivingUp::PATH, Topics, losses::tell),
         command::<GivingUp>(GivingUp::PATH),
-        post(BACKUP_PATH, SuperUser("take a backup"), backups::send),
+        post(BACKUP_PATH, SuperUser("take a backup"), backups::send).awaiting(Awaited::Countersignature),
         post(BackedUp::PATH, SuperUser("take a backup"), backups::note),
         command::<Confirming>(Confirming::PATH),
         command::<Recovering>(Recovering::PATH),
@@ -145,7 +149,7 @@ pub fn routes() -> Vec<Route> {
         command::<InvitationCommand>(InvitationCommand::PATH),
         get(ProposalCommand::PATH, Cluster, proposals::tell),
         command::<ProposalCommand>(ProposalCommand::PATH),
-        get("/v1/unpulled/{organisation}", Cluster, unpulled::tell).awaiting(Awaited::Evidence),
+        get("/v1/unpulled/{organisation}", Cluster, unpulled::tell).awaiting_partner(Awaited::Evidence),
         get("/v1/network", Cluster, network::tell),
         // The organisations' roots have signed these changes, so the HTTP port takes them from anywhere.
         Route { trusts_loopback: false, ..post("/v1/network", SuperUser("change the network"), network::take) },

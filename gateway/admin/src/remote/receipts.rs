@@ -13,6 +13,7 @@ pub(super) use own_copy::own_copy;
 use super::Question;
 use super::call::Call;
 use crate::content::{FileReceipt, TIMEOUT, WhichFile, charge_read, export_file, unexported, unread, unread_in};
+use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
@@ -31,7 +32,6 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::receipt::{
     ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
 };
-use waybill_node::hurrying;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::{block_on, spawn_blocking};
@@ -127,13 +127,13 @@ pub(super) async fn of_file(mut call: Call) -> Reply {
     let (broker, session) = (call.broker, call.session);
     session.accept_by_use(&topic).await.map_err(FileError::from)?;
     let which = offset.map_or(WhichFile::Latest(&name), |offset| WhichFile::Version(Some(&name), offset));
-    let FileReceipt { receipt, exported, entry } =
+    let FileReceipt { receipt, exported, entry, missing } =
         match Box::pin(export_file(&broker, &session, (&topic, which), organisation(&broker, receiver)?)).await {
             Err(FileError::NoFile) => return Err(Refused::not_found(NO_FILE)),
             exported => exported?,
         };
     let dropped = entry.dropped.map(|reason| (reason.to_string(), entry.base_offset));
-    typed(BINARY, [piece(&receipt), ending(Ok(Ending::Done { exported, dropped }))].concat())
+    Ok(missing.attach(typed(BINARY, [piece(&receipt), ending(Ok(Ending::Done { exported, dropped }))].concat())?))
 }
 
 pub(super) async fn of_records(mut call: Call) -> Reply {
@@ -160,7 +160,7 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     let change = Change::export("topic", "receipt", &topic).with("partition", partition).with("first", from);
     let change = change.with("last", Some(to).filter(|to| *to < Offset::MAX)).with("whole_batches", whole_batches);
     let change = change.with("listed", only.as_ref().map(|only| only.ranges.len()));
-    hurrying::before_reading(&broker.ledgers.consensus, Some(id), Awaited::Countersignature).await;
+    let missing = MissingEvidence::await_topic(&broker.ledgers.consensus, id, Awaited::Countersignature).await;
     // Before any content leaves: whoever reads it may then cut the export off.
     session.begin(change).end_with(None);
     let (global, (sender, steps)) = (broker.ledgers.consensus.global().clone(), mpsc::channel(1));
@@ -177,7 +177,7 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     });
     let export = Export { broker, session, topic: asked, id, steps };
     let pieces = stream::unfold(export, |mut export| async move { Some((export.next().await?, export)) });
-    typed(BINARY, Body::from_stream(pieces.map(Ok::<_, Infallible>)))
+    Ok(missing.attach(typed(BINARY, Body::from_stream(pieces.map(Ok::<_, Infallible>)))?))
 }
 
 /// What the thread that reads the ledger asks of the response. It ends when the response is dropped.

@@ -50,6 +50,7 @@ pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
                 }
             }
             h1 { (text(&page.title)) }
+            @for warning in &visit.missing.0 { p.warning { "Not final yet: " (text(warning)) } }
             (page.body)
         }
         dialog #dropped aria-label="Verification of a receipt" data-action=(dropped::PATH) data-bytes-max=(dropped::BYTES_MAX) {

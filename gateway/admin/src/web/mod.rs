@@ -48,6 +48,7 @@ mod widgets;
 
 pub use provider::ProviderClient;
 
+use crate::missing_evidence::MissingEvidence;
 use crate::server;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
@@ -64,7 +65,6 @@ use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
 use waybill_consensus::node::Awaited;
 use waybill_http::{Admission, Closing, Protocol, Server};
-use waybill_node::hurrying;
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_transport::TcpListener;
 
@@ -155,9 +155,12 @@ impl Site {
             _ => None,
         };
         let named = |name: &str| viewer.evidence_topic(query.text(name).trim()).ok().map(|named| named.topic.id);
-        if let Some((awaited, topic)) = awaited.and_then(|it| Some((it, named("topic").or_else(|| named("name"))?))) {
-            hurrying::before_reading(&self.broker.ledgers.consensus, Some(topic), awaited).await;
-        }
+        let missing = match awaited.and_then(|it| Some((it, named("topic").or_else(|| named("name"))?))) {
+            Some((awaited, topic)) => {
+                MissingEvidence::await_topic(&self.broker.ledgers.consensus, topic, awaited).await
+            }
+            None => MissingEvidence::default(),
+        };
         let loaded = match uri.path() {
             "/ui/topic" => Loaded::Files(Box::pin(files::load(&self.broker, &viewer, &query)).await),
             "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(crate::groups::states(&self.broker)).await),
@@ -166,7 +169,8 @@ impl Site {
             file_log::PATH => Loaded::FileLog(Box::pin(file_log::load(&self.broker, &viewer, &query)).await),
             pages::evidence::CONTENT => {
                 let download = Box::pin(pages::evidence::download(&self.broker, &viewer, &query)).await;
-                return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));
+                return missing
+                    .attach(download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason)));
             }
             files::RECEIPT => {
                 let download = Box::pin(files::receipt(&self.broker, &viewer, &query)).await;
@@ -177,7 +181,7 @@ impl Site {
         let (site, permit) = (self.clone(), self.rendering.clone().acquire_owned().await);
         let rendered = spawn_blocking("web-page", move || {
             let _permit = permit;
-            pages::answer(&Visit::new(&site, &viewer, &uri), loaded, notice)
+            missing.attach(pages::answer(&Visit::new(&site, &viewer, &uri, &missing), loaded, notice))
         });
         let failed = |_| response::text(StatusCode::INTERNAL_SERVER_ERROR, "The page failed: see the node's log.");
         rendered.await.unwrap_or_else(failed)

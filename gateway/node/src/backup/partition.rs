@@ -6,9 +6,9 @@
 use super::format::{Batches, Kept};
 use super::run::{Failure, Output};
 use super::selection::{Page, Selection};
-use crate::participation;
 use crate::payloads::at_once;
-use crate::received::{Origin, await_receipts};
+use crate::received::Origin;
+use crate::{hurrying, participation};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use waybill_connector::backup::Exported;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::BatchEntry;
+use waybill_storage::hint::Hint;
 use waybill_types::digest::Hasher;
 use waybill_types::plural::{agreeing, count};
 use waybill_types::{Commitment, Digest, Height, LedgerId, Offset, OrgId};
@@ -55,7 +56,7 @@ impl Point {
         let has_chain = || {
             is_ours
                 || reader.involved().senders.contains(org)
-                || !matches!(node.global().last_received(replica.ledger, org), Ok(None))
+                || node.global().last_received(replica.ledger, org).or_log("the backup gets the blocks") != Some(None)
         };
         let (height, tree_size) = (reader.executed_height(), reader.tree_size());
         let offsets = reader.log_start_offset()..reader.log_end_offset();
@@ -66,7 +67,8 @@ impl Point {
         }
         let height = certified(replica).await;
         // Otherwise a batch that we have just signed for would be left out as unsigned.
-        await_receipts(node, std::slice::from_ref(replica)).await;
+        let outstanding = hurrying::before_copying(node, vec![replica.ledger]).await;
+        hurrying::log(node, &outstanding, "a backup goes on");
         let executed = Point { has_chain: has_chain(), ..executed };
         match reader.header(height) {
             _ if !is_ours => executed,

@@ -6,9 +6,6 @@
 use super::catch_up::RestoreCatchUp;
 use super::format::{BackupRequest, Batches, Frame, Index, IndexError, Lacking, Piece, Signed, State};
 use super::partition::{Copier, Point};
-use super::selection::Selection;
-use crate::received::Origin;
-use crate::{hurrying, participation};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +16,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::Connector;
 use waybill_connector::backup::RootLock;
-use waybill_consensus::node::{Awaited, Superseded};
-use waybill_consensus::node::{Node, ShownBy};
+use waybill_consensus::node::{Node, ShownBy, Superseded};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_tasks::spawn_blocking;
@@ -158,7 +154,8 @@ impl Backups {
     }
 
     /// Checks a request, and waits for its turn. The run will send its [`Frame`]s to `frames`. Without `has_received`, it leaves out
-    /// partners' batches.
+    /// partners' batches. The caller [waits for the parties' evidence](crate::hurrying::before_reading) first, and
+    /// tells the operator what is missing.
     pub async fn begin(
         &self,
         BackupRequest { indexes, unusable }: BackupRequest,
@@ -263,8 +260,6 @@ impl Run {
             if ledger == LedgerId::SYSTEM { !node.is_hidden() } else { system.topic(ledger.topic).is_some() }
         };
         replicas.retain(|replica| is_kept(replica.ledger));
-        hurrying::before_reading(&node, None, Awaited::Countersignature).await;
-        self.await_signatures(&replicas).await;
         let points = join_all(replicas.iter().map(|replica| Point::now(&node, replica))).await;
         let state = self.state(organisation).await?;
 
@@ -294,15 +289,6 @@ impl Run {
         self.out.index.statement = Some(node.history().statement().await?);
         self.out.index.state = Some(self.out.piece(state).await?);
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
-    }
-
-    /// Waits for all partitions together. What cannot be read is reported when it is copied.
-    async fn await_signatures(&self, replicas: &[ReplicaHandle]) {
-        let Some(connector) = self.of.connector.as_deref().filter(|_| self.has_received) else { return };
-        let node = &self.of.node;
-        let read = replicas.iter().filter(|replica| participation::reads(node, replica));
-        let selections = read.map(|replica| Selection { node, connector, replica, origin: Origin::Received });
-        join_all(selections.map(Selection::await_signatures)).await;
     }
 
     /// The ledgers with batches that belong into the backup, and no running replica to copy them from.

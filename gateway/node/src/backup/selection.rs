@@ -5,8 +5,6 @@ use crate::received::{self, Origin, Want, Wants};
 use crate::{kept_files, siblings};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
 use waybill_connector::{Connector, Holding};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
@@ -16,11 +14,6 @@ use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, Offset};
 
 const ENTRIES_AT_ONCE: usize = 1024;
-/// How many of a partition's last offsets may have batches whose signatures are still on their way.
-const NEWEST_OFFSETS: Offset = 64;
-/// How long those may take. They never come while the partition's replicas are down.
-const SIGNED_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The sent or the received batches of one partition.
 #[derive(Clone, Copy)]
@@ -56,26 +49,6 @@ impl Selection<'_> {
     pub fn is_followed(self) -> bool {
         let progress = *self.replica.progress().borrow();
         progress.takes_part() && !progress.halted
-    }
-
-    /// Waits for a while until we have signed for the newest batches that this node has pulled. The connector gathers its signatures,
-    /// so a sender may already have been told that we have checked a file.
-    pub async fn await_signatures(self) -> Result<(), Failure> {
-        let (reader, deadline) = (&self.replica.reader, Instant::now() + SIGNED_WITHIN);
-        let unsigned = |mut entries: Vec<Arc<BatchEntry>>| -> Result<_, Failure> {
-            let wants = Wants::of(self.node, self.replica, &entries)?;
-            entries.retain(|entry| wants.want(entry) == Want::Unsigned);
-            Ok(entries)
-        };
-        let first = self.start()?.max(reader.log_end_offset() - NEWEST_OFFSETS);
-        let mut pulled = unsigned(reader.entries(first, NEWEST_OFFSETS as usize)?)?;
-        let mut holdings = self.connector.holdings(&pulled).await?.into_iter();
-        pulled.retain(|_| holdings.next().is_some_and(|holding| holding.is_whole()));
-        while !pulled.is_empty() && Instant::now() < deadline {
-            sleep(LOOK_EVERY).await;
-            pulled = unsigned(pulled)?;
-        }
-        Ok(())
     }
 
     /// The first of the batches within these offsets.

@@ -183,7 +183,7 @@ fn has_evidence_after(accident: fn(&mut Sim)) {
 }
 
 /// Has globex read offset 2 of `orders` just after that topic's evidence was due, while both organisations write to other topics.
-fn defer_a_delivery(sim: &mut Sim, settings: &[(&str, &str)]) -> [Sending; 2] {
+pub fn defer_a_delivery(sim: &mut Sim, settings: &[(&str, &str)]) -> [Sending; 2] {
     sim.share("acme", "orders", settings, &["globex"]);
     sim.send("acme", "orders", "a=first");
     sim.has_signed("acme", "orders", 0, "received globex");
@@ -222,17 +222,19 @@ fn a_readers_search_is_complete_while_blocks_keep_arriving() {
     });
 }
 
+/// The sequencer responds, so the reader waits for its receipts until the deadline. That is longer than a step of a
+/// search.
 #[test]
 fn a_search_gets_on_while_deferred_evidence_cannot_be_ordered() {
     scenario(|sim| {
-        share_a_wanted_record(sim);
-        let flow = sim.keep_sending("acme", "orders", 0, Duration::from_millis(500));
-        sim.sleep(Duration::from_secs(10));
-        flow.end(sim);
-        sim.kill("acme");
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        sim.slow_down_disk("acme", Duration::from_secs(120));
         let started = sim.now();
-        assert_has(&sim.try_waybill("globex", FIND).stdout, &["the-value"]);
-        assert!(sim.now() - started < Duration::from_secs(10));
+        assert_has(&sim.waybill("globex", "find orders --key c"), &["a-private-matter"]);
+        let waited = sim.now() - started;
+        assert!((Duration::from_secs(3)..Duration::from_secs(6)).contains(&waited), "{waited:?}");
+        sim.kill("acme");
     });
 }
 

@@ -21,6 +21,7 @@ mod late_copies;
 mod load;
 mod members;
 mod misbehaving;
+mod missing_evidence;
 mod old_copies;
 mod ordering;
 mod own_evidence;

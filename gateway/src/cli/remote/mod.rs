@@ -8,7 +8,7 @@ mod trust;
 
 use super::CliError;
 use super::client::{START_PAUSE, START_TIMEOUT};
-use super::output::complain;
+use super::output::{complain, warn_of_missing_evidence};
 use super::place::HEADING;
 use bytes::Bytes;
 use config::Config;
@@ -174,6 +174,7 @@ impl Remote {
         self.watched(link.sender.ready()).await?;
         let (head, response) = self.watched(link.sender.send_request(request)).await?.into_parts();
         self.link = Some(link);
+        warn_of_missing_evidence(&head.headers);
         Ok((head.status, response))
     }
 

@@ -16,6 +16,7 @@ use waybill_broker::broker::Broker;
 use waybill_broker::files::{Delivery, FileError, FileTopic, Listed, Listing, Page};
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::names::NamedTopic;
+use waybill_types::OrgId;
 
 pub(in crate::web) const RECEIPT: &str = "/ui/file/receipt";
 const ROWS_PER_PAGE: usize = 50;
@@ -112,15 +113,33 @@ pub(in crate::web) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fi
         name => WhichFile::Latest(name),
     };
     let exported = Box::pin(export_file(broker, session, (topic, which), None)).await;
-    let FileReceipt { receipt: bytes, entry, .. } = exported.map_err(unavailable)?;
+    let FileReceipt { receipt: bytes, entry, missing, .. } = exported.map_err(unavailable)?;
     let offset = entry.base_offset;
     // Unlike a file's name, a topic's has only letters, digits and `._-`.
-    Download { receipt: bytes, stem: format!("{}-{offset}", named.name), mark: None }.answer(broker, query).await
+    let download = Download { receipt: bytes, stem: format!("{}-{offset}", named.name), mark: None };
+    Ok(missing.attach(download.answer(broker, query).await?))
 }
 
 fn row(visit: &Visit, name: &str, topic: &FileTopic, file: &Listed) -> Row<7> {
     let offset = file.offset.to_string();
-    let deliveries = Vec::from_iter(topic.deliveries(file).unwrap_or_default());
+    let partners = match topic.deliveries(file) {
+        Ok(deliveries) => receivers(&Vec::from_iter(deliveries)),
+        Err(error) => html! { (badge(Tone::Bad, "unknown")) " " (text(error)) },
+    };
+    let cells = [
+        text(&file.name),
+        html! { (number(file.size)) },
+        text(&file.sender),
+        date(file.time_ms),
+        partners,
+        receipt_link(name, &offset),
+        download_button(visit, name, &offset),
+    ];
+    (offset, cells)
+}
+
+/// What each reader has said of a file.
+fn receivers(deliveries: &[(OrgId, Delivery)]) -> Markup {
     let received = deliveries.iter().filter(|(_, delivery)| matches!(delivery, Delivery::Checked(_))).count();
     let lines = deliveries.iter().map(|(org, delivery)| {
         let state = match delivery {
@@ -133,17 +152,7 @@ fn row(visit: &Visit, name: &str, topic: &FileTopic, file: &Listed) -> Row<7> {
         };
         html! { (text(org)) " " (state) }
     });
-    let partners = folded(lines.collect(), format!("{received} of {} received", deliveries.len()));
-    let cells = [
-        text(&file.name),
-        html! { (number(file.size)) },
-        text(&file.sender),
-        date(file.time_ms),
-        partners,
-        receipt_link(name, &offset),
-        download_button(visit, name, &offset),
-    ];
-    (offset, cells)
+    folded(lines.collect(), format!("{received} of {} received", deliveries.len()))
 }
 
 async fn open(broker: &Broker, viewer: &Viewer, named: &NamedTopic) -> Result<FileTopic, String> {

@@ -33,6 +33,7 @@ use super::sessions::Notice;
 use super::viewer::Viewer;
 use super::widgets::text;
 use super::{Site, layout, response};
+use crate::missing_evidence::MissingEvidence;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use maud::{Markup, html};
@@ -48,6 +49,8 @@ pub(super) struct Visit<'a> {
     pub viewer: &'a Viewer,
     pub uri: &'a Uri,
     pub query: Fields,
+    /// What the evidence on the page may lack.
+    pub missing: &'a MissingEvidence,
     /// Whether the page has one search for all its lists.
     pub has_search: Cell<bool>,
     system: Arc<SystemState>,
@@ -65,13 +68,14 @@ pub(super) struct Waiting {
 }
 
 impl<'a> Visit<'a> {
-    pub fn new(site: &'a Site, viewer: &'a Viewer, uri: &'a Uri) -> Self {
+    pub fn new(site: &'a Site, viewer: &'a Viewer, uri: &'a Uri, missing: &'a MissingEvidence) -> Self {
         let (ledgers, query) = (&site.broker.ledgers, Fields::parse(uri.query().unwrap_or_default().as_bytes()));
         Visit {
             site,
             viewer,
             uri,
             query,
+            missing,
             has_search: Cell::new(false),
             system: ledgers.system(),
             now_ms: ledgers.now_ms(),

@@ -86,19 +86,19 @@ impl<'a> Log<'a> {
         executed.max(node.global().head(self.ledger).map_or(0, |tip| tip.next_offset))
     }
 
-    /// Whether this node knows that batches which concern us may follow its end, and does not catch up in time. A learner is behind
+    /// Whether this node has all batches that concern us, as far as it knows, or gets them in time. A learner is behind
     /// for a moment at each new block.
-    pub async fn stays_behind(&self, patience: Duration) -> bool {
-        let is_catching_up = match &self.replica {
+    pub async fn catches_up(&self, patience: Duration) -> bool {
+        let is_current = match &self.replica {
             Some(replica) => {
                 let mut progress = replica.progress();
                 let caught_up = timeout(patience, progress.wait_for(|it| !it.behind || it.halted));
-                let is_current = caught_up.await.is_ok_and(|progress| progress.is_ok_and(|it| !it.halted));
-                !is_current || replica.reader.config().is_none()
+                caught_up.await.is_ok_and(|progress| progress.is_ok_and(|it| !it.halted))
+                    && replica.reader.config().is_some()
             }
-            None => self.is_granted,
+            None => !self.is_granted,
         };
-        is_catching_up || self.exchange.ledgers.consensus.lacks_stranded_blocks(self.ledger)
+        is_current && !self.exchange.ledgers.consensus.lacks_stranded_blocks(self.ledger)
     }
 
     /// Whether this node has none of the topic's ledgers. A backup leaves out those of a deleted topic, and a new node gets those of

@@ -28,8 +28,9 @@ use waybill_consensus::node::Awaited;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::Topic;
+use waybill_node::holds;
+use waybill_node::hurrying::{self, Scope};
 use waybill_node::payloads::with_records;
-use waybill_node::{holds, hurrying};
 use waybill_protocol::batch::Canonical;
 use waybill_tasks::BoxFuture;
 use waybill_types::Offset;
@@ -128,6 +129,7 @@ impl Search {
             if !session.trades() {
                 return Err(SearchError::Witness);
             }
+            let is_first_step = self.after.is_none();
             let mut progress =
                 self.after.take().unwrap_or_else(|| Progress { topic_id: topic.id.to_string(), ..Progress::default() });
             if progress.topic_id != topic.id.to_string() {
@@ -138,13 +140,18 @@ impl Search {
             let change = Change::export("topic", "find", name).with("by", self.criteria.kinds().join(", "));
             let mut begun = session.begin(change.with("pull", self.pull_until_ms.is_some()));
             let matches_max = self.matches_max.unwrap_or(u64::MAX).clamp(1, STEP_ROOM.matches as u64);
-            // A batch counts as ours once our receipt is on the ledger. The step's time begins afterwards: this can take longer.
-            hurrying::before_reading(&exchange.ledgers.consensus, Some(topic.id), Awaited::OwnEvidence).await;
+            if is_first_step {
+                // A batch counts as ours once our receipt is on the ledger. What stays outstanding needs no warning:
+                // the search reads such a batch as a consumer would, or reports it as omitted.
+                let scope = Scope::Topic(topic.id);
+                let _ = hurrying::before_reading(&exchange.ledgers.consensus, &scope, Awaited::OwnEvidence).await;
+            }
             let mut scan = Scan {
                 exchange,
                 topic,
                 room: Room { matches: matches_max as usize, ..STEP_ROOM },
                 bytes_end: progress.bytes.saturating_add(self.bytes_max.unwrap_or(u64::MAX).clamp(1, STEP_BYTES)),
+                // The wait for evidence can take longer than a step, so it must not count.
                 deadline: Instant::now() + STEP_TIME,
                 search: Arc::new(self),
                 progress,
@@ -174,7 +181,7 @@ impl Scan<'_> {
                     // A node that is far behind waits once, not for each partition.
                     let waited_for =
                         if self.progress.has_omitted(Omission::Behind) { Duration::ZERO } else { CATCH_UP_TIME };
-                    let is_behind = log.stays_behind(waited_for).await;
+                    let is_behind = !log.catches_up(waited_for).await;
                     let end = log.end();
                     if is_behind {
                         self.progress.omit(Omission::Behind, end..end);

@@ -1,0 +1,39 @@
+//! Tells whoever reads evidence which of it may still be missing. That goes into headers, so that receipts, audits,
+//! statements and backups keep their formats.
+
+use axum::http::HeaderValue;
+use axum::response::Response;
+use waybill_consensus::node::{Awaited, Node, Outstanding};
+use waybill_node::hurrying::{self, Scope};
+use waybill_types::TopicId;
+
+/// A response has this header once for each warning. Its value is a sentence for people.
+pub const MISSING_EVIDENCE_HEADER: &str = "waybill-missing-evidence";
+
+/// The warnings for one reader. There are none if the evidence is complete.
+#[must_use = "the reader must be told of missing evidence"]
+#[derive(Debug, Default)]
+pub(crate) struct MissingEvidence(pub Vec<String>);
+
+impl MissingEvidence {
+    pub fn of(node: &Node, outstanding: &Outstanding) -> Self {
+        MissingEvidence(hurrying::warnings(node, outstanding))
+    }
+
+    /// Waits for a topic's evidence.
+    pub async fn await_topic(node: &Node, topic: TopicId, awaited: Awaited) -> Self {
+        Self::of(node, &hurrying::before_reading(node, &Scope::Topic(topic), awaited).await)
+    }
+
+    /// Adds the warnings to the response that has the evidence.
+    pub fn attach(&self, mut response: Response) -> Response {
+        for warning in &self.0 {
+            // The text of an error may have any character, and a header may not.
+            let printable = warning.replace(|character: char| !(' '..='~').contains(&character), "?");
+            if let Ok(value) = HeaderValue::try_from(printable) {
+                response.headers_mut().append(MISSING_EVIDENCE_HEADER, value);
+            }
+        }
+        response
+    }
+}
