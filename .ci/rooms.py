@@ -1,16 +1,18 @@
 #!/usr/bin/env python3
-"""Fails if top-level modules of a crate import each other in a circle, if code goes round the simulator's seams, or
-if it builds an HTTP client outside the module for that.
+"""Fails if top-level modules of a crate import each other in a circle, if code goes round the simulator's seams, if
+it builds an HTTP client outside the module for that, or if it drops the error of a read (see `dropped_reads.py`).
 
 Reads product code only: no comments, tests or `#[cfg(test)]` items. Arguments narrow it to some crates' folders, and
 `--lines` prints how many lines of product code each has.
 """
 
+import doctest
 import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import dropped_reads
 import tomllib
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -126,15 +128,21 @@ def main() -> int:
     """Checks the crates that the arguments name, or all."""
     members = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
     named = [argument.rstrip("/") for argument in sys.argv[1:] if argument != "--lines"]
-    found: list[str] = []
-    for folder in named or sorted(set(members) - NOT_PRODUCT):
-        for root in ("lib.rs", "main.rs"):
-            if (file := ROOT / folder / "src" / root).exists():
-                crate = list(files(file, ()))
-                found.extend(faults(folder, crate))
-                if "--lines" in sys.argv:
-                    lines = sum(bool(line.strip()) for _, _, code in crate for line in code.splitlines())
-                    print(f"{lines:7} {file.relative_to(ROOT)}")
+    roots = {
+        folder: [file for root in ("lib.rs", "main.rs") if (file := ROOT / folder / "src" / root).exists()]
+        for folder in sorted({*(set(members) - NOT_PRODUCT), *named})
+    }
+    crates = {root: list(files(root, ())) for folder in roots for root in roots[folder]}
+    reads = dropped_reads.Reads([code for crate in crates.values() for _, _, code in crate])
+    found = [".ci/dropped_reads.py fails its own examples"] if doctest.testmod(dropped_reads).failed else []
+    for folder in named or roots:
+        for root in roots[folder]:
+            found.extend(faults(folder, crates[root]))
+            for file, _, code in crates[root]:
+                found.extend(reads.faults(file.relative_to(ROOT).as_posix(), code))
+            if "--lines" in sys.argv:
+                lines = sum(bool(line.strip()) for _, _, code in crates[root] for line in code.splitlines())
+                print(f"{lines:7} {root.relative_to(ROOT)}")
     print(*found, sep="\n", end="\n" if found else "", file=sys.stderr)
     return 1 if found else 0
 
