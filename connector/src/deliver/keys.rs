@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
+use waybill_storage::hint::Hint;
 use waybill_tasks::{Backoff, contain};
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset};
@@ -141,9 +142,13 @@ impl Delivery {
 
     /// Whether a batch of ours has an earlier payload here that opens. If the current one's key is lost, it is rewritten from that.
     pub(crate) async fn can_rewrite_again(&self, batch: &BatchRef) -> bool {
-        self.is_ours(batch)
-            && !batch.former.is_empty()
-            && self.storage.holdings(std::slice::from_ref(batch)).await.is_ok_and(|all| all[0].can_read_former)
+        if !self.is_ours(batch) || batch.former.is_empty() {
+            return false;
+        }
+        let holdings = self.storage.holdings(std::slice::from_ref(batch)).await;
+        holdings
+            .or_log("no earlier payload stands in for one whose key is lost")
+            .is_some_and(|all| all[0].can_read_former)
     }
 }
 

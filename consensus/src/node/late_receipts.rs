@@ -27,6 +27,7 @@ use waybill_ledger::evidence::Level;
 use waybill_ledger::global::{GlobalLedger, StoreError};
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::state_machine::may_read;
+use waybill_storage::hint::Hint;
 use waybill_tasks::BoxFuture;
 use waybill_types::receive::BatchesRoot;
 use waybill_types::{Codec, Envelope, Height, LedgerEntry, LedgerId, NodeId, Offset, OrgId, codec_enum};
@@ -174,10 +175,7 @@ pub(super) fn shown_through(global: &GlobalLedger, reader: &Reader, org: &OrgId)
         let Some(signed) = global.stated(ledger, Level::Received, org, last)? else { return Ok(None) };
         Ok(reader.certificate_covering_leaf(signed.leaf_index)?.map(|certificate| certificate.checkpoint.height))
     };
-    find().unwrap_or_else(|error| {
-        tracing::error!(%ledger, %error, "the ledger cannot be read, so a former reader gets no blocks");
-        None
-    })
+    find().or_log("a former reader gets no blocks")?
 }
 
 pub(super) fn register(services: &Services, network: &Arc<Network>, replicas: &Arc<Replicas>, peers: &Peers) {
@@ -204,10 +202,8 @@ impl Taker {
         match self.replicas.get(ledger).filter(|replica| replica.progress.borrow().member) {
             Some(replica) => {
                 let reader = roster.owner(envelope.header.origin)?;
-                let answer = self.order(&replica, reader, envelope).await.inspect_err(|error| {
-                    tracing::error!(%ledger, %error, "the ledger cannot be read, so a former reader's signature waits");
-                });
-                answer.ok()?.map(|answer| answer.to_bytes())
+                let answer = self.order(&replica, reader, envelope).await;
+                answer.or_log("a former reader's signature waits")?.map(|answer| answer.to_bytes())
             }
             None if is_origin && !self.network.is_member() => self.pass_on(ledger, request).await,
             None => None,

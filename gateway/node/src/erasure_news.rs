@@ -11,6 +11,7 @@ use waybill_consensus::peers::Service;
 use waybill_ledger::evidence::SourceError;
 use waybill_ledger::global::{Deletions, DeletionsWanted, Heard, StoreError};
 use waybill_ledger::state_machine::Visibility;
+use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Codec, LedgerId, NodeId, Offset, OrgId};
 
@@ -26,10 +27,7 @@ pub(crate) fn answer_others(node: &Node) {
             wanted.end = wanted.end.min(end);
             Ok(Some(ours.global().prove_deletions(&wanted)?.to_bytes()))
         };
-        prove().unwrap_or_else(|error| {
-            tracing::error!(%error, "the ledger cannot be read, so another node does not hear of its erasures");
-            None
-        })
+        prove().or_log("another node does not hear of erasures")?
     });
 }
 

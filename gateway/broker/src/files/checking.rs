@@ -22,6 +22,7 @@ use waybill_ledger::manifest::Manifest;
 use waybill_ledger::partition::BatchEntry;
 use waybill_node::holds;
 use waybill_node::ledgers::order;
+use waybill_storage::hint::Hint;
 use waybill_types::files::FilesChecked;
 use waybill_types::{LedgerEntry, Offset, OrgId};
 
@@ -93,15 +94,10 @@ pub(super) fn refuse(log: &Log, manifest: &BatchEntry, reason: &str) {
     }
 }
 
-/// False also if the ledger cannot be read. The file is then checked and signed for again, which reports the failure.
+/// False also if the ledger cannot be read.
 pub(super) fn is_signed(log: &Log, manifest: Offset) -> bool {
-    match log.ledgers().consensus.global().stated(log.ledger, Level::Checked, log.org(), manifest) {
-        Ok(signed) => signed.is_some(),
-        Err(error) => {
-            tracing::error!(ledger = %log.ledger, offset = manifest, %error, "the ledger cannot be read");
-            false
-        }
-    }
+    let signed = log.ledgers().consensus.global().stated(log.ledger, Level::Checked, log.org(), manifest);
+    signed.or_log("a file is checked again").flatten().is_some()
 }
 
 /// Returns the files that are still to be checked.

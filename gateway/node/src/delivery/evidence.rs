@@ -16,6 +16,7 @@ use waybill_consensus::node::Node;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::state_machine::RefuseReason;
+use waybill_storage::hint::Hint;
 use waybill_types::files::DropReason;
 use waybill_types::sealing::SealingKey;
 use waybill_types::{Commitment, Height, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Rules};
@@ -101,7 +102,8 @@ impl NodeLedgers for EvidenceLedgers {
             return Some(better);
         }
         // A newer batch would come from the slow holder anyway, by a longer way.
-        let sent_ms = or_log(ledger, self.0.replica(ledger)?.reader.entry_at(offset))?.time_ms;
+        let sent_ms =
+            self.0.replica(ledger)?.reader.entry_at(offset).or_log("a batch is pulled from its holder")??.time_ms;
         (load.is_away(holder) || self.0.clock().now_ms() >= sent_ms + COPIED_AFTER_MS).then_some(better)
     }
 
@@ -153,7 +155,7 @@ impl NodeLedgers for EvidenceLedgers {
     fn sent_under_first_rules(&self, ledger: LedgerId, offset: Offset) -> Option<Commitment> {
         let reader = self.0.replica(ledger)?.reader.clone();
         reader.config().filter(|config| config.rules == Rules::FIRST)?;
-        let entry = or_log(ledger, reader.entry_at(offset))?;
+        let entry = reader.entry_at(offset).or_log("a copy of release 0.1 is not looked for")??;
         let sent = entry.former().first().map_or(entry.send.commitment, |version| version.commitment);
         (reader.terms().rules_at(entry.height, Rules::FIRST) == Rules::FIRST).then_some(sent)
     }
@@ -208,14 +210,6 @@ impl NodeLedgers for EvidenceLedgers {
             fate => fate,
         }
     }
-}
-
-/// For lookups whose failure only makes a payload come by a slower way, or be pulled once more.
-fn or_log<T>(ledger: LedgerId, read: Result<Option<T>, ReadError>) -> Option<T> {
-    read.unwrap_or_else(|error| {
-        tracing::error!(%ledger, %error, "the ledger cannot be read");
-        None
-    })
 }
 
 /// A `Receive` that cannot be checked, because the ledger is cut there, counts as true.

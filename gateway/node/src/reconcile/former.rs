@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::{Node, Selection};
 use waybill_ledger::state_machine::Visibility;
+use waybill_storage::hint::Hint;
 use waybill_types::{LedgerId, NodeId};
 
 const ASK_EVERY: Duration = Duration::from_secs(5);
@@ -28,7 +29,7 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
                 && !source.is_deleted
                 && (node.is_member() || global.visibility(ledger) == Visibility::Parties)
                 && global.deletions_wanted(ledger, &partition.heard.lock()).is_some()
-                && all.work(partition).may_have_copies().unwrap_or(true)
+                && all.work(partition).may_have_copies().or_log("others are asked for deletions") != Some(false)
         });
         for _ in 0..former.len().min(LEDGERS_PER_ROUND) {
             let (partition, turn) = (former[asked % former.len()].clone(), asked / former.len());
