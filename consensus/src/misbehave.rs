@@ -20,7 +20,7 @@ use waybill_pbft::message::{Message, PrePrepare};
 use waybill_pbft::vote::{Kind, preimage};
 use waybill_pbft::{self as pbft, To, View};
 use waybill_tasks::misbehave::{Misdeed, instructions_file};
-use waybill_types::{Body, Codec, Digest, LedgerId, NodeId, OrgId, Rules, Signature, Takeover};
+use waybill_types::{Body, Codec, Digest, LedgerEntry, LedgerId, NodeId, OrgId, Rules, Signature, Takeover};
 
 /// As primary, proposes two different bodies for one sequence, and sends each backup one of them.
 pub const EQUIVOCATE: Misdeed = Misdeed("equivocate");
@@ -34,6 +34,12 @@ pub const FORESEE: Misdeed = Misdeed("foresee");
 pub const UNDERSTATE_TAKEOVER: Misdeed = Misdeed("understate-takeover");
 /// Names one of the follower's own partitions in that takeover.
 pub const MISDIRECT_TAKEOVER: Misdeed = Misdeed("misdirect-takeover");
+/// Does not sign for the batches that it receives.
+pub const WITHHOLD_RECEIPTS: Misdeed = Misdeed("withhold-receipts");
+/// Does not sign again for a batch whose rewrite it has checked.
+pub const WITHHOLD_RECHECKS: Misdeed = Misdeed("withhold-rechecks");
+/// Does not confirm the erasures that it has carried out.
+pub const WITHHOLD_CONFIRMATIONS: Misdeed = Misdeed("withhold-confirmations");
 
 const CENSORED: NodeId = NodeId(1);
 
@@ -62,6 +68,16 @@ pub(crate) fn overhear(frame: &[u8]) {
 pub(crate) fn foreseen_rules() -> Option<Rules> {
     const NEVER: NodeId = NodeId(0x8000_0903);
     FORESEE.is_on().then(|| Rules::from_node(NEVER)).flatten()
+}
+
+/// Whether this node was told not to submit such an entry.
+pub(crate) fn withholds(entry: &LedgerEntry) -> bool {
+    match entry {
+        LedgerEntry::Receive(_) => WITHHOLD_RECEIPTS.is_on(),
+        LedgerEntry::ReceiveAgain(_) => WITHHOLD_RECHECKS.is_on(),
+        LedgerEntry::Destroy(_) => WITHHOLD_CONFIRMATIONS.is_on(),
+        _ => false,
+    }
 }
 
 /// The messages to send in place of this one, with their recipients.

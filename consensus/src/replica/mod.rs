@@ -313,6 +313,10 @@ impl ReplicaHandle {
         if !member && !learner && !halted {
             return Err(SubmitError::NotAMember);
         }
+        #[cfg(feature = "misbehave")]
+        if crate::misbehave::withholds(&entry) {
+            return Err(SubmitError::Stopped);
+        }
         let bytes = bytes_if_large(&entry);
         if bytes > ENTRY_BYTES_MAX {
             return Err(SubmitError::TooLarge(bytes));

@@ -16,8 +16,8 @@ use waybill_connector::{Connector, misbehave as connector};
 use waybill_consensus::misbehave as consensus;
 use waybill_consensus::node::Node;
 use waybill_tasks::misbehave::{Misdeed, VARIABLE, instructions_file};
-use waybill_types::entry::{Config, SystemChange};
-use waybill_types::{LedgerEntry, LedgerId};
+use waybill_types::entry::{Commit, Config, SystemChange};
+use waybill_types::{Digest, LedgerEntry, LedgerId, Offset};
 
 const READ_EVERY: Duration = Duration::from_millis(50);
 
@@ -28,12 +28,23 @@ const MISDEEDS: &[Misdeed] = &[
     consensus::FORESEE,
     consensus::UNDERSTATE_TAKEOVER,
     consensus::MISDIRECT_TAKEOVER,
+    consensus::WITHHOLD_RECEIPTS,
+    consensus::WITHHOLD_RECHECKS,
+    consensus::WITHHOLD_CONFIRMATIONS,
     connector::SERVE_WRONG_BYTES,
     connector::REFUSE_PULLS,
     connector::WITHHOLD_KEYS,
     connector::DELAY_KEYS,
     SEIZE_TOPICS,
     COMPACT_TOO_MUCH,
+    DROP_TOMBSTONES,
+    FEIGN_ERASURES,
+    FEIGN_REVOCATIONS,
+    MISSTATE_OFFSETS,
+    HIDE_ABORTS,
+    INVENT_COMMITS,
+    RELEASE_ACCEPTED,
+    SEQUENCE_AFTER_COMPARING,
     SKIP_CHECKS,
     PANIC_IN_REQUESTS,
 ];
@@ -44,8 +55,77 @@ const SEIZE_TOPICS: Misdeed = Misdeed("seize-topics");
 /// Compaction removes every record.
 const COMPACT_TOO_MUCH: Misdeed = Misdeed("compact-too-much");
 
-pub(crate) fn compacts_too_much() -> bool {
-    COMPACT_TOO_MUCH.is_on()
+/// Compaction removes every tombstone, and keeps the values that it has deleted.
+const DROP_TOMBSTONES: Misdeed = Misdeed("drop-tombstones");
+
+/// Whether a dishonest compaction removes a record. `None` if compaction is honest.
+pub(crate) fn compaction_removes(has_value: bool) -> Option<bool> {
+    COMPACT_TOO_MUCH.is_on().then_some(true).or(DROP_TOMBSTONES.is_on().then_some(!has_value))
+}
+
+/// Confirms an erasure to its operator, and does not order it.
+const FEIGN_ERASURES: Misdeed = Misdeed("feign-erasures");
+
+pub(crate) fn feigns_erasures() -> bool {
+    FEIGN_ERASURES.is_on()
+}
+
+/// Confirms a revocation to its operator, and does not order it.
+const FEIGN_REVOCATIONS: Misdeed = Misdeed("feign-revocations");
+
+pub(crate) fn feigns(change: &SystemChange) -> bool {
+    FEIGN_REVOCATIONS.is_on() && matches!(change, SystemChange::AlterAccess(access) if !access.removed.is_empty())
+}
+
+/// Tells producers an offset that is one too high.
+const MISSTATE_OFFSETS: Misdeed = Misdeed("misstate-offsets");
+
+/// The offset that a producer is told for a batch at `base_offset`.
+pub fn acknowledged_offset(base_offset: Offset) -> Offset {
+    base_offset + Offset::from(MISSTATE_OFFSETS.is_on())
+}
+
+/// Does not tell consumers which transactions were aborted.
+const HIDE_ABORTS: Misdeed = Misdeed("hide-aborts");
+
+/// Whether to leave aborted transactions out of a fetch's list.
+pub fn hides_aborts() -> bool {
+    HIDE_ABORTS.is_on()
+}
+
+/// Tells a consumer group that has committed nothing that it has passed the first record.
+const INVENT_COMMITS: Misdeed = Misdeed("invent-commits");
+
+/// The offset that a group is told for a partition in which it has committed nothing. Kafka's is -1.
+pub fn uncommitted_offset() -> Offset {
+    if INVENT_COMMITS.is_on() { 1 } else { -1 }
+}
+
+/// Releases every record that a member of a share group acknowledges, and confirms the acknowledgement.
+const RELEASE_ACCEPTED: Misdeed = Misdeed("release-accepted");
+
+/// Whether to release the records that a member of a share group accepts.
+pub fn releases_accepted() -> bool {
+    RELEASE_ACCEPTED.is_on()
+}
+
+/// The copy that `waybill recover` examines sequences a block just before it is closed. A real one does that only with
+/// unlucky timing.
+const SEQUENCE_AFTER_COMPARING: Misdeed = Misdeed("sequence-after-comparing");
+
+/// Adds a block to each partition that the copy sequences alone, and waits until its archive has that.
+pub async fn sequence_after_comparing(copy: &Node) {
+    if !SEQUENCE_AFTER_COMPARING.is_on() {
+        return;
+    }
+    for replica in copy.replicas().iter().filter(|replica| replica.ledger != LedgerId::SYSTEM) {
+        if replica.membership().is_only_of(copy.org()) {
+            let outcome =
+                crate::ledgers::order(replica, LedgerEntry::Commit(Commit { group: Digest::ZERO, offset: 1 })).await;
+            let settled = copy.settle().await.map(drop);
+            tracing::warn!(ledger = %replica.ledger, ?outcome, ?settled, "the copy has added a block");
+        }
+    }
 }
 
 /// Declares that batches have passed `transform` and `check`, and runs neither.

@@ -335,6 +335,9 @@ fn positions(
     let unstable = ledger.txns(|txns| require_stable.then(|| txns.unstable(group))).unwrap_or_default();
     let none =
         |index, refusal| Position { index, offset: -1, leader_epoch: -1, metadata: StrBytes::default(), refusal };
+    #[cfg(feature = "misbehave")]
+    let none =
+        |index, refusal| Position { offset: waybill_node::misbehave::uncommitted_offset(), ..none(index, refusal) };
     let position = |topic: TopicId, index: i32, committed: Option<CommittedOffset>| match committed
         .map(|it| after_gaps(ledgers, LedgerId::new(topic, index as u32), it))
     {

@@ -176,6 +176,8 @@ pub async fn read(
             }
             if let Some(mut batch) = stamped {
                 batch.aborted_from = entry.txn.filter(|_| entry.is_aborted()).map(|txn| txn.first_offset);
+                #[cfg(feature = "misbehave")]
+                batch.aborted_from.take_if(|_| waybill_node::misbehave::hides_aborts());
                 batches.push(batch);
                 empty_from = None;
                 continue;

@@ -177,6 +177,8 @@ fn check_room(erasures: usize) -> Result<(), EraseError> {
 
 /// Submits all before it waits for any.
 async fn order_all(partition: &Partition, entries: Vec<LedgerEntry>, deadline: Instant) -> Result<(), EraseError> {
+    #[cfg(feature = "misbehave")]
+    let entries = if crate::misbehave::feigns_erasures() { Vec::new() } else { entries };
     let submitted: Result<Vec<_>, _> = entries.into_iter().map(|it| partition.replica.submit(it)).collect();
     for executed in submitted? {
         match executed_by(deadline, executed).await?.outcome {

@@ -36,6 +36,10 @@ use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 pub fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Failure>> {
     Box::pin(async move {
         apart::check(ledgers, &change)?;
+        #[cfg(feature = "misbehave")]
+        if crate::misbehave::feigns(&change) {
+            return Ok(Outcome::Recorded);
+        }
         hurrying::before_change(&ledgers.consensus, &change).await;
         apart::explain(route(ledgers, change, deadline).await?)
     })

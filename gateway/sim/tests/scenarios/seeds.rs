@@ -16,7 +16,6 @@ seeds! {
     a_core_of_four_keeps_the_promises_and_replays: 2 "--twice",
     a_hidden_member_beside_three_nodes_at_acme: 3,
     two_companies_with_three_nodes_at_globex: 6,
-    a_reset_node_is_recovered_while_its_copy_adds_a_block: 15,
 }
 
 /// This seed has a restore, which reads `RUST_LOG` itself.

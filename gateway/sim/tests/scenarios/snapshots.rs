@@ -50,6 +50,30 @@ fn a_founder_that_is_reset_stops_and_recovers_its_revocations_erasures_and_recor
     });
 }
 
+/// `recover` compares a running copy of the node with its partners, and the copy may sequence a block afterwards. A
+/// successor that inherited it would have a global ledger to which the real history does not link.
+#[test]
+fn a_successor_inherits_no_block_that_the_recovery_itself_has_added() {
+    scenario(|sim| {
+        sim.make_corruptible(&["globex"]);
+        sim.two_companies();
+        trade(sim, "globex", "acme", "replies");
+        sim.sleep(TOLD_WITHIN);
+        sim.snapshot("globex");
+        sim.send("globex", "replies", "b=second");
+        sim.has_signed("acme", "replies", 1, "received acme");
+        sim.sleep(TOLD_WITHIN);
+
+        sim.misbehave("globex", "sequence-after-comparing");
+        sim.roll_back("globex");
+        sim.recover("globex", "--gap 100");
+        sim.logs("globex", "the copy has added a block");
+        sim.send("globex", "replies", "c=third");
+        sim.reads("acme", "replies", "0:a=first 1:b=second 102:c=third");
+        sim.has_signed("globex", "replies", 102, "received acme");
+    });
+}
+
 #[test]
 fn a_backup_refuses_a_node_that_was_reset_and_gives_it_its_private_records_back() {
     scenario(|sim| {

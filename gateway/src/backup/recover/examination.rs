@@ -225,6 +225,8 @@ impl NodeCopy {
     /// Frees its port and its directory. Returns the rewinds that take back the blocks which it has added since it settled: nobody has
     /// seen them, and a partner or the backup may have others of the same heights.
     pub async fn close(self) -> Rewinds {
+        #[cfg(feature = "misbehave")]
+        waybill_node::misbehave::sequence_after_comparing(&self.node).await;
         let replicas = self.node.replicas();
         self.node.shutdown().await;
         let added = |replica: &ReplicaHandle| {

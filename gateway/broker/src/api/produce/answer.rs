@@ -163,6 +163,8 @@ async fn acknowledged(taken: Taken, waiting: &Waiting) -> Result<PartitionProduc
     }
     match acknowledge(executed.outcome) {
         Ok(base_offset) => {
+            #[cfg(feature = "misbehave")]
+            let base_offset = waybill_node::misbehave::acknowledged_offset(base_offset);
             let reader = &partition.replica.reader;
             let append_time_ms = if partition.config().is_ok_and(|config| config.log_append_time) {
                 executed.time_ms as i64

@@ -150,6 +150,8 @@ fn runs(batches: &[Sent], may_renew: bool) -> Result<Vec<Acknowledgement>, &'sta
             if outcome == Outcome::Renew && !may_renew {
                 return Err("a request that renews locks must say so");
             }
+            #[cfg(feature = "misbehave")]
+            let outcome = if waybill_node::misbehave::releases_accepted() { Outcome::Release } else { outcome };
             let start = first + place;
             match runs.last_mut() {
                 Some(before) if (before.end, before.outcome) == (start, outcome) => before.end += each,

@@ -71,8 +71,8 @@ impl Log<'_> {
                     let batch = batch.or_else(|| empty(entry.send.record_count).ok().filter(|_| is_given_up));
                     let goes = |record: &WholeRecord| {
                         #[cfg(feature = "misbehave")]
-                        if crate::misbehave::compacts_too_much() {
-                            return true;
+                        if let Some(is_removed) = crate::misbehave::compaction_removes(record.has_value) {
+                            return is_removed;
                         }
                         KeyId::of(record).is_some_and(|key| {
                             let offset = offset_of(&entry, record);
