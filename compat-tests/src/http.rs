@@ -34,10 +34,26 @@ fn ask(address: &str, request: &str, content: &str) -> Option<(u16, String)> {
     write!(stream, "{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{content}").ok()?;
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).ok()?;
-    let answer = String::from_utf8_lossy(&answer);
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let head_bytes = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n")?;
+    let head = String::from_utf8_lossy(&answer[..head_bytes]).to_lowercase();
     let status = head.split(' ').nth(1)?.parse().ok()?;
-    Some((status, body.to_owned()))
+    let body = &answer[head_bytes + 4..];
+    let body = if head.contains("transfer-encoding: chunked") { join_chunks(body)? } else { body.to_vec() };
+    Some((status, String::from_utf8_lossy(&body).into_owned()))
+}
+
+/// The body that these chunks make up. `None` if the last one is missing, which is how a server aborts a response.
+fn join_chunks(mut chunks: &[u8]) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    loop {
+        let (size, rest) = chunks.split_at(chunks.windows(2).position(|bytes| bytes == b"\r\n")?);
+        let size = usize::from_str_radix(str::from_utf8(size).ok()?, 16).ok()?;
+        if size == 0 {
+            return Some(body);
+        }
+        body.extend(rest.get(2..2 + size)?);
+        chunks = rest.get(2 + size + 2..)?;
+    }
 }
 
 /// The sum of all samples of the metrics whose name contains `name_part`, whatever their labels.

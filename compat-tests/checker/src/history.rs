@@ -1,9 +1,12 @@
 //! What the workload has done, and the rules for what a consumer may read afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use serde_json::Value;
-
+use crate::files::Folder;
+use crate::finding::{Finding, Kind};
+use crate::groups::Group;
+use crate::lapses::Lapse;
 use crate::topics::{Deletion, Topic};
 
 /// For grep. Every value is one marker.
@@ -12,69 +15,6 @@ pub const MARKER_PATTERN: &str = "marker-[a-z0-9_-]*-end";
 /// The value of a topic's record of this number.
 pub fn marker(topic: &str, number: usize) -> String {
     format!("marker-{topic}-{number}-end")
-}
-
-/// A promise that was broken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    /// An acknowledged record is missing.
-    Lost,
-    /// A consumer cannot get to the end of a partition.
-    Unreadable,
-    /// Of a reader's several nodes, only one has a received record.
-    Uncopied,
-    /// A record is there twice, out of order, or not at its acknowledged offset.
-    Misplaced,
-    /// A record was never sent or was aborted, or only a part of its transaction is there.
-    Uncommitted,
-    /// A share group delivers a record whose acknowledgement it has confirmed.
-    Redelivered,
-    /// A key has a value that a later record has replaced or deleted.
-    StaleKey,
-    /// A consumer gets an erased record.
-    ErasedButServed,
-    /// A store has an erased record.
-    ErasedButStored,
-    /// The same, and its organisation has signed that it has not.
-    SignedButStored,
-    /// An organisation never confirms an erasure.
-    Unconfirmed,
-    /// A reader never signs for a file.
-    Unsigned,
-    /// A receipt lacks a delivery that the audit has.
-    Unproved,
-    /// A receipt archive lacks a record.
-    Unarchived,
-    /// An importer gets something other than a finished file.
-    Incomplete,
-    /// A source has deleted an original that had not arrived, or that it was to keep.
-    Destroyed,
-    /// A store has a sealed record in the clear.
-    Unsealed,
-    /// Two parties tell different stories of a topic.
-    Diverged,
-    /// An alert, although all are honest.
-    Accused,
-    /// A node has panicked.
-    Panic,
-    /// A writer, or the whole round, could not go on.
-    Stuck,
-}
-
-/// One case of a broken promise.
-#[derive(Debug)]
-pub struct Finding {
-    /// The promise.
-    pub kind: Kind,
-    /// Where it is broken, and how.
-    pub detail: String,
-}
-
-impl Kind {
-    /// A finding of this kind.
-    pub fn at(self, detail: impl ToString) -> Finding {
-        Finding { kind: self, detail: detail.to_string() }
-    }
 }
 
 /// What a producer knows of a record.
@@ -118,8 +58,15 @@ pub struct Write {
     pub erasure: Erasure,
 }
 
+impl Write {
+    /// Whether a consumer has found it where it was sent and acknowledged.
+    pub(crate) fn is_at(&self, seen: Seen) -> bool {
+        self.partition == seen.partition && self.offset.is_none_or(|offset| offset == seen.offset)
+    }
+}
+
 /// A record that a consumer has got, by the number that it carries.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seen {
     /// Where it was read.
     pub partition: i32,
@@ -129,149 +76,205 @@ pub struct Seen {
     pub number: usize,
 }
 
-/// One topic's history.
-pub struct Log {
-    /// The topic.
-    pub topic: Topic,
-    /// In the order in which they were sent.
-    pub writes: Vec<Write>,
-    /// Whether the topic was deleted.
-    pub is_deleted: bool,
-    /// Whether its writer has given up.
-    pub is_stuck: bool,
+/// All that a consumer can read of a topic at one node.
+#[derive(Clone, Debug, Default)]
+pub struct Contents {
+    /// The committed records, partition by partition in the order of their offsets.
+    pub records: Vec<Seen>,
+    /// The log start offset of each partition.
+    pub log_starts: Vec<i64>,
 }
 
-/// The histories of all topics.
-pub struct History(pub Vec<Log>);
+/// A time in which a partner may not read a topic.
+#[derive(Clone, Debug)]
+struct Revocation {
+    reader: &'static str,
+    /// The number of the first record that was sent after the owner's node had confirmed the revocation.
+    first_withheld: usize,
+    /// When the owner began to grant access again.
+    lifted_at: Option<Duration>,
+}
+
+/// One topic's history.
+#[derive(Clone)]
+pub struct Log {
+    /// The topic as it was created.
+    pub topic: Topic,
+    /// The organisation that owns it, and sends all its records.
+    pub owner: &'static str,
+    /// How many partitions it has now.
+    pub partitions: i32,
+    /// The partners that may read it now.
+    pub readers: BTreeSet<&'static str>,
+    /// Its records, in the order in which they were sent.
+    pub writes: Vec<Write>,
+    /// The groups that read it.
+    pub groups: Vec<Group>,
+    /// Whether the topic was deleted.
+    pub is_deleted: bool,
+    /// Whether its writer or an operator has given up.
+    pub is_stuck: bool,
+    revocations: Vec<Revocation>,
+    /// Retention or DeleteRecords may remove the records with lower numbers than this.
+    expiring_before: usize,
+}
+
+/// All that a run has done to its network.
+#[derive(Clone, Default)]
+pub struct History {
+    /// The topics of records.
+    pub logs: Vec<Log>,
+    /// The topics of files.
+    pub folders: Vec<Folder>,
+    /// The accidents that may have cost receipts.
+    pub lapses: Vec<Lapse>,
+    /// The kinds of alert for which the faults have given cause, besides those that follow from the rest.
+    pub expected_alerts: Vec<&'static str>,
+}
 
 impl History {
     /// What the workload has achieved.
-    pub fn counts(&self) -> [(&'static str, usize); 5] {
-        let writes = || self.0.iter().flat_map(|log| log.writes.iter().enumerate());
+    pub fn counts(&self) -> [(&'static str, usize); 6] {
+        let writes = || self.logs.iter().flat_map(|log| log.writes.iter().enumerate());
+        let groups = self.logs.iter().flat_map(|log| &log.groups);
         let ended =
             |outcome| writes().filter(|(number, it)| it.transaction == Some(*number) && it.outcome == outcome).count();
         [
             ("records acknowledged", writes().filter(|(_, it)| it.outcome == Outcome::Kept).count()),
+            ("records delivered to groups", groups.map(|group| group.deliveries.len()).sum()),
             ("records erased", writes().filter(|(_, it)| it.erasure == Erasure::Ordered).count()),
-            ("topics deleted", self.0.iter().filter(|log| log.is_deleted).count()),
+            ("topics deleted", self.logs.iter().filter(|log| log.is_deleted).count()),
             ("transactions committed", ended(Outcome::Kept)),
             ("transactions aborted", ended(Outcome::Aborted)),
         ]
     }
 }
 
-/// What organisations have answered to erasures.
-#[derive(Default)]
-pub struct Confirmations {
-    /// Each organisation with the markers that it has signed for.
-    pub signed: BTreeSet<(String, String)>,
-    /// The answers that are missing.
-    pub owed: Vec<Finding>,
-    /// Whether owners have `evidence.retention`, and so need not list the erasures of deleted batches.
-    pub may_forget: bool,
-}
-
-impl Confirmations {
-    /// Adds a topic, with the JSON that its owner serves at `/v1/erasures`.
-    pub fn add(&mut self, log: &Log, listed: &str) {
-        let (name, listed) = (log.topic.name, serde_json::from_str::<Vec<Value>>(listed).unwrap_or_default());
-        let mut owed = BTreeMap::<&str, Vec<i64>>::new();
-        for (number, write) in log.writes.iter().enumerate().filter(|(_, write)| write.erasure == Erasure::Ordered) {
-            let offset = write.offset.expect("erased by its offset");
-            let erasure = listed.iter().find(|it| it["partition"] == write.partition && it["first"] == offset);
-            let answers = erasure.and_then(|erasure| erasure["copies"].as_array()).filter(|all| !all.is_empty());
-            if answers.is_none() && !(self.may_forget && log.topic.deletion != Deletion::Never) {
-                owed.entry("the list of erasures").or_default().push(offset);
-            }
-            for answer in answers.into_iter().flatten() {
-                let organisation = answer["organisation"].as_str().expect("a name");
-                if answer["copies"] == "destroyed" {
-                    self.signed.insert((organisation.to_owned(), marker(name, number)));
-                } else {
-                    owed.entry(organisation).or_default().push(offset);
-                }
-            }
-        }
-        self.owed
-            .extend(owed.iter().map(|(who, offsets)| Kind::Unconfirmed.at(format!("{who}: {name} at {offsets:?}"))));
-    }
-}
-
 impl Log {
+    /// The history of a new topic, which these partners may read.
+    pub fn new(topic: Topic, owner: &'static str, readers: impl IntoIterator<Item = &'static str>) -> Self {
+        Log {
+            owner,
+            partitions: topic.partitions(),
+            readers: readers.into_iter().collect(),
+            writes: Vec::new(),
+            groups: Vec::new(),
+            is_deleted: false,
+            is_stuck: false,
+            revocations: Vec::new(),
+            expiring_before: if topic.deletion == Deletion::Never { 0 } else { usize::MAX },
+            topic,
+        }
+    }
+
+    /// Notes that the owner is about to grant access. That may take effect before it is confirmed.
+    pub fn begin_grant(&mut self, reader: &'static str, now: Duration) {
+        for revocation in self.revocations.iter_mut().filter(|revocation| revocation.reader == reader) {
+            revocation.lifted_at.get_or_insert(now);
+        }
+        self.readers.insert(reader);
+    }
+
+    /// Notes that the owner's node has confirmed a revocation.
+    pub fn confirm_revocation(&mut self, reader: &'static str) {
+        self.readers.remove(reader);
+        self.revocations.push(Revocation { reader, first_withheld: self.writes.len(), lifted_at: None });
+    }
+
+    /// Notes that the owner is about to set a retention of a few seconds.
+    pub fn begin_short_retention(&mut self) {
+        self.expiring_before = usize::MAX;
+    }
+
+    /// Notes that the owner's node has confirmed a retention that outlasts the run. Later records must stay.
+    pub fn confirm_long_retention(&mut self) {
+        self.expiring_before = self.expiring_before.min(self.writes.len());
+    }
+
+    /// Whether the log start may move past new records.
+    pub fn is_expiring(&self) -> bool {
+        self.expiring_before == usize::MAX
+    }
+
+    /// The topic's name for the clients of an organisation.
+    pub fn name_at(&self, organisation: &str) -> String {
+        name_at(organisation, self.owner, self.topic.name)
+    }
+
     /// The offset that a consumer of a partition must at least get to.
     pub fn end_of(&self, partition: i32) -> i64 {
         let kept = self.writes.iter().filter(|write| write.partition == partition && write.outcome == Outcome::Kept);
         kept.filter_map(|write| write.offset).max().map_or(0, |last| last + 1)
     }
 
-    /// The values that no store may have any more.
-    pub fn erased_markers(&self) -> Vec<String> {
-        self.markers(|write| write.erasure == Erasure::Ordered)
+    /// Whether an organisation's consumers may read the topic now.
+    pub(crate) fn is_readable_by(&self, organisation: &str) -> bool {
+        !self.is_deleted && (self.owner == organisation || self.readers.contains(organisation))
     }
 
-    /// The values that no store may have in the clear.
-    pub fn sealed_markers(&self) -> Vec<String> {
-        self.markers(|_| self.topic.sealing != "none")
+    /// Whether the owner has ever revoked a partner's access.
+    pub(crate) fn has_revocations(&self) -> bool {
+        !self.revocations.is_empty()
     }
 
-    /// Whether only one of a reader's nodes has a record that is meant to stay. `stores` has the markers of each such node.
-    pub fn uncopied(&self, reader: &str, stores: &[BTreeSet<String>]) -> Option<Finding> {
-        if stores.len() < 2 {
-            return None;
-        }
-        let mut alone = self.lasting_markers();
-        alone.retain(|marker| stores.iter().filter(|store| store.contains(marker)).count() == 1);
-        Some(Kind::Uncopied.at(format!("{} records at {reader}, first {}", alone.len(), alone.first()?)))
-    }
-
-    /// Whether a party's receipt archive, which has these markers, lacks a record that is meant to stay.
-    pub fn unarchived(&self, party: &str, archive: &BTreeSet<String>) -> Option<Finding> {
-        if self.topic.is_private() || self.topic.sealing != "none" {
-            return None;
-        }
-        let mut lacking = self.lasting_markers();
-        lacking.retain(|marker| !archive.contains(marker));
-        Some(Kind::Unarchived.at(format!("{} records at {party}, first {}", lacking.len(), lacking.first()?)))
-    }
-
-    /// What is wrong with the records that a consumer has got at a node. `seen` is the whole topic, and `log_start` its first offset.
-    pub fn findings(&self, seen: &[Seen], log_start: i64, node: &str) -> Vec<Finding> {
-        let describe = |(kind, numbers): (Kind, BTreeSet<usize>)| {
-            let first: Vec<_> = numbers.iter().take(3).map(|number| (number, self.writes.get(*number))).collect();
-            kind.at(format!("{} records of {} at {node}, first {first:?}", numbers.len(), self.topic.name))
-        };
-        self.judge(seen, log_start).into_iter().map(describe).collect()
-    }
-
-    /// The values that nothing removes.
-    pub(crate) fn lasting_markers(&self) -> Vec<String> {
-        let is_lasting = !self.is_deleted && !self.topic.is_compacted && self.topic.deletion == Deletion::Never;
-        self.markers(|write| {
-            is_lasting && write.outcome == Outcome::Kept && write.erasure == Erasure::None && !write.is_tombstone
+    /// Whether a revocation keeps a record from an organisation at this time.
+    pub(crate) fn is_withheld(&self, organisation: &str, number: usize, at: Duration) -> bool {
+        self.revocations.iter().any(|revocation| {
+            revocation.reader == organisation
+                && number >= revocation.first_withheld
+                && revocation.lifted_at.is_none_or(|lifted_at| at < lifted_at)
         })
     }
 
-    fn markers(&self, is_meant: impl Fn(&Write) -> bool) -> Vec<String> {
-        let meant = self.writes.iter().enumerate().filter(|(_, write)| is_meant(write));
-        meant.map(|(number, _)| marker(self.topic.name, number)).collect()
+    /// Whether the log start may have moved past a record.
+    pub(crate) fn may_expire(&self, number: usize) -> bool {
+        number < self.expiring_before
+    }
+
+    /// Whether a record is acknowledged, and nothing may remove it.
+    pub(crate) fn is_lasting(&self, number: usize) -> bool {
+        let may_go = self.is_deleted || self.topic.is_compacted || self.may_expire(number);
+        let is_intact = |write: &Write| write.outcome == Outcome::Kept && write.erasure == Erasure::None;
+        !may_go && self.writes.get(number).is_some_and(is_intact)
+    }
+
+    /// A record that was sent, unless its transaction was aborted.
+    pub(crate) fn committed(&self, number: usize) -> Option<&Write> {
+        self.writes.get(number).filter(|write| write.outcome != Outcome::Aborted)
+    }
+
+    /// The acknowledged records whose offsets are known.
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = Seen> {
+        let kept = self.writes.iter().enumerate().filter(|(_, write)| write.outcome == Outcome::Kept);
+        kept.filter_map(|(number, write)| Some(Seen { partition: write.partition, offset: write.offset?, number }))
+    }
+
+    /// The values of the records whose numbers are meant.
+    pub(crate) fn markers(&self, is_meant: impl Fn(usize) -> bool) -> BTreeSet<String> {
+        (0..self.writes.len()).filter(|number| is_meant(*number)).map(|it| marker(self.topic.name, it)).collect()
+    }
+
+    /// What is wrong with the records that a consumer has got at a node.
+    pub(crate) fn findings(&self, contents: &Contents, node: &str) -> Vec<Finding> {
+        let describe = |(kind, numbers): (Kind, BTreeSet<usize>)| {
+            let cases = numbers.into_iter().map(|number| (number, self.writes.get(number)));
+            kind.among(format!("records of {} at {node}", self.topic.name), cases)
+        };
+        self.judge(contents).into_iter().filter_map(describe).collect()
     }
 
     /// The numbers of the records that break each promise.
-    fn judge(&self, seen: &[Seen], log_start: i64) -> BTreeMap<Kind, BTreeSet<usize>> {
+    fn judge(&self, contents: &Contents) -> BTreeMap<Kind, BTreeSet<usize>> {
         let mut broken = BTreeMap::<Kind, BTreeSet<usize>>::new();
         let mut blame = |kind, number| _ = broken.entry(kind).or_default().insert(number);
         let (mut numbers, mut last_kept, mut last_of_key) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        for &Seen { partition, offset, number } in seen {
-            let Some(write) = self.writes.get(number).filter(|write| write.outcome != Outcome::Aborted) else {
+        for &seen @ Seen { partition, number, .. } in &contents.records {
+            let Some(write) = self.committed(number) else {
                 blame(Kind::Uncommitted, number);
                 continue;
             };
             let is_early = write.outcome == Outcome::Kept && last_kept.insert(partition, number) > Some(number);
-            if !numbers.insert(number)
-                || is_early
-                || write.partition != partition
-                || write.offset.is_some_and(|it| it != offset)
-            {
+            if !numbers.insert(number) || is_early || !write.is_at(seen) {
                 blame(Kind::Misplaced, number);
             }
             if write.erasure == Erasure::Ordered {
@@ -284,8 +287,8 @@ impl Log {
         let mut rewritten = BTreeSet::new();
         for (number, write) in self.writes.iter().enumerate().rev() {
             let is_superseded = !rewritten.insert(&write.key) || write.is_tombstone;
-            let has_expired =
-                self.topic.deletion != Deletion::Never && write.offset.is_none_or(|offset| offset < log_start);
+            let is_before_start = |offset| offset < contents.log_starts[write.partition as usize];
+            let has_expired = self.may_expire(number) && write.offset.is_none_or(is_before_start);
             if numbers.contains(&number) || write.erasure != Erasure::None || has_expired {
                 continue;
             }
@@ -305,74 +308,80 @@ impl Log {
     }
 }
 
-#[test]
-fn each_broken_promise_is_found_and_nothing_else() {
-    use crate::topics::Writer;
-    let write = |offset, key: &str| Write {
-        partition: 0,
-        key: key.into(),
-        is_tombstone: false,
-        transaction: None,
-        outcome: Outcome::Kept,
-        offset: Some(offset),
-        erasure: Erasure::None,
-    };
-    let in_doubt = Write { outcome: Outcome::Unknown, transaction: Some(5), offset: None, ..write(0, "d") };
-    let writes = vec![
-        write(0, "a"),
-        write(1, "b"),
-        Write { is_tombstone: true, ..write(2, "a") },
-        Write { erasure: Erasure::Ordered, ..write(3, "c") },
-        Write { outcome: Outcome::Aborted, ..write(4, "e") },
-        in_doubt.clone(),
-        in_doubt,
-    ];
-    for (is_compacted, numbers, expected) in [
-        (false, &[0, 1, 2][..], None),
-        (false, &[0, 1, 2, 5, 6], None),
-        (true, &[1], None),
-        (true, &[0, 1, 2], None),
-        (false, &[1, 2], Some((Kind::Lost, 0))),
-        (true, &[2], Some((Kind::Lost, 1))),
-        (true, &[0, 1], Some((Kind::StaleKey, 2))),
-        (false, &[0, 1, 1, 2], Some((Kind::Misplaced, 1))),
-        (false, &[1, 0, 2], Some((Kind::Misplaced, 0))),
-        (false, &[0, 1, 2, 3], Some((Kind::ErasedButServed, 3))),
-        (false, &[0, 1, 2, 4], Some((Kind::Uncommitted, 4))),
-        (false, &[0, 1, 2, 5], Some((Kind::Uncommitted, 6))),
-    ] {
-        let topic = Topic { is_compacted, ..Topic::plain("t", 0, Writer::Steady) };
-        let seen: Vec<_> = numbers.iter().map(|&number| Seen { partition: 0, offset: number as i64, number }).collect();
-        let expected = expected.map(|(kind, number)| (kind, [number].into())).into_iter().collect();
-        assert_eq!(
-            Log { topic, writes: writes.clone(), is_deleted: false, is_stuck: false }.judge(&seen, 0),
-            expected,
-            "{numbers:?}"
-        );
-    }
+/// What the clients of an organisation call a topic: a partner's has its owner's name before it.
+pub(crate) fn name_at(organisation: &str, owner: &str, topic: &str) -> String {
+    if organisation == owner { topic.to_owned() } else { format!("{owner}.{topic}") }
 }
 
-#[test]
-fn a_lasting_record_belongs_on_two_of_several_nodes_and_into_an_archive() {
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
     use crate::topics::Writer;
-    let write = |erasure| Write {
-        partition: 0,
-        key: "a".into(),
-        is_tombstone: false,
-        transaction: None,
-        outcome: Outcome::Kept,
-        offset: None,
-        erasure,
-    };
-    let writes = vec![write(Erasure::None), write(Erasure::Tried)];
-    let log = Log { topic: Topic::plain("t", 0, Writer::Steady), writes, is_deleted: false, is_stuck: false };
-    for (stores, is_uncopied) in
-        [(&[&[0][..]][..], false), (&[&[0], &[], &[]], true), (&[&[0, 1], &[0], &[]], false), (&[&[], &[]], false)]
-    {
-        let markers = |numbers: &&[usize]| numbers.iter().map(|number| marker("t", *number)).collect();
-        let found = log.uncopied("globex", &Vec::from_iter(stores.iter().map(markers)));
-        assert_eq!(found.is_some(), is_uncopied, "{stores:?}");
+
+    /// An acknowledged record of partition 0.
+    pub(crate) fn kept(offset: i64, key: &str) -> Write {
+        Write {
+            partition: 0,
+            key: key.into(),
+            is_tombstone: false,
+            transaction: None,
+            outcome: Outcome::Kept,
+            offset: Some(offset),
+            erasure: Erasure::None,
+        }
     }
-    assert!(log.unarchived("globex", &[marker("t", 0)].into()).is_none());
-    assert!(log.unarchived("globex", &[marker("t", 1)].into()).is_some());
+
+    /// The history of acme's plain topic `t`, which globex may read.
+    pub(crate) fn log_of(writes: Vec<Write>) -> Log {
+        Log { writes, ..Log::new(Topic::plain("t", 0, Writer::Steady), "acme", ["globex"]) }
+    }
+
+    /// Partition 0 with these records, each at the offset of its number.
+    pub(crate) fn contents(numbers: &[usize], log_start: i64) -> Contents {
+        let records = numbers.iter().map(|&number| Seen { partition: 0, offset: number as i64, number }).collect();
+        Contents { records, log_starts: vec![log_start] }
+    }
+
+    #[test]
+    fn each_broken_promise_is_found_and_nothing_else() {
+        let in_doubt = Write { outcome: Outcome::Unknown, transaction: Some(5), offset: None, ..kept(0, "d") };
+        let writes = vec![
+            kept(0, "a"),
+            kept(1, "b"),
+            Write { is_tombstone: true, ..kept(2, "a") },
+            Write { erasure: Erasure::Ordered, ..kept(3, "c") },
+            Write { outcome: Outcome::Aborted, ..kept(4, "e") },
+            in_doubt.clone(),
+            in_doubt,
+        ];
+        for (is_compacted, numbers, expected) in [
+            (false, &[0, 1, 2][..], None),
+            (false, &[0, 1, 2, 5, 6], None),
+            (true, &[1], None),
+            (true, &[0, 1, 2], None),
+            (false, &[1, 2], Some((Kind::Lost, 0))),
+            (true, &[2], Some((Kind::Lost, 1))),
+            (true, &[0, 1], Some((Kind::StaleKey, 2))),
+            (false, &[0, 1, 1, 2], Some((Kind::Misplaced, 1))),
+            (false, &[1, 0, 2], Some((Kind::Misplaced, 0))),
+            (false, &[0, 1, 2, 3], Some((Kind::ErasedButServed, 3))),
+            (false, &[0, 1, 2, 4], Some((Kind::Uncommitted, 4))),
+            (false, &[0, 1, 2, 5], Some((Kind::Uncommitted, 6))),
+        ] {
+            let mut log = log_of(writes.clone());
+            log.topic.is_compacted = is_compacted;
+            let expected = expected.map(|(kind, number)| (kind, [number].into())).into_iter().collect();
+            assert_eq!(log.judge(&contents(numbers, 0)), expected, "{numbers:?}");
+        }
+    }
+
+    #[test]
+    fn a_retention_that_was_lifted_excuses_only_the_records_from_before() {
+        let mut log = log_of(vec![kept(0, "a")]);
+        assert!(log.judge(&contents(&[], 1)).contains_key(&Kind::Lost));
+        log.begin_short_retention();
+        log.confirm_long_retention();
+        log.writes.push(kept(1, "b"));
+        assert_eq!(log.judge(&contents(&[], 2)), [(Kind::Lost, [1].into())].into());
+    }
 }

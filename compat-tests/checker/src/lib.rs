@@ -1,11 +1,24 @@
-//! What the checker's rounds with real processes share with the simulator: the workload's topics, and the rules by which its
-//! history is judged. Nothing here knows how Waybill works.
+//! What the checker's rounds with real processes share with the simulator: the workload's topics, its history, and the
+//! one verdict on both. The verdict knows Waybill only as a user does, through commands, HTTP routes and disks.
+//!
+//! # Layout
+//! | module | holds |
+//! |---|---|
+//! | [`finding`] | the ways in which a promise can be broken |
+//! | [`topics`] | the topics of the workload |
+//! | [`history`], [`groups`], [`files`] | what writers, operators and consumers have done, and what may be read afterwards |
+//! | [`lapses`] | the accidents for which the promise of a receipt makes an exception |
+//! | [`verdict`] | the checks at the end of a run |
+//! | [`folders`] | the rules for sources and sinks, which have rounds of their own |
 
+pub mod files;
+pub mod finding;
 pub mod folders;
+pub mod groups;
 pub mod history;
+pub mod lapses;
 mod random;
-pub mod receipts;
-pub mod shares;
 pub mod topics;
+pub mod verdict;
 
 pub use random::Random;

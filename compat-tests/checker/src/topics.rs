@@ -18,6 +18,8 @@ pub enum Writer {
     Transactional,
     /// A new idempotent producer for each fault, whose first batches meet it.
     Newcomer,
+    /// One record at a time, without a pause of two seconds. Nodes defer the evidence of such a flow.
+    Trickle,
     /// A few records before the first fault.
     Once,
 }
@@ -77,12 +79,17 @@ impl Topic {
         }
         settings.extend((self.deletion == Deletion::ByAge).then_some(("retention.ms", "5000")));
         // On other topics it would hide the values from the search of the disks.
-        settings.extend((self.sealing != "none").then_some(("compression.type", "lz4")));
+        settings.extend(self.is_sealed().then_some(("compression.type", "lz4")));
         settings.extend(self.is_ordered_by_owner.then_some(("waybill.ordering", "owner")));
         settings
     }
 
-    /// The number of its partitions.
+    /// Whether stores have its records only as ciphertext.
+    pub fn is_sealed(&self) -> bool {
+        self.sealing != "none"
+    }
+
+    /// The number of partitions that it is created with.
     pub fn partitions(&self) -> i32 {
         if self.writer == Writer::Transactional { 2 } else { 1 }
     }

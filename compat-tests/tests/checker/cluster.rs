@@ -1,6 +1,6 @@
 //! A round's processes, and the servers of their stores.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -235,21 +235,21 @@ impl<'round> Cluster<'round> {
             ended.status.success().then_some(())
         });
     }
+}
 
-    /// The markers in a site's files, bucket and table, each with where it is.
-    pub fn markers(&self, site: usize) -> BTreeSet<(String, String)> {
-        let mut places: Vec<_> = self.nodes[site].iter().map(|node| self.organisations.path().join(node)).collect();
-        let rows = tempfile::Builder::new().prefix("waybill_payloads").tempfile().expect("a temporary file");
-        match &self.servers[site] {
-            Server::None => {}
-            Server::Bucket(s3) => places.push(s3.root().to_owned()),
+impl Server {
+    /// The markers in its bucket or table, each with where it is.
+    pub fn markers(&self) -> BTreeMap<String, String> {
+        match self {
+            Server::None => BTreeMap::new(),
+            Server::Bucket(s3) => markers_below(s3.root()),
             Server::Database(postgres) => {
+                let rows = tempfile::Builder::new().prefix("waybill_payloads").tempfile().expect("a temporary file");
                 fs::write(&rows, postgres.run("SELECT encode(batch, 'escape') FROM waybill_payloads"))
                     .expect("a file of ours");
-                places.push(rows.path().to_owned());
+                markers_below(rows.path())
             }
         }
-        places.iter().flat_map(|place| markers_below(place)).collect()
     }
 }
 
@@ -258,8 +258,8 @@ fn networks(s3: &S3) -> impl Iterator<Item = PathBuf> {
     fs::read_dir(s3.root().join(BUCKET).join("all")).into_iter().flatten().flatten().map(|network| network.path())
 }
 
-/// Files may vanish meanwhile.
-pub fn markers_below(path: &Path) -> Vec<(String, String)> {
+/// The markers below a path, each with a file that has it. Files may vanish meanwhile.
+pub fn markers_below(path: &Path) -> BTreeMap<String, String> {
     let mut grep = Command::new("grep");
     grep.env("LC_ALL", "C").args([
         "--recursive",

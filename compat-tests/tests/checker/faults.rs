@@ -3,6 +3,7 @@
 use std::thread::{self, sleep};
 use std::time::Duration;
 
+use waybill_checker::lapses::Cause;
 use waybill_checker::topics::{ACME, GLOBEX, Topic};
 use waybill_compat_tests::librdkafka::{alter_topic, topic_setting};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -11,22 +12,24 @@ use waybill_test_servers::s3;
 
 use super::cluster::{Cluster, Server};
 use super::plan::{Fault, Nodes, Store};
-use super::workload::{Workload, lock};
+use super::workers;
+use super::workload::{Workload, lock, now};
 
 /// The age of a backup when it is needed.
 const BACKUP_AGE: Duration = Duration::from_secs(6);
 
 pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>) {
     let servers = cluster.servers.clone();
+    let began_at = now();
     match *fault {
-        Fault::Kill(ref nodes) => stop_for(cluster, nodes, || workload.on_fault()),
+        Fault::Kill(ref nodes) => stop_for(cluster, workload, nodes, || workload.on_fault()),
         Fault::Pause(Nodes { site, ref slots }, lasts) => {
             slots.iter().for_each(|slot| cluster.process(site, *slot).hang());
             workload.on_fault();
             sleep(lasts);
             slots.iter().for_each(|slot| cluster.process(site, *slot).wake());
         }
-        Fault::Absence(ref nodes, lasts, doomed) => stop_for(cluster, nodes, || {
+        Fault::Absence(ref nodes, lasts, doomed) => stop_for(cluster, workload, nodes, || {
             workload.on_fault();
             workload.doom(doomed);
             sleep(lasts);
@@ -64,7 +67,7 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
             }
             // Copied files have no groups.
             if site == GLOBEX {
-                lock(workload.work).forget_confirmations();
+                lock(workload.log(workers::TOPIC)).groups[0].forget_confirmations();
             }
             if cluster.plan.topics.iter().any(|topic| topic.site == site && topic.is_ordered_by_owner) {
                 cluster.take_over(site);
@@ -113,14 +116,20 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
         },
         Fault::Revocation(topics, lasts) => {
             let acme = cluster.organisations.kafka(cluster.nodes[ACME][0]);
-            topics.iter().for_each(|topic| set_read_acl(&acme, "Org:globex", topic, false));
+            for topic in topics {
+                set_read_acl(&acme, "Org:globex", topic, false);
+                lock(workload.log(topic)).confirm_revocation("globex");
+            }
             sleep(lasts);
-            topics.iter().for_each(|topic| set_read_acl(&acme, "Org:globex", topic, true));
+            for topic in topics {
+                lock(workload.log(topic)).begin_grant("globex", now());
+                set_read_acl(&acme, "Org:globex", topic, true);
+            }
         }
         Fault::Decline(topics, lasts) => {
             respond(cluster, "decline", topics);
             sleep(lasts / 2);
-            stop_for(cluster, &Nodes { site: GLOBEX, slots: vec![0] }, || workload.on_fault());
+            stop_for(cluster, workload, &Nodes { site: GLOBEX, slots: vec![0] }, || workload.on_fault());
             cluster.wait_until_ready();
             sleep(lasts / 2);
             respond(cluster, "accept", topics);
@@ -128,12 +137,21 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
         Fault::Reordering(name) => {
             let topic = cluster.plan.topics.iter().find(|topic| topic.name == name).expect("a topic of the plan");
             reorder(cluster, topic, !topic.is_ordered_by_owner);
-            stop_for(cluster, &Nodes { site: ACME, slots: vec![0] }, || workload.on_fault());
+            stop_for(cluster, workload, &Nodes { site: ACME, slots: vec![0] }, || workload.on_fault());
             cluster.wait_until_ready();
             reorder(cluster, topic, topic.is_ordered_by_owner);
         }
     }
     cluster.wait_until_ready();
+    match *fault {
+        Fault::LostDisks(Nodes { site, .. }) | Fault::Restore { site } | Fault::Snapshot { site, .. } => {
+            workload.note_lapse(site, Cause::LostDisk, began_at)
+        }
+        Fault::StoreFails { site, .. } | Fault::StoreStalls { site, .. } => {
+            workload.note_lapse(site, Cause::NoRoom, began_at)
+        }
+        _ => {}
+    }
 }
 
 /// Globex's operator accepts or declines these topics of acme's, or all if there are none.
@@ -165,8 +183,17 @@ fn reorder(cluster: &Cluster<'_>, topic: &Topic, is_ordered_by_owner: bool) {
     });
 }
 
-fn stop_for(cluster: &mut Cluster<'_>, Nodes { site, slots }: &Nodes, meanwhile: impl FnOnce()) {
-    slots.iter().for_each(|slot| cluster.take(*site, *slot).kill());
+fn stop_for(
+    cluster: &mut Cluster<'_>,
+    workload: &Workload<'_>,
+    Nodes { site, slots }: &Nodes,
+    meanwhile: impl FnOnce(),
+) {
+    for slot in slots {
+        let since = now();
+        cluster.take(*site, *slot).kill();
+        workload.note_lapse(*site, Cause::Crash, since);
+    }
     meanwhile();
     slots.iter().for_each(|slot| cluster.spawn(*site, *slot));
 }
@@ -174,6 +201,6 @@ fn stop_for(cluster: &mut Cluster<'_>, Nodes { site, slots }: &Nodes, meanwhile:
 fn outage(cluster: &mut Cluster<'_>, workload: &Workload<'_>, site: usize, lasts: Duration, kills: Option<usize>) {
     workload.on_fault();
     sleep(lasts / 2);
-    stop_for(cluster, &Nodes { site, slots: kills.into_iter().collect() }, || {});
+    stop_for(cluster, workload, &Nodes { site, slots: kills.into_iter().collect() }, || {});
     sleep(lasts / 2);
 }

@@ -8,16 +8,18 @@
 //! | `faults` | what each fault does to them |
 //! | `workload` | writers and erasures |
 //! | `workers` | a share group |
-//! | `files` | writers and rules for topics of files |
+//! | `consumers` | consumer groups |
+//! | `files` | writers for topics of files |
 //! | `reading` | a consumer that stays with one node |
-//! | `verdict` | the checks at the end |
+//! | `verdict` | the round as the verdict sees it |
 //! | `folders` | rounds of their own, for sources and sinks |
 //!
-//! The topics, and the rules for what a consumer may read of them, are in `waybill-checker`, which the simulator uses too.
+//! The topics and the verdict are in `waybill-checker`, which the simulator uses too.
 //!
 //! A seed repeats a round's plan, and not its timing. A plan has only faults after which the manual promises to keep every record.
 
 mod cluster;
+mod consumers;
 mod faults;
 mod files;
 mod folders;
@@ -30,11 +32,10 @@ mod workload;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
 use std::time::Instant;
 use std::{env, thread};
 
-use waybill_checker::history::{Finding, Kind};
+use waybill_checker::finding::{Finding, Kind};
 use waybill_compat_tests::turn;
 
 use cluster::Cluster;
@@ -58,21 +59,23 @@ impl Report {
         let (organisations, mut findings) = (cluster::found(&plan), Vec::new());
         let round = catch_unwind(AssertUnwindSafe(|| {
             let (mut cluster, started) = (Cluster::start(&plan, &organisations), Instant::now());
-            let work = Mutex::default();
-            let workload = Workload::prepare(&plan, &organisations, &work);
+            let workload = Workload::prepare(&plan, &organisations);
             thread::scope(|scope| {
-                let _running = workload.start(scope);
-                for (pause, fault) in &plan.faults {
-                    thread::sleep(*pause);
-                    println!("round {seed}, {:.0?}: {fault:?}", started.elapsed());
-                    faults::inflict(fault, &mut cluster, &workload);
-                    self.count(format!("faults: {}", fault.name()), 1);
-                }
+                let _reading = workload.start_groups(scope);
+                thread::scope(|scope| {
+                    let _writing = workload.start(scope);
+                    for (pause, fault) in &plan.faults {
+                        thread::sleep(*pause);
+                        println!("round {seed}, {:.0?}: {fault:?}", started.elapsed());
+                        faults::inflict(fault, &mut cluster, &workload);
+                        self.count(format!("faults: {}", fault.name()), 1);
+                    }
+                });
+                findings = verdict::judge(&cluster, &workload);
             });
-            let (history, folders) = workload.into_history();
-            folders.iter().flat_map(|it| &it.counts).for_each(|(what, count)| self.count(what.to_string(), *count));
-            history.counts().into_iter().for_each(|(what, count)| self.count(what.into(), count));
-            verdict::judge(&cluster, &history, &folders, &work, &mut findings);
+            let history = workload.history();
+            let counts = history.folders.iter().flat_map(|folder| folder.counts()).chain(history.counts());
+            counts.for_each(|(what, count)| self.count(what.into(), count));
             println!("round {seed}, {:.0?}: {} findings", started.elapsed(), findings.len());
         }));
         if let Err(panic) = round {
@@ -80,7 +83,7 @@ impl Report {
         }
         if !findings.is_empty() {
             organisations.harness().keep_logs();
-            findings.iter().for_each(|Finding { kind, detail }| println!("round {seed}: {kind:?}: {detail}"));
+            findings.iter().for_each(|finding| println!("round {seed}: {finding}"));
         }
         self.count("rounds".into(), 1);
         self.findings.extend(findings.into_iter().map(|finding| (seed, finding)));

@@ -17,11 +17,12 @@ use kafka_protocol::messages::{
     ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use waybill_checker::shares::{SETTINGS, Work};
+use waybill_checker::groups::{Delivery, SHARE_SETTINGS};
+use waybill_checker::history::Log;
 use waybill_compat_tests::wire::split;
 
 use super::reading::records;
-use super::workload::lock;
+use super::workload::{lock, now};
 
 /// The topic, and the group's name.
 pub const TOPIC: &str = "payments";
@@ -34,7 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(8);
 pub struct Worker<'a> {
     id: StrBytes,
     brokers: Vec<String>,
-    work: &'a Mutex<Work>,
+    /// The topic's history, whose only group this is.
+    log: &'a Mutex<Log>,
     session: Option<Session>,
 }
 
@@ -46,11 +48,11 @@ struct Session {
 
 impl<'a> Worker<'a> {
     /// Members with different numbers begin at different gateways.
-    pub fn new(number: usize, brokers: &str, work: &'a Mutex<Work>) -> Self {
+    pub fn new(number: usize, brokers: &str, log: &'a Mutex<Log>) -> Self {
         let mut brokers: Vec<_> = brokers.split(',').map(String::from).collect();
         let first = number % brokers.len();
         brokers.rotate_left(first);
-        Worker { id: format!("worker-{number}").into(), brokers, work, session: None }
+        Worker { id: format!("worker-{number}").into(), brokers, log, session: None }
     }
 
     /// Fetches once, and accepts what has come.
@@ -66,7 +68,7 @@ impl<'a> Worker<'a> {
     /// It fetches from all partitions, so that it needs no further heartbeat.
     fn join(&self) -> io::Result<Session> {
         let mut gateway = Connection::to(&self.brokers[0])?;
-        let settings = SETTINGS
+        let settings = SHARE_SETTINGS
             .map(|(name, value)| AlterableConfig::default().with_name(name.into()).with_value(Some(value.into())));
         let group = AlterConfigsResource::default().with_resource_type(GROUP_RESOURCE).with_resource_name(TOPIC.into());
         let request =
@@ -94,8 +96,9 @@ impl<'a> Worker<'a> {
             .with_max_wait_ms(1_000)
             .with_max_records(4)
             .with_topics(vec![session.topic.clone()]);
-        let began = lock(self.work).begin_fetch();
+        let asked_at = now();
         let fetched = session.gateway.ask(2, &fetch)?;
+        let got_at = now();
         check(fetched.error_code)?;
         let partitions: Vec<_> = fetched.responses.into_iter().flat_map(|topic| topic.partitions).collect();
         for partition in partitions.iter().filter(|partition| !partition.acquired_records.is_empty()) {
@@ -103,7 +106,7 @@ impl<'a> Worker<'a> {
             let batches = partition.records.clone().unwrap_or_default();
             let mut seen: Vec<_> = split(&batches).into_iter().flat_map(|batch| records(batch, index)).collect();
             seen.retain(|record| acquired.iter().any(|it| (it.first_offset..=it.last_offset).contains(&record.offset)));
-            seen.iter().for_each(|record| lock(self.work).deliver(record.number, began));
+            seen.iter().for_each(|&record| lock(self.log).groups[0].deliver(Delivery { record, asked_at, got_at }));
 
             let accepted = acquired.iter().map(|it| {
                 let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![ACCEPT]);
@@ -122,7 +125,7 @@ impl<'a> Worker<'a> {
             let answer = session.gateway.ask(2, &request)?;
             check(answer.error_code)?;
             check(answer.responses[0].partitions[0].error_code)?;
-            seen.iter().for_each(|record| lock(self.work).confirm(record.number));
+            seen.iter().for_each(|record| lock(self.log).groups[0].confirm(record.number, now()));
         }
         partitions.iter().try_for_each(|partition| check(partition.error_code))
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
+use std::sync::{LazyLock, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use std::thread::{Scope, sleep};
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,10 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::types::RDKafkaErrorCode;
 use serde_json::json;
 use waybill_checker::Random;
+use waybill_checker::files::Folder;
+use waybill_checker::groups::{Group, GroupType};
 use waybill_checker::history::{Erasure, History, Log, Outcome, Write, marker};
-use waybill_checker::shares::Work;
+use waybill_checker::lapses::{Cause, Lapse};
 use waybill_checker::topics::{Deletion, GLOBEX, Topic, Writer};
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{self, Deliveries, create_topic, try_delete_records, try_delete_topics};
@@ -22,14 +24,16 @@ use waybill_compat_tests::transactions::retrying;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::set_read_acl;
 
-use super::files::Folder;
 use super::plan::Plan;
-use super::workers::Worker;
+use super::workers::{self, Worker};
+use super::{consumers, files};
 use crate::failures::load::StopOnDrop;
 
 const KEYS: usize = 12;
 /// How long a writer waits for a record. Longer than any fault.
 const PATIENCE: Duration = Duration::from_secs(150);
+/// How long a sync may take on a busy machine. What a node had only begun to store is lost in a crash too.
+const SYNC_MAX: Duration = Duration::from_secs(1);
 
 pub struct Workload<'round> {
     plan: &'round Plan,
@@ -37,13 +41,14 @@ pub struct Workload<'round> {
     /// In the order of the plan's topics.
     logs: Vec<Mutex<Log>>,
     folders: Vec<Mutex<Folder>>,
-    /// What the share group has done.
-    pub work: &'round Mutex<Work>,
+    lapses: Mutex<Vec<Lapse>>,
     /// For each site. A writer or a worker holds it while it has records under way.
     writing: [RwLock<()>; 2],
     faults: AtomicUsize,
     doomed: Mutex<Vec<&'static str>>,
     is_over: AtomicBool,
+    /// Ends the groups, which read on during the verdict.
+    is_judged: AtomicBool,
 }
 
 /// One topic's writer.
@@ -58,9 +63,15 @@ pub fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().expect("no panic under this lock")
 }
 
+/// The clock of all rounds' histories.
+pub fn now() -> Duration {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
+}
+
 impl<'round> Workload<'round> {
     /// Creates the topics, and lets the other site read them.
-    pub fn prepare(plan: &'round Plan, organisations: &'round Organisations, work: &'round Mutex<Work>) -> Self {
+    pub fn prepare(plan: &'round Plan, organisations: &'round Organisations) -> Self {
         for topic in &plan.topics {
             let broker = organisations.kafka(plan.sites[topic.site].name);
             create_topic(&broker, topic.name, topic.partitions(), &topic.settings()).expect("a new topic");
@@ -68,24 +79,29 @@ impl<'round> Workload<'round> {
                 set_read_acl(&broker, &format!("Org:{}", plan.sites[1 - topic.site].name), topic.name, true);
             }
         }
-        let folders = Folder::all(plan);
-        for Folder { topic, site, settings, .. } in &folders {
-            create_topic(&organisations.kafka(plan.sites[*site].name), topic, 1, settings).expect("a new topic");
+        let folders = files::all(plan);
+        for Folder { topic, owner, settings, .. } in &folders {
+            create_topic(&organisations.kafka(owner), topic, 1, settings).expect("a new topic");
         }
         let log = |topic: &Topic| {
-            Mutex::new(Log { topic: topic.clone(), writes: Vec::new(), is_deleted: false, is_stuck: false })
+            let reader = (!topic.is_private()).then_some(plan.sites[1 - topic.site].name);
+            let mut log = Log::new(topic.clone(), plan.sites[topic.site].name, reader);
+            log.groups.extend((topic.name == workers::TOPIC).then(|| Group::new("globex", GroupType::Share)));
+            log.groups
+                .extend(consumers::TOPICS.contains(&topic.name).then(|| Group::new("globex", GroupType::Consumer)));
+            Mutex::new(log)
         };
-        let (writing, faults, doomed, is_over) = Default::default();
         let workload = Workload {
             plan,
             organisations,
             logs: plan.topics.iter().map(log).collect(),
             folders: folders.into_iter().map(Mutex::new).collect(),
-            work,
-            writing,
-            faults,
-            doomed,
-            is_over,
+            lapses: Mutex::default(),
+            writing: Default::default(),
+            faults: AtomicUsize::new(0),
+            doomed: Mutex::default(),
+            is_over: AtomicBool::new(false),
+            is_judged: AtomicBool::new(false),
         };
         workload
             .senders()
@@ -94,20 +110,37 @@ impl<'round> Workload<'round> {
         workload
     }
 
+    /// Starts the groups, which read until the result is dropped.
+    pub fn start_groups<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) -> StopOnDrop<'scope> {
+        let goes_on = || !self.is_judged.load(Ordering::Relaxed);
+        for number in 0..2 {
+            scope.spawn(move || {
+                let mut worker = Worker::new(number, &self.brokers(GLOBEX), self.log(workers::TOPIC));
+                while goes_on() {
+                    // So a backup has every confirmed acknowledgement.
+                    let _writing = self.writing[GLOBEX].read();
+                    worker.step();
+                }
+            });
+        }
+        for topic in consumers::TOPICS {
+            scope.spawn(move || consumers::consume(&self.brokers(GLOBEX), self.log(topic), goes_on));
+        }
+        StopOnDrop(&self.is_judged)
+    }
+
+    /// Starts the writers and the operators, which go on until the result is dropped.
     pub fn start<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) -> StopOnDrop<'scope> {
         for sender in self.senders() {
             scope.spawn(move || match sender.topic.writer {
-                Writer::Steady => sender.write_steadily(),
+                Writer::Steady | Writer::Trickle => sender.write_steadily(),
                 Writer::Transactional => sender.write_transactions(),
                 Writer::Newcomer => sender.write_during_faults(),
                 Writer::Once => {}
             });
         }
-        for folder in &self.folders {
-            scope.spawn(|| self.keep_changing(&mut lock(folder)));
-        }
-        for number in 0..2 {
-            scope.spawn(move || self.keep_working(number));
+        for (number, folder) in (1..).zip(&self.folders) {
+            scope.spawn(move || self.keep_changing(folder, Random(self.plan.seed ^ number << 48)));
         }
         scope.spawn(|| self.keep_erasing());
         scope.spawn(|| self.delete_doomed());
@@ -129,10 +162,25 @@ impl<'round> Workload<'round> {
         self.writing[site].write().expect("no writer has panicked")
     }
 
-    pub fn into_history(self) -> (History, Vec<Folder>) {
-        let logs = self.logs.into_iter().map(|log| log.into_inner().expect("no panic under this lock"));
-        let folders = self.folders.into_iter().map(|folder| folder.into_inner().expect("no panic under this lock"));
-        (History(logs.collect()), folders.collect())
+    /// Notes an accident at a site that has lasted from `since` until now.
+    pub fn note_lapse(&self, site: usize, cause: Cause, since: Duration) {
+        let accident = since.saturating_sub(SYNC_MAX)..=now();
+        lock(&self.lapses).push(Lapse::new(self.plan.sites[site].name, cause, accident));
+    }
+
+    /// The history of a topic of records.
+    pub fn log(&self, name: &str) -> &Mutex<Log> {
+        &self.logs[self.plan.topics.iter().position(|topic| topic.name == name).expect("a topic of the plan")]
+    }
+
+    /// All that has been done so far.
+    pub fn history(&self) -> History {
+        History {
+            logs: self.logs.iter().map(|log| lock(log).clone()).collect(),
+            folders: self.folders.iter().map(|folder| lock(folder).clone()).collect(),
+            lapses: lock(&self.lapses).clone(),
+            expected_alerts: Vec::new(),
+        }
     }
 
     fn senders(&self) -> impl Iterator<Item = Sender<'_>> {
@@ -154,22 +202,16 @@ impl<'round> Workload<'round> {
         brokers.join(",")
     }
 
-    fn keep_changing(&self, folder: &mut Folder) {
-        let brokers: Vec<_> = self.brokers(folder.site).split(',').map(str::to_owned).collect();
+    fn keep_changing(&self, folder: &Mutex<Folder>, mut random: Random) {
+        let owner = lock(folder).owner;
+        let site = self.plan.sites.iter().position(|site| site.name == owner).expect("a site of the plan");
+        let nodes = self.plan.sites[site].nodes;
         while self.goes_on() {
-            let writing = self.writing[folder.site].read().expect("no writer has panicked");
-            folder.change(&brokers, self.organisations.path());
+            let broker = self.organisations.kafka(nodes[random.below(nodes.len())]);
+            let writing = self.writing[site].read().expect("no writer has panicked");
+            files::change(folder, &mut random, &broker, self.organisations.path());
             drop(writing);
-            folder.rest();
-        }
-    }
-
-    fn keep_working(&self, number: usize) {
-        let mut worker = Worker::new(number, &self.brokers(GLOBEX), self.work);
-        while self.goes_on() {
-            // So a backup has every confirmed acknowledgement.
-            let _writing = self.writing[GLOBEX].read();
-            worker.step();
+            sleep(random.millis(1_000, 5_000));
         }
     }
 

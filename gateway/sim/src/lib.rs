@@ -6,7 +6,7 @@
 //! # Invariants
 //! - **A run has a process of its own**, because the product has statics, and the simulator replaces functions of the C library.
 //! - **Nothing runs on another thread.** A run that has started one fails.
-//! - **A panic anywhere ends the run**, also one that the product would contain.
+//! - **A panic anywhere ends the run**, also one that the product would contain, unless a scenario has asked for it.
 //!
 //! # Layout
 //! | module | holds |
@@ -14,14 +14,15 @@
 //! | `process` | the process of a run |
 //! | `plan` | what a seed decides, and what each fault does |
 //! | `sim` | what a scenario can do: [`Sim`] |
-//! | `workload` | writers, workers and erasures that go on meanwhile, and the verdict on them |
-//! | `kafka`, `http` | the clients |
+//! | `workload` | writers, groups, files and operators that go on meanwhile |
+//! | `kafka`, `http`, `command` | the clients, and the commands of `waybill` |
 //! | `system` | the machines: clocks, random numbers, threads, disks and sockets |
 //!
 //! # Deliberately absent
 //! Races within a piece of code that does not wait, missing syncs of directories, sled, buckets and databases, webhooks,
 //! identity providers, watched folders, and the habits of real Kafka clients. The stories in `compat-tests` have those.
 
+mod command;
 mod http;
 mod kafka;
 mod plan;
@@ -30,7 +31,9 @@ mod sim;
 mod system;
 mod workload;
 
+pub use command::Finished;
 pub use kafka::{Batch, KafkaError, Producer, Verdict};
 pub use plan::Plan;
 pub use process::{keep_trace, levels_or_exit, run, scenario};
-pub use sim::{DAY_MS, Finished, Joining, Sending, SharingMember, Sim, Work};
+pub use sim::{DAY_MS, Joining, Sending, SharingMember, Sim, Work};
+pub use workload::operators::Act;

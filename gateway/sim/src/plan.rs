@@ -2,20 +2,26 @@
 
 mod accidents;
 mod removal;
+mod restores;
 
 use self::accidents::Accident;
-use crate::sim::organisation_of;
-use crate::workload::Flow;
+use self::restores::Members;
+use crate::sim::{expect_none, organisation_of};
+use crate::workload::Activity;
 use crate::{Joining, Sim};
 use std::time::Duration;
 use waybill_checker::Random;
-use waybill_checker::topics::{self, BRIEF, Topic, Writer};
+use waybill_checker::files::Folder;
+use waybill_checker::groups::GroupType;
+use waybill_checker::topics::{self, ACME, BRIEF, Topic, Writer};
 
 /// Those that own topics, in the order of [`Topic::site`].
 const TRADERS: [&str; 2] = ["acme", "globex"];
-/// How many of the checker's topics with a writer a run has, and how many faults.
-const TOPICS: usize = 4;
+/// How many of the checker's topics with a writer a run has besides its trickles and files, and how many faults.
+const TOPICS: usize = 3;
 const FAULTS: usize = 6;
+/// One version of a file in so many has several chunks. Those cost an unoptimised node as much as a hundred batches.
+const LARGE_FILE_EVERY: usize = 8;
 
 /// A network, a workload and faults.
 #[derive(Debug)]
@@ -27,6 +33,8 @@ pub struct Plan {
     has_three_nodes: [bool; 2],
     /// Whether the traders have receipt archives.
     has_archives: bool,
+    /// Whether they also have `evidence.retention`, after which only their archives have the receipts of deleted batches.
+    forgets_evidence: bool,
     topics: Vec<Topic>,
     /// One poll of a task in so many may be paused.
     preemption: usize,
@@ -66,8 +74,6 @@ enum Fault {
     LostDisk(&'static str),
     /// A trader's only node is replaced from a backup. Erasures and compaction have gone on since that was taken.
     Restore(&'static str),
-    /// globex may not read acme's topics for a while.
-    Revocation(Duration),
     /// globex declines acme for a while.
     Decline(Duration),
     /// Each plan has one.
@@ -85,12 +91,22 @@ impl Plan {
         random.shuffle(&mut topics);
         topics.truncate(TOPICS);
         topics.extend(brief.into_iter().filter(|topic| topic.name == BRIEF[0]));
+        topics.push(Topic::plain("readings", ACME, Writer::Trickle));
         topics.iter_mut().for_each(|topic| topic.is_ordered_by_owner = random.below(3) == 0);
         let preemption = [64, 32, 16, 8, 2][(seed % 5) as usize];
-        let has_archives = seed % 4 == 3;
+        let has_archives = seed % 4 >= 2;
+        let forgets_evidence = seed % 4 == 3;
         let hides_members = network != Network::CoreOfFour && seed % 11 % 2 == 1;
-        let mut plan =
-            Plan { network, hides_members, has_three_nodes, has_archives, topics, preemption, faults: Vec::new() };
+        let mut plan = Plan {
+            network,
+            hides_members,
+            has_three_nodes,
+            has_archives,
+            forgets_evidence,
+            topics,
+            preemption,
+            faults: Vec::new(),
+        };
         for _ in 0..FAULTS {
             let (pause, fault) = (random.millis(0, 4_000), plan.draw_fault(&mut random));
             plan.faults.push((pause, fault));
@@ -115,17 +131,8 @@ impl Plan {
         }
         if self.grows_late() {
             self.grow(sim);
-            for topic in self.topics.iter().filter(|topic| self.has_three_nodes[topic.site]) {
-                sim.wait_for_spare_replicas(TRADERS[topic.site], topic.name);
-            }
         }
-        for topic in &self.topics {
-            sim.add_flow(TRADERS[topic.site], topic.clone(), &self.readers_of(topic));
-        }
-        // Of one topic only, since their fetches could make up for what a node has not pulled by itself.
-        let shared = &self.topics[0];
-        sim.add_workers(self.readers_of(shared).first().unwrap_or(&TRADERS[shared.site]), shared.name);
-        sim.keep_erasing();
+        self.begin_workload(sim);
         let mut doomed = Some(BRIEF[0]);
         for (pause, fault) in &self.faults {
             sim.sleep(*pause);
@@ -141,6 +148,37 @@ impl Plan {
         self.remove_globex(sim);
     }
 
+    fn begin_workload(&self, sim: &mut Sim) {
+        for topic in &self.topics {
+            if self.grows_late() && self.has_three_nodes[topic.site] {
+                sim.wait_for_spare_replicas(TRADERS[topic.site], topic.name);
+            }
+            sim.add_flow(TRADERS[topic.site], topic.clone(), &self.readers_of(topic));
+        }
+        // The second topic has no group, since fetches could make up for what a node has not pulled by itself.
+        for (place, topic) in self.topics.iter().enumerate().filter(|(place, _)| *place != 1) {
+            let readers = self.readers_of(topic);
+            let organisation = readers.get(place % readers.len().max(1)).unwrap_or(&TRADERS[topic.site]);
+            match place {
+                0 => sim.add_group(organisation, topic.name, GroupType::Share, 2),
+                _ if topic.writer == Writer::Once => {}
+                2 => sim.add_group(organisation, topic.name, GroupType::Consumer, 2),
+                _ => sim.add_group(organisation, topic.name, GroupType::Consumer, 1),
+            }
+        }
+        let like = self.topics.iter().find(|topic| !topic.is_private()).expect("only one topic is private");
+        let reader = TRADERS[1 - like.site];
+        sim.add_folder(Folder::new("scans", like, TRADERS[like.site], vec![reader], LARGE_FILE_EVERY));
+        sim.keep_erasing();
+        for organisation in self.organisations() {
+            // acme owns most topics, and the other organisations share theirs only with it.
+            match organisation {
+                "acme" => sim.add_operator(organisation, self.partners_of_acme(), 7_000),
+                _ => sim.add_operator(organisation, vec!["acme"], 20_000),
+            }
+        }
+    }
+
     fn check_umbrella_is_ignorant(&self, sim: &mut Sim) {
         if self.hides_members && self.network == Network::Hub {
             let secrets = [sim.identifiers("globex"), sim.identifiers("initech")].concat();
@@ -153,9 +191,9 @@ impl Plan {
         sim.configure("*", "log.retention.check.interval.ms", "2000");
         for (trader, has_three) in TRADERS.into_iter().zip(self.has_three_nodes).filter(|_| self.has_archives) {
             sim.add_archive(nodes_of(trader)[if has_three { 2 } else { 0 }]);
-        }
-        if self.has_archives {
-            sim.configure("*", "evidence.retention", "10s");
+            if self.forgets_evidence {
+                sim.configure(trader, "evidence.retention", "10s");
+            }
         }
         if self.network == Network::CoreOfFour {
             sim.core_of_four();
@@ -220,8 +258,10 @@ impl Plan {
             Fault::FullDisk(name, time) => {
                 // A reader says so when it has no room for a partner's batches.
                 sim.allow_alert("over-budget");
-                sim.set_disk_full(name, true);
-                sim.sleep(time);
+                expect_none(&sim.judge_possession(organisation_of(name), |sim| {
+                    sim.set_disk_full(name, true);
+                    sim.sleep(time);
+                }));
                 sim.set_disk_full(name, false);
                 // A node that has aborted is started again, as by systemd.
                 restart_after(sim, &[name], Duration::from_secs(1));
@@ -239,39 +279,29 @@ impl Plan {
             }
             Fault::LostDisk(name) => {
                 wait_until_all_are_ready(sim);
+                // `apply --prune` would withdraw the invitation of the new node.
+                let _acts = sim.pause(Activity::Operating, &[organisation_of(name)]);
+                // A partition that was made while a node was down may have its only replica on the disk that is lost.
+                wait_for_spare_replicas(sim, name);
                 sim.replace(name);
-                // Until its partitions have grown back, another lost disk could take their only replica.
-                let is_own = |topic: &&Topic| TRADERS[topic.site] == organisation_of(name);
-                for topic in self.topics.iter().filter(is_own) {
-                    sim.wait_for_spare_replicas(name, topic.name);
-                }
+                wait_for_spare_replicas(sim, name);
             }
-            Fault::Restore(name) => after_a_backup(sim, name, |sim| drop(sim.restore(name))),
+            Fault::Restore(name) => self.after_a_backup(sim, name, Members::On, |sim| drop(sim.restore(name))),
             Fault::Accident(accident) => accident.inflict(self, sim),
-            Fault::Revocation(time) => {
-                self.suspend_access(sim, time, "acme", ["access revoke globex", "access grant globex"])
-            }
-            Fault::Decline(time) => {
-                self.suspend_access(
-                    sim,
-                    time,
-                    "globex",
-                    ["partner decline acme --topic", "partner accept acme --topic"],
-                );
-            }
+            Fault::Decline(time) => self.decline(sim, time),
         }
     }
 
-    /// Runs one command for each of acme's shared topics, and after a while the other.
-    fn suspend_access(&self, sim: &mut Sim, time: Duration, machine: &str, commands: [&str; 2]) {
+    /// globex declines each of acme's first topics, and accepts them again after a while.
+    fn decline(&self, sim: &mut Sim, time: Duration) {
         wait_until_all_are_ready(sim);
         // The manual announces this alert for a pull that is under way when access ends.
         sim.allow_alert("denied-pull");
-        let is_meant = |topic: &&Topic| TRADERS[topic.site] == "acme" && topic.writer != Writer::Once;
-        for (command, pause) in commands.into_iter().zip([time, Duration::ZERO]) {
+        let is_meant = |topic: &&Topic| topic.site == ACME && ![Writer::Once, Writer::Trickle].contains(&topic.writer);
+        for (verb, pause) in [("decline", time), ("accept", Duration::ZERO)] {
             for topic in self.topics.iter().filter(is_meant) {
-                let line = format!("{command} {}", topic.name);
-                sim.eventually(&line, |sim| sim.try_waybill(machine, &line).result());
+                let line = format!("partner {verb} acme --topic {}", topic.name);
+                sim.eventually(&line, |sim| sim.try_waybill("globex", &line).result());
             }
             sim.sleep(pause);
         }
@@ -300,7 +330,8 @@ impl Plan {
             7 => Fault::Absence(some(random), random.millis(10_000, 45_000)),
             8 | 9 if self.has_three_nodes[trader] => Fault::LostDisk(nodes_of(TRADERS[trader])[random.below(3)]),
             8 | 9 => Fault::Restore(TRADERS[trader]),
-            10 => Fault::Revocation(random.millis(2_000, 8_000)),
+            // Long enough for a partner to revoke, erase or delete what the nodes had not yet signed for.
+            10 => Fault::Kill(some(random), random.millis(8_000, 20_000)),
             11 => Fault::Decline(random.millis(2_000, 8_000)),
             _ => Fault::SlowDisk(
                 machines[random.below(machines.len())],
@@ -318,51 +349,45 @@ impl Plan {
             .collect()
     }
 
-    fn machines(&self) -> Vec<&'static str> {
+    fn organisations(&self) -> Vec<&'static str> {
         let others: &[&str] = match self.network {
             Network::TwoCompanies => &[],
             Network::Hub => &["initech", "umbrella"],
             Network::CoreOfFour => &["notary", "observer"],
         };
+        [&TRADERS, others].concat()
+    }
+
+    fn machines(&self) -> Vec<&'static str> {
         let further = self.organisations_of_three().into_iter().flat_map(|name| nodes_of(name).into_iter().skip(1));
-        TRADERS.into_iter().chain(others.iter().copied()).chain(further).collect()
+        self.organisations().into_iter().chain(further).collect()
+    }
+
+    fn partners_of_acme(&self) -> Vec<&'static str> {
+        match self.network {
+            Network::Hub if self.hides_members => vec!["globex", "initech"],
+            Network::Hub => vec!["globex", "initech", "umbrella"],
+            _ => vec!["globex"],
+        }
     }
 
     fn readers_of(&self, topic: &Topic) -> Vec<&'static str> {
-        match (TRADERS[topic.site], self.network) {
+        match topic.site {
             _ if topic.is_private() => Vec::new(),
-            ("acme", Network::Hub) if self.hides_members => vec!["globex", "initech"],
-            ("acme", Network::Hub) => vec!["globex", "initech", "umbrella"],
-            _ => vec![TRADERS[1 - topic.site]],
+            ACME => self.partners_of_acme(),
+            _ => vec!["acme"],
         }
     }
 }
 
-/// What only the lost node knows is lost with it. So writers wait from the backup on, and so do erasures in private topics. Other
-/// erasures go on for a while, and then get the time to reach a partner.
-fn after_a_backup(sim: &mut Sim, name: &str, lose_node: impl FnOnce(&mut Sim)) {
-    wait_until_all_are_ready(sim);
-    let _writes = sim.pause_writes(|flow| flow.owner() == name);
-    // So does the deletion of a topic, which hidden members cannot bring back.
-    let waits_at_once =
-        |flow: &Flow| flow.owner() == name && flow.topic.is_private() || flow.topic.writer == Writer::Once;
-    let _private = sim.pause_erasures(waits_at_once);
-    loop {
-        let published = keys_published(sim);
-        sim.eventually("a complete backup", |sim| sim.try_waybill(name, &format!("backup {name}.backup")).result());
-        sim.sleep(Duration::from_secs(6));
-        let _shared = sim.pause_erasures(|flow| flow.owner() == name && !waits_at_once(flow));
-        sim.sleep(Duration::from_secs(5));
-        // Hidden members cannot bring that change of the system ledger back either, so it needs another backup.
-        if keys_published(sim) == published {
-            return sim.while_restoring(name, lose_node);
-        }
+/// Waits until each topic of a machine's organisation can lose a replica.
+fn wait_for_spare_replicas(sim: &mut Sim, name: &str) {
+    let history = sim.history();
+    let logs = history.logs.iter().map(|log| (log.owner, log.topic.name));
+    let folders = history.folders.iter().map(|folder| (folder.owner, folder.topic));
+    for (_, topic) in logs.chain(folders).filter(|(owner, _)| *owner == organisation_of(name)) {
+        sim.wait_for_spare_replicas(name, topic);
     }
-}
-
-/// How often nodes have submitted their keys for sealed topics, which each does when it first needs one.
-fn keys_published(sim: &mut Sim) -> usize {
-    sim.machines().into_iter().map(|name| sim.log(name).matches("publishing this node's key").count()).sum()
 }
 
 fn wait_until_all_are_ready(sim: &mut Sim) {

@@ -17,6 +17,8 @@ const IS_CHILD: &str = "WAYBILL_SIM_CHILD";
 const LAST_LINES: usize = 60;
 /// The real time that one step may take before the run counts as deadlocked.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The message of the misdeed `panic`.
+const REQUESTED_PANIC: &str = "a test has asked for this panic";
 const STACK_BYTES: usize = 64 << 20;
 
 /// Runs the calling test's story in a process of its own. If it fails, its trace stays in `target/logs/sim`.
@@ -78,6 +80,10 @@ pub fn run(seed: u64, story: impl FnOnce(&mut Sim) + Send + 'static) -> ! {
     forget_environment();
     let files = dir.clone();
     std::panic::set_hook(Box::new(move |panic| {
+        if panic.payload_as_str() == Some(REQUESTED_PANIC) {
+            // As in a real process, it goes to the node's log, and the product contains it.
+            return trace::note(format_args!("{panic}"));
+        }
         trace::note(format_args!("FAILED: {panic}"));
         let backtrace = std::backtrace::Backtrace::capture();
         if backtrace.status() == std::backtrace::BacktraceStatus::Captured {

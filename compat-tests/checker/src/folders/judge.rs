@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::excuses::{Excuses, Lapse};
 use super::{Import, OnExisting, Sender, Transfer, Version};
-use crate::history::{Finding, Kind};
+use crate::finding::{Finding, Kind};
 
 impl Transfer {
     /// Every way in which the promise is broken, if nothing more arrives.

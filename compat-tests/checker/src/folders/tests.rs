@@ -1,7 +1,7 @@
 //! Small histories, in which a file is written as `NAME=CONTENT`.
 
 use super::*;
-use crate::history::Kind::{self, Accused, Destroyed, Incomplete, Lost, Misplaced};
+use crate::finding::Kind::{self, Accused, Destroyed, Incomplete, Lost, Misplaced};
 
 /// From a source that keeps its originals to a sink that waits.
 fn transfer(written: &str, imported: &str) -> Transfer {

@@ -3,8 +3,8 @@
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use waybill_checker::finding::Finding;
 use waybill_checker::folders::Sender;
-use waybill_checker::history::Finding;
 use waybill_compat_tests::command;
 use waybill_compat_tests::share::Mount;
 use waybill_compat_tests::wait::{LIMIT, eventually};

@@ -6,8 +6,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use waybill_checker::finding::{Finding, Kind};
 use waybill_checker::folders::Transfer;
-use waybill_checker::history::{Finding, Kind};
 use waybill_compat_tests::wait::LIMIT;
 use waybill_compat_tests::{alerts, disk};
 

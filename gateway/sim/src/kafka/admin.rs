@@ -2,6 +2,7 @@
 
 use super::{BROKER_TIMEOUT_MS, Client, KafkaError, check, retrying, text, topic_name};
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
@@ -9,8 +10,8 @@ use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, D
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
-    IncrementalAlterConfigsRequest,
+    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest,
 };
 
 const TOPIC_RESOURCE: i8 = 2;
@@ -62,6 +63,20 @@ impl Client {
             match check(self.ask_any(4, &request).await?.responses[0].error_code) {
                 Err(KafkaError::Refused(ResponseError::UnknownTopicOrPartition)) => Ok(()),
                 deleted => deleted,
+            }
+        })
+    }
+
+    /// Succeeds once the topic has so many partitions.
+    pub async fn grow_topic(&mut self, topic: &str, partitions: i32) -> Result<(), KafkaError> {
+        let grown = CreatePartitionsTopic::default().with_name(topic_name(topic)).with_count(partitions);
+        let request = CreatePartitionsRequest::default().with_topics(vec![grown.with_assignments(None)]);
+        let request = request.with_timeout_ms(BROKER_TIMEOUT_MS);
+        retrying!(self, async {
+            match check(self.ask_any(2, &request).await?.results[0].error_code) {
+                // An earlier attempt has taken effect. If that is not the reason, writers and the verdict notice.
+                Err(KafkaError::Refused(ResponseError::InvalidPartitions)) => Ok(()),
+                grown => grown,
             }
         })
     }

@@ -47,19 +47,28 @@ impl Client {
     pub async fn read(&mut self, topic: &str, partition: i32, fetched: &mut Fetched) -> Result<(), KafkaError> {
         loop {
             let before = fetched.next_offset;
-            let answer = self.fetch(topic, partition, before, READ_COMMITTED).await?;
+            self.read_once(topic, partition, fetched).await?;
+            if fetched.next_offset == before || fetched.next_offset >= fetched.high_watermark {
+                return Ok(());
+            }
+        }
+    }
+
+    /// One fetch. If its offset is before the log start, it is repeated from there.
+    pub(super) async fn read_once(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        fetched: &mut Fetched,
+    ) -> Result<(), KafkaError> {
+        loop {
+            let answer = self.fetch(topic, partition, fetched.next_offset, READ_COMMITTED).await?;
             match check(answer.error_code) {
                 Err(error @ KafkaError::Refused(ResponseError::OffsetOutOfRange)) => {
                     let log_start = self.offset_at(topic, partition, EARLIEST).await?;
-                    fetched.next_offset = Some(log_start).filter(|start| *start > before).ok_or(error)?;
+                    fetched.next_offset = Some(log_start).filter(|start| *start > fetched.next_offset).ok_or(error)?;
                 }
-                Err(error) => return Err(error),
-                Ok(()) => {
-                    fetched.take(answer);
-                    if fetched.next_offset == before || fetched.next_offset >= fetched.high_watermark {
-                        return Ok(());
-                    }
-                }
+                checked => return checked.map(|()| fetched.take(answer)),
             }
         }
     }
@@ -83,15 +92,24 @@ impl Client {
 
     /// What a group has committed for partition 0.
     pub async fn committed(&mut self, group: &str, topic: &str) -> Result<Option<i64>, KafkaError> {
-        let topic = OffsetFetchRequestTopic::default().with_name(topic_name(topic)).with_partition_indexes(vec![0]);
+        retrying!(self, self.try_committed(group, topic, 0))
+    }
+
+    /// One attempt to learn that for any partition.
+    pub(super) async fn try_committed(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Option<i64>, KafkaError> {
+        let topic =
+            OffsetFetchRequestTopic::default().with_name(topic_name(topic)).with_partition_indexes(vec![partition]);
         let request = OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(Some(vec![topic]));
-        retrying!(self, async {
-            let coordinator = self.coordinator(group, 0).await?;
-            let response = self.ask(&coordinator, 7, &request).await?;
-            check(response.error_code)?;
-            let answer = &response.topics[0].partitions[0];
-            check(answer.error_code).map(|()| Some(answer.committed_offset).filter(|offset| *offset >= 0))
-        })
+        let coordinator = self.coordinator(group, 0).await?;
+        let response = self.ask(&coordinator, 7, &request).await?;
+        check(response.error_code)?;
+        let answer = &response.topics[0].partitions[0];
+        check(answer.error_code).map(|()| Some(answer.committed_offset).filter(|offset| *offset >= 0))
     }
 
     async fn fetch(

@@ -2,11 +2,13 @@
 
 mod admin;
 mod consumer;
+mod member;
 mod producer;
 mod worker;
 
 pub use admin::NewTopic;
 pub use consumer::{Consumed, Fetched};
+pub use member::{Member, Protocol};
 pub use producer::{Batch, Producer};
 pub use worker::{Delivered, Verdict, Worker};
 

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Fault, Network, Plan, Random, TRADERS, after_a_backup, nodes_of, wait_until_all_are_ready};
+use super::restores::Members;
+use super::{Fault, Network, Plan, Random, TRADERS, nodes_of, wait_until_all_are_ready};
 use crate::sim::{DAY_MS, Sim, organisation_of};
+use crate::workload::Activity;
 
 /// Long enough for writes, erasures and retention to go on.
 const A_WHILE: Duration = Duration::from_secs(8);
@@ -47,7 +49,7 @@ impl Accident {
     pub fn inflict(self, plan: &Plan, sim: &mut Sim) {
         wait_until_all_are_ready(sim);
         match self {
-            Accident::Snapshot(name) => reset(sim, name),
+            Accident::Snapshot(name) => reset(plan, sim, name),
             Accident::ClockAhead(name) => boot_ahead(sim, name),
             Accident::FlippedBit(name, choice) => {
                 sim.allow_alert("damaged-archive");
@@ -56,16 +58,16 @@ impl Accident {
                 sim.spawn(name);
             }
             Accident::FirstNodeLost(name) => plan.inflict(sim, &Fault::LostDisk(name), &mut None),
-            Accident::OldMachine(name) => after_a_backup(sim, name, |sim| {
+            Accident::OldMachine(name) => plan.after_a_backup(sim, name, Members::On, |sim| {
                 sim.snapshot(name);
                 sim.restore(name);
                 let old = sim.boot_snapshot_elsewhere(name, "was dismissed");
                 sim.retire(old);
             }),
-            Accident::MembersOff => after_a_backup(sim, "acme", restore_without_members),
+            Accident::MembersOff => plan.after_a_backup(sim, "acme", Members::Off, restore_without_members),
             Accident::YearsPass => {
                 // Partitions forget idle producers and open transactions, as Kafka's do.
-                let _writes = sim.pause_writes(|_| true);
+                let _writes = sim.pause(Activity::Writing, &plan.organisations());
                 sim.sleep(A_WHILE);
                 sim.stop_all_for(800);
                 wait_until_all_are_ready(sim);
@@ -74,7 +76,7 @@ impl Accident {
     }
 }
 
-fn reset(sim: &mut Sim, name: &str) {
+fn reset(plan: &Plan, sim: &mut Sim, name: &'static str) {
     sim.snapshot(name);
     sim.sleep(A_WHILE);
     let reset_and_recover = |sim: &mut Sim, options: &str| {
@@ -83,15 +85,16 @@ fn reset(sim: &mut Sim, name: &str) {
         sim.recover(name, options);
     };
     match sim.machines_of(organisation_of(name)).len() {
-        1 => after_a_backup(sim, name, |sim| reset_and_recover(sim, &format!("--backup {name}.backup"))),
+        1 => plan
+            .after_a_backup(sim, name, Members::On, |sim| reset_and_recover(sim, &format!("--backup {name}.backup"))),
         _ => reset_and_recover(sim, ""),
     }
 }
 
-fn boot_ahead(sim: &mut Sim, name: &str) {
+fn boot_ahead(sim: &mut Sim, name: &'static str) {
     sim.allow_alert("clock-differs");
     // A ledger that runs ahead forgets its producers, and aborts their transactions.
-    let _writes = sim.pause_writes(|flow| flow.owner() == organisation_of(name));
+    let _writes = sim.pause(Activity::Writing, &[organisation_of(name)]);
     sim.stop(name);
     sim.set_clock(name, 365 * DAY_MS);
     sim.spawn(name);

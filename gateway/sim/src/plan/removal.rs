@@ -1,8 +1,8 @@
 //! The end of every run: globex is removed. Whatever its nodes have been through, they run on, prove what they have, and erase it.
 
-use super::{Plan, TRADERS};
+use super::Plan;
 use crate::Sim;
-use waybill_checker::topics::{Deletion, Topic, Writer};
+use waybill_checker::history::Log;
 
 /// Beyond every offset of a run, gaps included.
 const LAST_OFFSET: i64 = 1 << 50;
@@ -18,9 +18,11 @@ struct Sample {
 impl Plan {
     pub(super) fn remove_globex(&self, sim: &mut Sim) {
         let ours = sim.machines_of("globex");
-        let stays = |topic: &&Topic| topic.writer != Writer::Once && topic.deletion != Deletion::ByAge;
-        let shared = self.topics.iter().filter(stays).filter(|topic| !topic.is_private());
-        let samples: Vec<_> = shared.flat_map(|topic| samples(sim, topic)).collect();
+        let history = sim.history();
+        let is_traded = |log: &&Log| log.readers.contains(if log.owner == "globex" { "acme" } else { "globex" });
+        let stays = |log: &&Log| !log.is_deleted && !log.is_expiring();
+        let samples: Vec<_> =
+            history.logs.iter().filter(is_traded).filter(stays).flat_map(|it| samples(sim, it)).collect();
 
         sim.note("globex is removed");
         sim.propose("acme", ("leave", "globex"), &["acme", "notary", "observer"]);
@@ -51,11 +53,8 @@ impl Plan {
 }
 
 /// The last record with a value in each partition.
-fn samples(sim: &mut Sim, topic: &Topic) -> Vec<Sample> {
-    let name = match TRADERS[topic.site] {
-        "globex" => topic.name.to_owned(),
-        owner => format!("{owner}.{}", topic.name),
-    };
+fn samples(sim: &mut Sim, log: &Log) -> Vec<Sample> {
+    let name = log.name_at("globex");
     let last_of = |partition| {
         let read = sim.eventually(&format!("globex reads {name}"), |sim| {
             sim.read_partition("globex", &name, partition).map_err(|error| format!("{error:?}"))
@@ -64,5 +63,5 @@ fn samples(sim: &mut Sim, topic: &Topic) -> Vec<Sample> {
         let (offset, _) = place.split_once(':')?;
         Some(Sample { topic: name.clone(), partition, offset: offset.to_owned(), value: value.to_owned() })
     };
-    (0..topic.partitions()).filter_map(last_of).collect()
+    (0..log.partitions).filter_map(last_of).collect()
 }

@@ -3,6 +3,8 @@
 use std::fs;
 use std::sync::atomic::Ordering;
 
+use waybill_checker::lapses::Cause;
+
 use super::{Joining, Sim, organisation_of};
 
 /// For clocks.
@@ -17,6 +19,7 @@ impl Sim {
     /// Resets a machine to that copy, and does not start its node.
     pub fn roll_back(&mut self, name: &str) {
         self.power_cut(name);
+        self.note_lapse(name, Cause::LostDisk, self.now());
         self.copy(&format!("{name}.snapshot"), name);
     }
 

@@ -1,16 +1,18 @@
 //! What happens to power, disks and links.
 
-use super::{LATENCY_MAX, Sim};
-use crate::system::{disk, preemption};
+use super::{LATENCY_MAX, Sim, organisation_of};
+use crate::system::{TICK, disk, preemption};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use waybill_checker::lapses::{Cause, Lapse};
 
 impl Sim {
     /// The machine loses its memory, and some or all of its unsynced writes. Others hear nothing until it starts again.
     pub fn power_cut(&mut self, name: &str) {
+        self.note_lapse(name, Cause::Crash, self.now());
         self.host(name).has_power = false;
         self.update_links();
         self.end_process(name);
@@ -25,6 +27,7 @@ impl Sim {
     /// The node is killed, and its directory is gone. The organisation's root is kept elsewhere.
     pub fn lose_disk(&mut self, name: &str) {
         self.kill(name);
+        self.note_lapse(name, Cause::LostDisk, self.now());
         self.delete(name, "");
     }
 
@@ -70,6 +73,15 @@ impl Sim {
         file.file_name().expect("a file").to_string_lossy().into_owned()
     }
 
+    /// Changes one bit of this text wherever a node's files have it. The node does not notice until it reads them.
+    #[track_caller]
+    pub fn corrupt_all(&mut self, name: &str, text: &str) {
+        self.corrupt(name, "", text);
+        while self.is_on_disk(name, text) {
+            self.corrupt(name, "", text);
+        }
+    }
+
     /// Changes one bit in the header of the journal record that has this text.
     pub fn corrupt_header(&mut self, name: &str, dir: &str, text: &str) {
         for file in self.files(name, dir) {
@@ -104,6 +116,10 @@ impl Sim {
     pub fn set_disk_full(&mut self, name: &str, is_full: bool) {
         self.note(format_args!("the disk of {name} {}", if is_full { "is full" } else { "has room again" }));
         self.machine(name).disk.lock().is_full = is_full;
+        let now = self.now();
+        if let Some(since) = std::mem::replace(&mut self.host(name).full_since, is_full.then_some(now)) {
+            self.note_lapse(name, Cause::NoRoom, since);
+        }
     }
 
     /// Each sync of a machine's journals takes this much longer.
@@ -159,6 +175,14 @@ impl Sim {
         self.cut_links.clear();
         self.world.set_max_message_latency(LATENCY_MAX);
         self.update_links();
+    }
+
+    /// Tells the verdict of an accident at a machine, which has lasted from `since` until now.
+    pub(super) fn note_lapse(&mut self, name: &str, cause: Cause, since: Duration) {
+        let organisation = organisation_of(self.machine(name).name);
+        // What a node wrote in its last steps had not been synced yet.
+        let accident = since.saturating_sub(2 * TICK)..=self.now();
+        self.workload.lapses.lock().push(Lapse::new(organisation, cause, accident));
     }
 
     pub(super) fn switch_on(&mut self, name: &str) {

@@ -12,7 +12,8 @@
 //! | `secrets` | what a member could find out about another |
 //! | `clients` | topics and records |
 //! | `measuring` | what a record costs, and how long it takes |
-//! | `traffic` | writers in the background, and [`Sim::settle`] |
+//! | `traffic` | the workload in the background |
+//! | `verdict` | [`Sim::settle`], which checks all promises |
 
 mod accidents;
 mod clients;
@@ -25,15 +26,18 @@ mod roots;
 mod secrets;
 mod shares;
 mod traffic;
+mod verdict;
 
 pub use accidents::DAY_MS;
 pub use measuring::{Sending, Work};
-pub use operator::{Finished, Joining};
+pub use operator::Joining;
 pub use shares::SharingMember;
+pub(crate) use verdict::expect_none;
 
 use crate::system::{self, Machine, TICK, trace};
 use crate::workload::Workload;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -61,6 +65,8 @@ pub struct Sim {
     /// Settings for `node.toml`, each for a machine, an organisation or `*`.
     settings: Vec<(String, String, String)>,
     workload: Arc<Workload>,
+    /// The folders of the receipt archives that the verdict checks, by organisation.
+    archives: BTreeMap<&'static str, PathBuf>,
     records_traffic: bool,
 }
 
@@ -75,6 +81,8 @@ struct Host {
     has_power: bool,
     /// Machines reach each other if they are on the same side of a partition.
     is_cut_off: bool,
+    /// Since when its disk is full.
+    full_since: Option<Duration>,
     /// A node that ends by itself does not take the command with it.
     runs_command: bool,
 }
@@ -89,8 +97,8 @@ impl Sim {
             .tcp_capacity(SOCKET_CAPACITY)
             .build();
         let clients = add_machine(&mut world, "clients");
-        let (hosts, held, cut_links, settings, workload, records_traffic) = Default::default();
-        Sim { world, hosts, clients, held, cut_links, settings, workload, records_traffic }
+        let (hosts, held, cut_links, settings, workload, archives, records_traffic) = Default::default();
+        Sim { world, hosts, clients, held, cut_links, settings, workload, archives, records_traffic }
     }
 
     /// Lets virtual time pass.

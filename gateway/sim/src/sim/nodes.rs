@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use waybill_checker::lapses::Cause;
 use waybill_gateway::config::{ConnectorConfig, NodeConfig, with_settings};
 use waybill_gateway::node::Stop;
 use waybill_gateway::node::{Node, NodeError};
@@ -135,6 +136,7 @@ impl Sim {
     /// SIGKILL. What the node has written stays, synced or not.
     pub fn kill(&mut self, name: &str) {
         self.note(format_args!("{name} is killed"));
+        self.note_lapse(name, Cause::Crash, self.now());
         self.end_process(name);
     }
 
@@ -154,6 +156,9 @@ impl Sim {
             let name = host.machine.name;
             let restarts =
                 host.node.as_ref().is_some_and(|it| it.signals.is_some() && it.restarts.load(Ordering::Relaxed));
+            if host.machine.has_aborted.load(Ordering::Relaxed) {
+                self.note_lapse(name, Cause::Crash, self.now());
+            }
             self.note(format_args!("{name} has exited"));
             self.end_process(name);
             if restarts {

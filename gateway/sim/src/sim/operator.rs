@@ -1,16 +1,13 @@
 //! The commands of `waybill`, and what a node tells its operator.
 
 use super::{Host, LIMIT, Sim, add_machine, organisation_of};
-use crate::system::coroutine::{self, Coroutine, Kind};
+use crate::command::{self, Echo, Finished};
 use crate::system::{Machine, trace};
 use crate::{http, kafka};
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use waybill_gateway::credentials::NodeKeys;
 
 pub(super) const PEER_PORT: u16 = 9094;
@@ -24,35 +21,6 @@ pub enum Joining {
     AsMember,
     /// Into the core.
     IntoCore,
-}
-
-/// A command that has ended.
-#[derive(Clone, Debug)]
-pub struct Finished {
-    /// Whether its exit code is 0.
-    pub is_success: bool,
-    /// Its exit code.
-    pub code: ExitCode,
-    /// Its standard output.
-    pub stdout: String,
-    /// Its standard error.
-    pub stderr: String,
-}
-
-impl Finished {
-    /// Standard output after a success, and otherwise all that it has said.
-    pub fn result(self) -> Result<String, String> {
-        if self.is_success { Ok(self.stdout) } else { Err(self.stdout + &self.stderr) }
-    }
-
-    /// Panics unless it has failed with exit code 1 and this reason.
-    #[track_caller]
-    pub fn expect_refusal(&self, reason: &str) {
-        assert!(
-            self.code == ExitCode::FAILURE && self.stderr.contains(reason),
-            "not refused with {reason:?}: {self:?}"
-        );
-    }
 }
 
 impl Sim {
@@ -174,7 +142,7 @@ impl Sim {
     /// The same for a command that may fail.
     pub fn try_waybill(&mut self, name: &str, line: &str) -> Finished {
         self.switch_on(name);
-        let command = spawn_command(self.machine(name), &format!("{line} --dir {name}"));
+        let command = command::spawn(self.machine(name), &format!("{line} --dir {name}"), Echo::Output);
         self.host(name).runs_command = true;
         let finished = self.wait_for(command);
         self.host(name).runs_command = false;
@@ -208,7 +176,7 @@ impl Sim {
 
     /// The same for a command that may fail.
     pub fn try_offline(&mut self, line: &str) -> Finished {
-        let command = spawn_command(self.clients, line);
+        let command = command::spawn(self.clients, line, Echo::Output);
         self.wait_for(command)
     }
 
@@ -225,7 +193,7 @@ impl Sim {
     /// Starts a command, which must still be running when `is_due` first holds.
     #[track_caller]
     pub(super) fn run_until(&mut self, machine: &Machine, line: &str, is_due: impl Fn(&Sim) -> bool) {
-        let (command, deadline) = (spawn_command(machine, line), self.now() + LIMIT);
+        let (command, deadline) = (command::spawn(machine, line, Echo::Output), self.now() + LIMIT);
         while !is_due(self) {
             assert!(!command.is_finished() && self.now() < deadline, "`waybill {line}` could not be interrupted");
             self.step();
@@ -336,6 +304,7 @@ impl Sim {
             has_address,
             has_power: true,
             is_cut_off: false,
+            full_since: None,
             runs_command: false,
         });
     }
@@ -350,7 +319,7 @@ impl Sim {
         let code = self.waybill(inviter, &format!("invite {organisation} {options}"));
         self.switch_on(name);
         let line = format!("join {} {} --dir {name}", code.trim(), self.listening(name));
-        let joining = spawn_command(self.machine(name), &line);
+        let joining = command::spawn(self.machine(name), &line, Echo::Output);
         let is_other =
             |host: &&Host| ![organisation, organisation_of(inviter)].contains(&organisation_of(host.machine.name));
         let approvers = self.hosts.iter().filter(|host| host.is_core && host.node.is_some()).filter(is_other);
@@ -376,23 +345,6 @@ impl Sim {
         }
         self.start(&[name]);
     }
-}
-
-fn spawn_command(machine: &Machine, line: &str) -> JoinHandle<Finished> {
-    let line = line.to_owned();
-    machine.spawn(async move {
-        let words: Vec<_> = ["waybill"].into_iter().chain(line.split_whitespace()).map(str::to_owned).collect();
-        trace::note(format_args!("$ {}", words.join(" ")));
-        let (done, finished) = oneshot::channel();
-        let command = Coroutine::new(Kind::Command, move || {
-            let code = waybill_gateway::cli::run(words);
-            let [stdout, stderr] = coroutine::take_output();
-            stdout.lines().chain(stderr.lines()).for_each(|line| trace::note(format_args!("> {line}")));
-            drop(done.send(Finished { is_success: code == ExitCode::SUCCESS, code, stdout, stderr }));
-        });
-        command.drive().await;
-        finished.await.expect("a command that has ended has reported")
-    })
 }
 
 fn containing(whole: String, text: &str) -> Result<String, String> {

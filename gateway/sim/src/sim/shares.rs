@@ -2,7 +2,6 @@
 
 use super::Sim;
 use crate::kafka::{Client, Delivered, KafkaError, Verdict, Worker};
-use crate::workload::workers;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -47,18 +46,5 @@ impl Sim {
         let worker = member.0.clone();
         let address = self.run(async move { worker.lock().await.coordinator().await }).expect("a coordinator");
         self.machines().into_iter().find(|name| address.starts_with(&format!("{name}:"))).expect("one of the machines")
-    }
-
-    /// Has two workers at an organisation process a topic of the workload, until [`Sim::settle`] has judged them.
-    pub fn add_workers(&mut self, organisation: &'static str, topic: &'static str) {
-        let machines = self.machines_of(organisation);
-        self.run(workers::begin(self.workload.clone(), machines, topic));
-    }
-
-    /// Tells the workers' verdict that an organisation may go back to a backup while this runs.
-    pub fn while_restoring(&mut self, organisation: &str, restore: impl FnOnce(&mut Sim)) {
-        workers::set_restoring(&self.workload, organisation, true);
-        restore(self);
-        workers::set_restoring(&self.workload, organisation, false);
     }
 }

@@ -1,18 +1,22 @@
-//! Writers in the background, and the checks when all faults have ended.
+//! The workload in the background, which [`Sim::settle`] ends and judges.
 
 use super::{Sim, organisation_of};
-use crate::workload::{Flow, Pause, verdict};
+use crate::system::Machine;
+use crate::workload::operators::{self, Act, Means, Operator};
+use crate::workload::{Activity, Flow, Pause, erasers, files, groups, writers};
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_checker::history::Finding;
+use waybill_checker::files::Folder;
+use waybill_checker::groups::GroupType;
 use waybill_checker::topics::{Topic, Writer};
 
 /// The longest that producers may have to wait while a quorum is there.
 const GAP_MAX: Duration = Duration::from_secs(30);
 
 impl Sim {
-    /// Keeps writing to an empty topic of one partition until [`settle`](Self::settle), which reads it at the owner and the readers.
-    pub fn keep_writing(&mut self, owner: &str, topic: &'static str, readers: &[&str]) {
+    /// Keeps writing to an empty, unsealed topic of one partition until [`settle`](Self::settle), which reads it at the
+    /// owner and the readers.
+    pub fn keep_writing(&mut self, owner: &str, topic: &'static str, readers: &[&'static str]) {
         self.add_flow(owner, Topic::plain(topic, 0, Writer::Steady), readers);
     }
 
@@ -31,35 +35,7 @@ impl Sim {
 
     /// Accepts alerts of this kind in [`settle`](Self::settle).
     pub fn allow_alert(&mut self, kind: &'static str) {
-        self.workload.allowed_alerts.lock().push(kind);
-    }
-
-    /// Ends all faults and all writers, starts every node, and checks the checker's promises. Also, every node must be ready,
-    /// with no replica halted and no alert.
-    #[track_caller]
-    pub fn settle(&mut self) {
-        self.heal();
-        let machines = self.machines();
-        for name in &machines {
-            self.machine(name).disk.lock().is_full = false;
-        }
-        self.start(&machines);
-        self.note("the writers end");
-        self.run(self.workload.clone().finish());
-        let all = self.hosts.iter().map(|host| host.machine).collect();
-        let storeless = self.settings.iter().filter(|(_, setting, _)| setting == "connector.node");
-        let storeless = storeless.map(|(name, ..)| name.clone()).collect();
-        let findings = self.run(verdict::judge(self.workload.clone(), all, storeless));
-        for Finding { kind, detail } in &findings {
-            self.note(format_args!("{kind:?}: {detail}"));
-        }
-        let mut kinds: Vec<_> = findings.iter().map(|finding| finding.kind).collect();
-        kinds.dedup();
-        assert!(findings.is_empty(), "{kinds:?}");
-        for name in machines {
-            self.wait_until_ready(name);
-            assert_eq!(self.metric(name, "waybill_replicas_halted_total"), 0.0, "replicas have halted at {name}");
-        }
+        self.workload.expected_alerts.lock().push(kind);
     }
 
     /// Forgets a machine whose organisation has left, or whose node is dismissed.
@@ -69,46 +45,100 @@ impl Sim {
         self.hosts.retain(|host| host.machine.name != name);
     }
 
-    pub(crate) fn add_flow(&mut self, owner: &str, topic: Topic, readers: &[&str]) {
-        let machines_of = |organisations: &[&str]| {
-            let all = self.hosts.iter().map(|host| host.machine);
-            all.filter(|machine| organisations.contains(&organisation_of(machine.name))).collect()
-        };
-        let flow = Arc::new(Flow::new(topic, machines_of(&[owner]), machines_of(readers)));
+    /// Adds an empty topic to the workload, and starts its writer. The readers must have their grants.
+    pub fn add_flow(&mut self, owner: &str, topic: Topic, readers: &[&'static str]) {
+        let machines = self.all_machines().into_iter().filter(|machine| organisation_of(machine.name) == owner);
+        let flow = Arc::new(Flow::new(topic, machines.collect(), readers.to_vec()));
         self.run(self.workload.clone().begin(flow));
     }
 
-    /// Gives a machine that has yet to start a receipt archive with content. It must get all shared topics' records.
-    pub(crate) fn add_archive(&mut self, name: &'static str) {
+    /// Has a group with so many members read a topic of the workload at an organisation, until it has been judged.
+    pub fn add_group(&mut self, organisation: &str, topic: &str, group_type: GroupType, members: usize) {
+        let flow = self.workload.flow(topic);
+        let machines = self.machines_of(organisation);
+        self.run(groups::begin(self.workload.clone(), flow, machines, group_type, members));
+    }
+
+    /// Creates and shares a topic of files, sends the first file, and keeps changing files until the workload ends.
+    pub fn add_folder(&mut self, folder: Folder) {
+        self.share(folder.owner, folder.topic, &folder.settings, &folder.readers);
+        let brokers = self.machines_of(folder.owner);
+        self.run(files::begin(self.workload.clone(), folder, brokers));
+    }
+
+    /// Gives a machine that has yet to start a receipt archive with content, which the verdict checks.
+    pub fn add_archive(&mut self, name: &'static str) {
         let organisation = organisation_of(name);
         let folder = format!("{organisation}.share/receipts");
         self.configure(name, "receipt.archive.path", &format!("../{folder}"));
         self.configure(name, "receipt.archive.content", "true");
-        self.configure(name, "receipt.archive.interval.ms", "2000");
+        self.configure(name, "receipt.archive.interval.ms", "5000");
         // A partition waits for the nodes that may have its batches.
         self.allow_alert("receipt-archive-paused");
-        self.workload.archives.lock().push((organisation, folder.into()));
+        self.archives.insert(organisation, folder.into());
+    }
+
+    /// Sends one batch to a topic of the workload: a record for each key, or a tombstone for one that begins with `-`.
+    #[track_caller]
+    pub fn write(&mut self, topic: &str, keys: &'static str) {
+        self.run(writers::write_keys(self.workload.flow(topic), keys)).expect("an acknowledgement");
+    }
+
+    /// Erases the record of this number in a topic of the workload.
+    #[track_caller]
+    pub fn erase_record(&mut self, topic: &str, number: usize) {
+        let flow = self.workload.flow(topic);
+        assert!(self.run(async move { erasers::erase(&flow, number).await }), "the erasure is refused");
+    }
+
+    /// Has the owner of a topic of the workload do something to it, and waits until a node has confirmed that.
+    pub fn act(&mut self, topic: &str, act: Act) {
+        let workload = self.workload.clone();
+        let flow = workload.flow(topic);
+        self.run(async move { operators::carry_out(&workload, &flow, act, Means::Directly).await });
+    }
+
+    /// Has an organisation's operator act at intervals of up to `pause_ms_max`. It shares new topics with `partners`.
+    pub(crate) fn add_operator(&mut self, organisation: &'static str, partners: Vec<&'static str>, pause_ms_max: u64) {
+        let machines = self.all_machines();
+        self.run(Operator { workload: self.workload.clone(), organisation, partners, machines }.begin(pause_ms_max));
     }
 
     /// Erases some of the newest records now and then, until the writers end.
     pub(crate) fn keep_erasing(&mut self) {
-        self.run(self.workload.clone().begin_erasing());
+        self.run(erasers::begin(self.workload.clone()));
     }
 
     /// Has one of a topic's records erased, and then the topic deleted, as soon as that is possible.
-    pub(crate) fn doom(&mut self, topic: &'static str) {
-        self.run(self.workload.clone().doom(topic));
+    pub(crate) fn doom(&mut self, topic: &str) {
+        self.run(erasers::doom(self.workload.clone(), self.workload.flow(topic)));
     }
 
-    /// Waits until these topics have no write under way, and holds further ones up.
-    pub(crate) fn pause_writes(&mut self, is_meant: impl Fn(&Flow) -> bool) -> Pause {
-        let locks = self.workload.flows().into_iter().filter(|flow| is_meant(flow)).map(|flow| flow.writing.clone());
-        self.run(Pause::begin(locks.collect()))
+    /// Waits until these organisations have no such activity under way, and holds further ones up.
+    pub(crate) fn pause(&mut self, activity: Activity, organisations: &[&'static str]) -> Pause {
+        self.run(self.workload.clone().pause(activity, organisations.to_vec()))
     }
 
-    /// The same for erasures and deletions.
-    pub(crate) fn pause_erasures(&mut self, is_meant: impl Fn(&Flow) -> bool) -> Pause {
-        let locks = self.workload.flows().into_iter().filter(|flow| is_meant(flow)).map(|flow| flow.erasing.clone());
-        self.run(Pause::begin(locks.collect()))
+    /// Tells the workload which organisation's only node is about to go back to its backup, if any.
+    pub(crate) fn set_backed_up(&mut self, organisation: Option<&'static str>) {
+        *self.workload.backed_up.lock() = organisation;
+    }
+
+    /// Tells the groups' histories that an organisation may go back to a backup while `restore` runs.
+    pub(crate) fn while_restoring(&mut self, organisation: &str, restore: impl FnOnce(&mut Sim)) {
+        let set_restoring = |sim: &Sim, is_restoring| {
+            for flow in sim.workload.flows() {
+                let groups = &mut flow.log.lock().groups;
+                let restored = groups.iter_mut().filter(|group| group.organisation == organisation);
+                restored.for_each(|group| group.set_restoring(is_restoring));
+            }
+        };
+        set_restoring(self, true);
+        restore(self);
+        set_restoring(self, false);
+    }
+
+    fn all_machines(&self) -> Vec<&'static Machine> {
+        self.hosts.iter().map(|host| host.machine).collect()
     }
 }

@@ -15,6 +15,7 @@ mod evidence_retention;
 mod exporters;
 mod forgetting;
 mod former_readers;
+mod guards;
 mod hidden;
 mod joining;
 mod late_copies;

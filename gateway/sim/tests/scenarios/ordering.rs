@@ -2,6 +2,7 @@
 
 use crate::common::{BY_NETWORK, BY_OWNER, SEALED, holds, settle_with_receipts};
 use std::time::Duration;
+use waybill_checker::topics::{ACME, Topic, Writer};
 use waybill_sim::{Joining, Sim, scenario};
 
 const OWN: [&str; 3] = ["acme", "acme-2", "acme-3"];
@@ -97,7 +98,7 @@ fn topics_grow_back_to_three_replicas_and_survive_the_loss_of_each_disk_in_turn(
         sim.grow_to_three("acme");
         sim.share("acme", "orders", &[SEALED], &["globex"]);
         sim.create("acme", "notes", &[]);
-        sim.keep_writing("acme", "orders", &["globex"]);
+        sim.add_flow("acme", Topic { sealing: SEALED.1, ..Topic::plain("orders", ACME, Writer::Steady) }, &["globex"]);
         sim.keep_writing("acme", "notes", &[]);
         let nodes = sim.machines_of("acme");
         for name in &nodes {

@@ -1,0 +1,115 @@
+//! All parties have the same audit, and receipts prove offline what it says.
+
+use std::collections::BTreeSet;
+
+use super::answers::{Audit, Event, Row, Story};
+use super::{Node, Verdict, is_shared};
+use crate::finding::{Finding, Kind};
+use crate::history::Log;
+
+/// Where a receipt is exported to, in the directory of commands.
+const EXPORTED: &str = "verdict.receipt";
+/// The levels that a delivery rests on. Audit and receipt must agree on them for every batch and organisation.
+const COMPARED_LEVELS: [&str; 2] = ["retrieved", "received"];
+
+impl Verdict<'_> {
+    /// All nodes of a topic's parties have a complete audit, and the same one.
+    pub(super) fn check_audits(&mut self) -> Vec<Finding> {
+        self.for_each_topic(is_shared, |verdict, log| {
+            let nodes = verdict.setup.parties_of(log);
+            let audits = nodes.iter().map(|node| verdict.audit(*node, log)).collect::<Result<Vec<_>, _>>()?;
+            let compare = |(node, audit): (&Node, &Audit)| {
+                let place = format!("the audits of {} at {} and {}", log.topic.name, nodes[0].name, node.name);
+                Kind::Diverged.among(place, differences(&audits[0], audit, verdict.setup.forgets_evidence))
+            };
+            Ok(nodes.iter().zip(&audits).skip(1).filter_map(compare).collect())
+        })
+    }
+
+    /// At the owner and at one reader, the receipt of a whole topic verifies and says what the audit there says.
+    pub(super) fn check_receipts(&mut self) -> Vec<Finding> {
+        self.for_each_topic(is_shared, |verdict, log| {
+            let mut nodes = verdict.setup.parties_of(log);
+            if nodes.len() > 2 {
+                nodes.drain(1..nodes.len() - 1);
+            }
+            let mut findings = Vec::new();
+            for node in &nodes {
+                findings.extend(verdict.compare_with_audit(*node, log)?);
+            }
+            findings.extend(verdict.check_signed_content(nodes[0], log)?);
+            Ok(findings)
+        })
+    }
+
+    fn compare_with_audit(&mut self, node: Node, log: &Log) -> Result<Option<Finding>, Finding> {
+        let audit = self.audit(node, log)?;
+        // A complete audit is empty only if nothing was acknowledged, or the node has confirmed that all is removed.
+        if audit.0.is_empty() {
+            return Ok(None);
+        }
+        let stories = self.export(node, log, "")?;
+        let unproved = audit.0.values().filter(|row| !proves(&stories, row));
+        Ok(Kind::Unproved.among(format!("batches of {} in its receipt at {}", log.topic.name, node.name), unproved))
+    }
+
+    /// Each reader has signed for the records in the form in which a receipt shows them. After compaction or the
+    /// erasure of a neighbour, that is the rewritten batch. A former reader cannot get that, and so cannot sign for it.
+    fn check_signed_content(&mut self, node: Node, log: &Log) -> Result<Option<Finding>, Finding> {
+        let read = self.read.get(&(log.topic.name, log.owner)).into_iter().flatten();
+        let is_value = |number: usize| log.writes.get(number).is_some_and(|write| !write.is_tombstone);
+        let values = Vec::from_iter(read.map(|delivery| delivery.record).filter(|record| is_value(record.number)));
+        // An export fails if it has no record at all, and retention may remove the last ones at any moment.
+        if values.is_empty() || log.is_expiring() {
+            return Ok(None);
+        }
+        let stories = self.export(node, log, "--with-content")?;
+        let is_proved = |record| {
+            let Some(story) = stories.iter().find(|story| story.covers(record)) else { return false };
+            let Some(content) = &story.content else { return false };
+            let form = if content.rewritten { "rewritten" } else { "sent" };
+            let has_signed = |reader: &&str| {
+                let signs = |event: &Event| event.organisation == *reader && event.details["signed_for"] == form;
+                story.events.iter().any(signs)
+            };
+            content.records.iter().any(|shown| shown.offset == record.offset) && log.readers.iter().all(has_signed)
+        };
+        // Compaction may still remove a record that a later one has replaced.
+        let is_replaced = |number: usize| {
+            log.topic.is_compacted && log.writes[number + 1..].iter().any(|later| later.key == log.writes[number].key)
+        };
+        let unproved = values.into_iter().filter(|record| !is_replaced(record.number) && !is_proved(*record));
+        let place = format!("records of {} whose content lacks a reader's signature", log.topic.name);
+        Ok(Kind::Unproved.among(place, BTreeSet::from_iter(unproved)))
+    }
+
+    fn export(&mut self, node: Node, log: &Log, options: &str) -> Result<Vec<Story>, Finding> {
+        let words = format!("receipt export {} {options} -o {EXPORTED}", log.name_at(node.organisation));
+        let exported = self.network.waybill(Some(node.name), &words);
+        exported.map_err(|said| Kind::Unproved.at(format!("{words} at {}: {said}", node.name)))?;
+        self.verify(EXPORTED)
+    }
+}
+
+/// The batches on which two complete audits differ. Under `evidence.retention` each node removes the oldest ones in its
+/// own time, so a partition is compared from where both audits have it.
+fn differences<'a>(one: &'a Audit, other: &'a Audit, may_begin_later: bool) -> Vec<[Option<&'a Row>; 2]> {
+    let has_begun = |audit: &Audit, &(partition, offset): &(i32, i64)| {
+        !may_begin_later || audit.0.range((partition, 0)..=(partition, offset)).next().is_some()
+    };
+    let batches = BTreeSet::from_iter(one.0.keys().chain(other.0.keys()));
+    let compared = batches.into_iter().filter(|batch| has_begun(one, batch) && has_begun(other, batch));
+    compared.map(|batch| [one.0.get(batch), other.0.get(batch)]).filter(|[one, other]| one != other).collect()
+}
+
+/// Whether a receipt has all offsets of a batch, with its sender and with exactly the deliveries that the audit has.
+fn proves(stories: &[Story], row: &Row) -> bool {
+    let of_batch = |story: &&Story| story.partition == row.partition && row.offsets().contains(&story.first_offset);
+    let stories = Vec::from_iter(stories.iter().filter(of_batch));
+    let all_have = |level, organisation: &str| stories.iter().all(|story| story.has(level, organisation));
+    let in_receipt = stories.iter().flat_map(|story| &story.events).map(|event| &event.organisation);
+    let mut organisations = in_receipt.chain(row.organisations.keys());
+    stories.iter().flat_map(|story| story.offsets()).eq(row.offsets())
+        && all_have("sent", &row.sender)
+        && organisations.all(|it| COMPARED_LEVELS.iter().all(|level| row.has(level, it) == all_have(level, it)))
+}
