@@ -5,12 +5,13 @@ use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::Duration;
 
-use waybill_checker::shares::{SETTINGS, Work};
+use waybill_checker::groups::{Delivery, SHARE_SETTINGS};
+use waybill_checker::history::Log;
 use waybill_compat_tests::share_groups::{Acknowledgement, Group, Member, check};
 use waybill_compat_tests::wire::split;
 
 use super::reading::records;
-use super::workload::lock;
+use super::workload::{lock, now};
 
 /// The topic, and the group's name.
 pub const TOPIC: &str = "payments";
@@ -20,17 +21,18 @@ const GROUP: Group = Group { id: TOPIC, topic: "acme.payments", partition_count:
 pub struct Worker<'a> {
     id: String,
     brokers: Vec<String>,
-    work: &'a Mutex<Work>,
+    /// The topic's history, whose only group this is.
+    log: &'a Mutex<Log>,
     member: Option<Member>,
 }
 
 impl<'a> Worker<'a> {
     /// Members with different numbers begin at different gateways.
-    pub fn new(number: usize, brokers: &str, work: &'a Mutex<Work>) -> Self {
+    pub fn new(number: usize, brokers: &str, log: &'a Mutex<Log>) -> Self {
         let mut brokers: Vec<_> = brokers.split(',').map(String::from).collect();
         let first = number % brokers.len();
         brokers.rotate_left(first);
-        Worker { id: format!("worker-{number}"), brokers, work, member: None }
+        Worker { id: format!("worker-{number}"), brokers, log, member: None }
     }
 
     /// Fetches once, and accepts what has come.
@@ -44,23 +46,24 @@ impl<'a> Worker<'a> {
     }
 
     fn join(&self) -> io::Result<Member> {
-        GROUP.configure(&self.brokers[0], &SETTINGS)?;
+        GROUP.configure(&self.brokers[0], &SHARE_SETTINGS)?;
         GROUP.join(&self.brokers[0], &self.id)
     }
 
     fn process(&self, member: &mut Member) -> io::Result<()> {
-        let began = lock(self.work).begin_fetch();
+        let asked_at = now();
         let partitions = member.fetch(4)?;
+        let got_at = now();
         for partition in partitions.iter().filter(|partition| !partition.acquired_records.is_empty()) {
             let index = partition.partition_index;
             let acquired = Vec::from_iter(partition.acquired_records.iter().map(|it| it.first_offset..=it.last_offset));
             let batches = partition.records.clone().unwrap_or_default();
             let mut seen: Vec<_> = split(&batches).into_iter().flat_map(|batch| records(batch, index)).collect();
             seen.retain(|record| acquired.iter().any(|offsets| offsets.contains(&record.offset)));
-            seen.iter().for_each(|record| lock(self.work).deliver(record.number, began));
+            seen.iter().for_each(|&record| lock(self.log).groups[0].deliver(Delivery { record, asked_at, got_at }));
 
             member.acknowledge(index, acquired, Acknowledgement::Accept)?;
-            seen.iter().for_each(|record| lock(self.work).confirm(record.number));
+            seen.iter().for_each(|record| lock(self.log).groups[0].confirm(record.number, now()));
         }
         partitions.iter().try_for_each(|partition| check(partition.error_code))
     }
