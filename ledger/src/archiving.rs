@@ -35,12 +35,15 @@ pub fn mark(global: &GlobalLedger, ledger: LedgerId, org: &OrgId) -> Mark {
     Mark { height: end.height, tree_size: end.tree_size, next_offset: end.next_offset, time_ms, deleted_before }
 }
 
-/// The first of the partners' batches within these offsets that an organisation has not signed for. Of files, these are the manifests
-/// of those that it has not checked. Also returns the offset at which to continue.
+/// The first of the partners' batches within these offsets that an organisation had not signed for at a mark. Of files, these are the
+/// manifests of those that it had not checked. Also returns the offset at which to continue.
+///
+/// A signature after the mark does not count. The archive would read it in its next round, when the batch may be gone.
 pub fn unsigned(
     global: &GlobalLedger,
     (ledger, org): (LedgerId, &OrgId),
     offsets: Range<Offset>,
+    mark: Mark,
 ) -> Result<(Vec<Due>, Offset), StoreError> {
     let mut step = Step { global, ledger, org, due: BTreeMap::new(), bytes: 0, read: 0 };
     let mut walk = global.walk(ledger, offsets.start);
@@ -58,7 +61,8 @@ pub fn unsigned(
             Some(_) if batch.send.is_manifest() => Level::Checked,
             Some(_) => continue,
         };
-        if batch.sender != *org && walk.covered(&batch, level, org, 1)?.is_empty() {
+        if batch.sender != *org && walk.covered(&batch, level, org, 1)?.iter().all(|it| it.leaf_index >= mark.tree_size)
+        {
             step.add(batch, Cause::Stored);
         }
     }
@@ -387,5 +391,27 @@ impl Step<'_> {
             Due { batch, cause }
         });
         due.cause = due.cause.max(cause);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::receipt::fixture::{ORDERS_0, anchored, four, org, story};
+    use waybill_storage::archive::Archive;
+
+    #[test]
+    fn a_batch_that_is_signed_for_after_the_mark_counts_as_unsigned() {
+        let (system, orders) = story(&four());
+        let global = anchored(Archive::temporary(), &[&system, &orders]);
+        let globex = org("globex");
+        let lists_first_batch = |tree_size| {
+            let mark = Mark { tree_size, ..mark(&global, ORDERS_0, &globex) };
+            let (due, _) = unsigned(&global, (ORDERS_0, &globex), 0..mark.next_offset, mark).unwrap();
+            due.iter().any(|due| due.batch.base_offset == 0)
+        };
+        let signed = global.stated(ORDERS_0, Level::Received, &globex, 0).unwrap().expect("globex has signed");
+        assert!(lists_first_batch(signed.leaf_index));
+        assert!(!lists_first_batch(signed.leaf_index + 1));
     }
 }

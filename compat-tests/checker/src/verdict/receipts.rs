@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::answers::{Audit, Event, Row, Story};
 use super::{Node, Verdict, is_shared};
 use crate::finding::{Finding, Kind};
-use crate::history::Log;
+use crate::history::{Erasure, Log};
 
 /// Where a receipt is exported to, in the directory of commands.
 const EXPORTED: &str = "verdict.receipt";
@@ -54,7 +54,7 @@ impl Verdict<'_> {
     }
 
     /// Each reader has signed for the records in the form in which a receipt shows them. After compaction or the
-    /// erasure of a neighbour, that is the rewritten batch. A former reader cannot get that, and so cannot sign for it.
+    /// erasure of a neighbour, that is the rewritten batch, for which a reader signs only if it has compared it with its copy.
     fn check_signed_content(&mut self, node: Node, log: &Log) -> Result<Option<Finding>, Finding> {
         let read = self.read.get(&(log.topic.name, log.owner)).into_iter().flatten();
         let is_value = |number: usize| log.writes.get(number).is_some_and(|write| !write.is_tombstone);
@@ -64,13 +64,21 @@ impl Verdict<'_> {
             return Ok(None);
         }
         let stories = self.export(node, log, "--with-content")?;
+        // A restore can cost the copy or the signature, and an erasure takes the copy of a reader that has no access.
+        let after_restore =
+            Vec::from_iter(log.readers.iter().filter(|it| self.was_restored(it) || self.was_restored(log.owner)));
+        let has_erasure = |story: &Story| {
+            let mut erased = log.acknowledged().filter(|it| log.writes[it.number].erasure != Erasure::None);
+            erased.any(|record| stories.iter().any(|other| other.batch() == story.batch() && other.covers(record)))
+        };
         let is_proved = |record| {
             let Some(story) = stories.iter().find(|story| story.covers(record)) else { return false };
             let Some(content) = &story.content else { return false };
             let form = if content.rewritten { "rewritten" } else { "sent" };
             let has_signed = |reader: &&str| {
                 let signs = |event: &Event| event.organisation == *reader && event.details["signed_for"] == form;
-                story.events.iter().any(signs)
+                let may_lack_copy = || after_restore.contains(&reader) || log.has_revocations() && has_erasure(story);
+                story.events.iter().any(signs) || content.rewritten && may_lack_copy()
             };
             content.records.iter().any(|shown| shown.offset == record.offset) && log.readers.iter().all(has_signed)
         };

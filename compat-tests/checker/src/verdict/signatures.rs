@@ -110,7 +110,9 @@ impl Verdict<'_> {
                 records.retain(|it| audited.contains(it) || !(log.is_deleted || log.may_expire(it.number)));
             }
         }
-        if !records.is_empty() && self.has_lost_receipts(log, reader)? {
+        // Backups leave out the ledgers of deleted topics.
+        let is_forgotten = log.is_deleted && self.was_restored(log.owner) && self.was_restored(reader);
+        if !records.is_empty() && (is_forgotten || self.has_lost_receipts(log, reader)?) {
             records.clear();
         }
         Ok(records)
@@ -118,8 +120,24 @@ impl Verdict<'_> {
 
     /// Whether a topic's ledgers take no more receipts, and a reader has said that it still owed some.
     fn has_lost_receipts(&mut self, log: &Log, reader: &str) -> Result<bool, Finding> {
+        if !log.is_deleted {
+            return Ok(false);
+        }
         let alerts = self.alerts(self.setup.first_node_of(reader))?;
-        Ok(log.is_deleted && alerts.iter().any(|alert| alert.kind == RECEIPT_LOST && alert.is_about(log)))
+        // A restore forgets the alerts since its backup, and the lost node's log still has them.
+        let words = [format!("kind=\"{RECEIPT_LOST}\""), format!("{}\"", log.topic.name)];
+        let is_logged = self.was_restored(reader)
+            && self.network.logs().iter().any(|(node, text)| {
+                *node == self.setup.first_node_of(reader).name
+                    && text.lines().any(|line| words.iter().all(|word| line.contains(word)))
+            });
+        Ok(is_logged || alerts.iter().any(|alert| alert.kind == RECEIPT_LOST && alert.is_about(log)))
+    }
+
+    /// Whether an organisation's only node has lost its disk, or was reset.
+    pub(super) fn was_restored(&self, organisation: &str) -> bool {
+        let has_lost_disk = |lapse: &Lapse| lapse.organisation == organisation && lapse.cause == Cause::LostDisk;
+        self.setup.nodes_of(organisation).len() == 1 && self.network.history().lapses.iter().any(has_lost_disk)
     }
 
     /// What the receipts in an organisation's archive prove of a topic. Each of them must verify.

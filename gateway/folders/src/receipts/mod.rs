@@ -297,7 +297,7 @@ impl Session<'_> {
         let before = self.passed.get(&ledger).copied().or(reported).unwrap_or_default();
         let mut offsets = unsigned::offsets(archive, ledger, before, mark);
         while !offsets.is_empty() {
-            let due = unsigned::take(archive, ledger, &mut offsets, self.waited(ledger)).await?;
+            let due = unsigned::take(archive, ledger, &mut offsets, mark, self.waited(ledger)).await?;
             self.write(topic, ledger, due, kept_from, &mut cursor).await?;
         }
         match cursor.is_waiting() {

@@ -26,18 +26,19 @@ pub(super) fn offsets(archive: &Archive, ledger: LedgerId, before: Mark, now: Ma
     if could_read { end_of(before)..end_of(now) } else { 0..0 }
 }
 
-/// Takes the first offsets out of a range, and returns those of their batches that are stored and unsigned. `waited` is how long the
-/// ledger has been unable to go on.
+/// Takes the first offsets out of a range, and returns those of their batches that are stored, and were unsigned at the mark. `waited` is
+/// how long the ledger has been unable to go on.
 pub(super) async fn take(
     archive: &Archive,
     ledger: LedgerId,
     offsets: &mut Range<Offset>,
+    mark: Mark,
     waited: Duration,
 ) -> Result<Vec<Due>, Setback> {
     let ledgers = &archive.broker.ledgers;
     let global = ledgers.consensus.global().clone();
     let (org, searched) = (ledgers.org.clone(), offsets.clone());
-    let found = blocking(move || archiving::unsigned(&global, (ledger, &org), searched)).await;
+    let found = blocking(move || archiving::unsigned(&global, (ledger, &org), searched, mark)).await;
     let (unsigned, next) = found.map_err(Setback::unavailable)?;
     let firsts = Vec::from_iter(unsigned.iter().map(|due| due.batch.base_offset));
     let mut stored = Vec::new();

@@ -143,12 +143,17 @@ impl Report {
 fn join(mut served: Vec<Retrieve>, may_span: impl Fn(Offset, Offset) -> bool) -> Vec<Retrieve> {
     served.sort_by(|left, right| (&left.receiver, left.first).cmp(&(&right.receiver, right.first)));
     served.dedup_by(|next, joined| {
-        let last = joined.last.max(next.last);
-        let joins = next.receiver == joined.receiver
-            && matches!(&next.request, Request::Signed(asked) if asked.first <= joined.first && last <= asked.last)
+        if next.receiver != joined.receiver {
+            return false;
+        }
+        // An open request expires, so it must not stand for a later batch than those that were served on it.
+        if next.last <= joined.last {
+            return true;
+        }
+        let joins = matches!(&next.request, Request::Signed(asked) if asked.first <= joined.first && next.last <= asked.last)
             && (next.first <= joined.last + 1 || may_span(joined.last, next.first));
         if joins {
-            (joined.last, joined.request) = (last, next.request.clone());
+            (joined.last, joined.request) = (next.last, next.request.clone());
         }
         joins
     });
@@ -192,6 +197,14 @@ mod tests {
     fn a_run_of_pulls_costs_one_signature_per_receiver() {
         let pulls = (0..100).flat_map(|offset| ["b", "a"].map(|receiver| served(receiver, 0, offset, offset)));
         assert_eq!(join(pulls.collect(), |_, _| false), [served("a", 0, 0, 99), served("b", 0, 0, 99)]);
+    }
+
+    #[test]
+    fn an_open_request_does_not_stand_for_the_later_batches_of_another_pull() {
+        let mut pushed = served("a", 0, 1, 2);
+        let Request::Signed(open) = &mut pushed.request else { panic!("the request is signed") };
+        open.last = Offset::MAX;
+        assert_eq!(join(vec![pushed, served("a", 0, 0, 9)], |_, _| false), [served("a", 0, 0, 9)]);
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //!    and a partner's group after a small `--gap`. So groups begin at the earliest offset, and the gap is the default one.
 //!    A restored share group may also deliver again what it had accepted.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Plan, wait_until_all_are_ready};
@@ -63,11 +64,28 @@ impl Plan {
             let _own_acts = sim.pause(Activity::Operating, &own_unless_frozen);
             sim.sleep(TOLD_WITHIN);
             if !loses_system_changes || keys_published(sim) == published {
-                sim.while_restoring(name, lose_node);
+                sim.while_restoring(name, |sim| {
+                    lose_node(sim);
+                    take_over_the_rest(sim, name);
+                });
                 return sim.set_backed_up(None);
             }
         }
     }
+}
+
+/// Gives up the blocks that only the lost node had and a partner has countersigned, as the restore's report advises. A topic has
+/// such blocks if its last reader was revoked after the backup.
+fn take_over_the_rest(sim: &mut Sim, name: &'static str) {
+    let mut without = BTreeSet::new();
+    sim.eventually("every partition is taken over", |sim| {
+        let options = String::from_iter(without.iter().map(|partner| format!(" --without {partner}")));
+        let said = sim.try_waybill(name, &format!("network take-over --root {name}.root{options}")).result();
+        let advice =
+            said.as_ref().err().into_iter().flat_map(|said| said.split("try again, or use --without ").skip(1));
+        without.extend(advice.filter_map(|rest| rest.split(' ').next()).map(String::from));
+        said
+    });
 }
 
 /// How often nodes have submitted their keys for sealed topics, which each does when it first needs one.

@@ -1,4 +1,4 @@
-//! The fixed seeds. Only seed 0 runs by default. `.ci/full` runs the others, and adds those with the largest networks.
+//! The fixed seeds. Only seed 12, which is a cheap one, runs by default. `.ci/full` runs the others, and adds those with the largest networks.
 
 use std::process::Command;
 
@@ -24,9 +24,9 @@ seeds! {
 fn two_companies_keep_the_promises_and_replay_with_more_lines() {
     let [plain, detailed] = ["", "waybill=debug"].map(|levels| {
         let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
-        let output = sim.arg("0").env("RUST_LOG", levels).output().expect("the simulator starts");
+        let output = sim.arg("12").env("RUST_LOG", levels).output().expect("the simulator starts");
         let trace = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success(), "{}", waybill_sim::keep_trace("seed-0", &trace));
+        assert!(output.status.success(), "{}", waybill_sim::keep_trace("seed-12", &trace));
         trace
     });
     assert!(plain.contains("FAULT Restore") && detailed.contains(" DEBUG "));
