@@ -35,7 +35,8 @@ pub struct Group {
     pub partition_count: i32,
 }
 
-/// A member with a share session at one gateway. After an error the session is unusable, and the member must join again.
+/// A member with a share session at one gateway. After an error the session is unusable, and the member must join
+/// again.
 #[derive(Debug)]
 pub struct Member {
     group: GroupId,

@@ -459,14 +459,14 @@ impl Connector {
 
 /// Receipts.
 impl Connector {
-    /// Signs for those of these partners' batches that the inbox has. Pulls none, and so needs no grant. They must fit into memory
-    /// together.
+    /// Signs for those of these partners' batches that the inbox has. Pulls none, and so needs no grant. They must fit
+    /// into memory together.
     pub fn sign_for_stored<'a>(&'a self, batches: &'a [Arc<BatchEntry>]) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(self.delivery.sign_for_stored(batches))
     }
 
-    /// Signs again for those of these rewritten batches that the inbox has. The caller has checked each, and gives its new salt.
-    /// Resolves when the signatures would survive a crash, and does not wait for their ledger.
+    /// Signs again for those of these rewritten batches that the inbox has. The caller has checked each, and gives its
+    /// new salt. Resolves when the signatures would survive a crash, and does not wait for their ledger.
     pub fn sign_for_rewrites(&self, checked: Vec<(Arc<BatchEntry>, Salt)>) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.delivery.sign_for_rewrites(checked))
     }

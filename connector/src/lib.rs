@@ -5,8 +5,8 @@
 //! - **Durable first.** Only [`Connector::keep`] creates a [`Stored`], and it resolves once the batch is synced on enough nodes. So
 //!   there is no metadata without a payload.
 //! - **Nothing comes back.** After [`Connector::settle`], no write can add what the ledgers had deleted or erased by then.
-//! - **Signed means stored.** Nothing is signed for a payload before it is durable here. From then on the signature is owed, and is
-//!   submitted until the ledger has it or never can.
+//! - **Signed means stored.** Nothing is signed for a payload before it is durable here. From then on the signature is
+//!   owed, and is submitted until the ledger has it or never can.
 //! - **Nothing unverified.** Only what has matched its commitment goes into a store or a backup. Bytes that are read back are verified again: by their
 //!   commitment, or on our own disk by a checksum. A damaged payload causes an error, a log line and a metric, is never
 //!   served, and does not affect its neighbours.

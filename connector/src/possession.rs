@@ -1,8 +1,8 @@
 //! The one gate for signatures that claim possession.
 //!
-//! A [`Possession`] shows that a partner's payload has been durable in the inbox. Only this module can make one, and neither a `Receive`
-//! nor a `ReceiveAgain` can be made without. A gateway signs that it has checked a file only once the `Receive` of each piece is on the
-//! ledger, so that rests on this gate too.
+//! A [`Possession`] shows that a partner's payload has been durable in the inbox. Only this module can make one, and
+//! neither a `Receive` nor a `ReceiveAgain` can be made without. A gateway signs that it has checked a file only once
+//! the `Receive` of each piece is on the ledger, so that rests on this gate too.
 
 use crate::inbox::Lookup;
 use crate::model::{BatchRef, StoreError, Verified, Write};
@@ -18,7 +18,8 @@ pub(crate) struct Possession {
 }
 
 impl Possession {
-    /// The one exception, for a payload that finds no room: with `key-on-receipt`, a consumer gets no key without a signature.
+    /// The one exception, for a payload that finds no room: with `key-on-receipt`, a consumer gets no key without a
+    /// signature.
     pub fn waived(batch: &BatchRef, payload: &Verified) -> Option<Self> {
         (batch.sealing == Some(Sealing::KeyOnReceipt)).then(|| Self::of(payload))
     }
@@ -28,7 +29,8 @@ impl Possession {
         self.commitment
     }
 
-    /// The salt of its commitment. It must never be stored apart from the payload: with it, erased content could be guessed.
+    /// The salt of its commitment. It must never be stored apart from the payload: with it, erased content could be
+    /// guessed.
     pub fn salt(&self) -> &Salt {
         &self.salt
     }

@@ -221,12 +221,14 @@ impl Node {
         self.0.replicas.get(ledger)
     }
 
-    /// Has a replica started for a ledger of which we have batches, even if we are no party to its topic any more.
+    /// Makes sure that a replica is started for a ledger of which we have batches, even if we are no party to its topic
+    /// any more.
     pub fn keep_replica(&self, ledger: LedgerId) {
         self.0.placer.keep(ledger);
     }
 
-    /// Resolves when the blocks that our replicas have executed so far would survive a power cut, or the journal has closed.
+    /// Resolves when the blocks that our replicas have executed so far would survive a power cut, or the journal has
+    /// closed.
     pub async fn sync_journal(&self) {
         let (synced, is_synced) = tokio::sync::oneshot::channel();
         if self.0.storage.journal.sync(move || _ = synced.send(())).is_ok() {

@@ -4,8 +4,8 @@
 //! later, so the blocks are read too, and a batch is written again when one of them adds to its evidence. The index keeps only
 //! the first report of each level, which bounds how often a partner can cause that.
 //!
-//! A batch can be stored here without our signature on the ledger, which may come late or never. Before such batches go out of
-//! reach, the archive looks for them among the [`unsigned`] ones.
+//! A batch can be stored here without our signature on the ledger, which may come late or never. Before such batches go
+//! out of reach, the archive looks for them among the [`unsigned`] ones.
 
 use crate::evidence::{LedgerSource, Level, SourceError};
 use crate::global::{GlobalLedger, News, SentBatch, StoreError, Walk};
@@ -35,13 +35,14 @@ pub fn mark(global: &GlobalLedger, ledger: LedgerId, org: &OrgId) -> Mark {
     Mark { height: end.height, tree_size: end.tree_size, next_offset: end.next_offset, time_ms, deleted_before }
 }
 
-/// The first of the partners' batches within these offsets that an organisation had not signed for at a mark. Of files, these are the
-/// manifests of those that it had not checked. Also returns the offset at which to continue.
+/// The first of the partners' batches within these offsets that an organisation had not signed for at a mark. Of files,
+/// these are the manifests of those that it had not checked. Also returns the offset at which to continue.
 ///
 /// A signature after the mark does not count. The archive would read it in its next round, when the batch may be gone.
 pub fn unsigned(
     global: &GlobalLedger,
-    (ledger, org): (LedgerId, &OrgId),
+    ledger: LedgerId,
+    org: &OrgId,
     offsets: Range<Offset>,
     mark: Mark,
 ) -> Result<(Vec<Due>, Offset), StoreError> {
@@ -407,7 +408,7 @@ mod tests {
         let globex = org("globex");
         let lists_first_batch = |tree_size| {
             let mark = Mark { tree_size, ..mark(&global, ORDERS_0, &globex) };
-            let (due, _) = unsigned(&global, (ORDERS_0, &globex), 0..mark.next_offset, mark).unwrap();
+            let (due, _) = unsigned(&global, ORDERS_0, &globex, 0..mark.next_offset, mark).unwrap();
             due.iter().any(|due| due.batch.base_offset == 0)
         };
         let signed = global.stated(ORDERS_0, Level::Received, &globex, 0).unwrap().expect("globex has signed");

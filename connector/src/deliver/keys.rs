@@ -111,7 +111,8 @@ impl Fetching {
 }
 
 impl Delivery {
-    /// Starts to fetch a key, unless that is under way. With `key-on-pull`, the batch is signed for once both are durable.
+    /// Starts to fetch a key, unless that is under way. With `key-on-pull`, the batch is signed for once both are
+    /// durable.
     pub(crate) fn fetch_key(self: &Arc<Self>, seal: Seal, possession: Option<Possession>) -> Fetching {
         let (node, ledger) = (seal.batch.connector, seal.batch.ledger);
         let mut queues = self.key_queues.queues.lock();
@@ -245,7 +246,8 @@ impl Fetcher {
         ledgers.report(join(org, &overdue, &**ledgers).into_iter().map(|entry| (self.ledger, entry)).collect()).await;
     }
 
-    /// A store that fails now delays the receipt: the batch is looked at again when it is next pulled ahead or asked for.
+    /// A store that fails now delays the receipt: the batch is looked at again when it is next pulled ahead or asked
+    /// for.
     async fn find_stored(&self, job: &Job) -> Option<Possession> {
         let Seal { batch, commitment, salt, .. } = &job.seal;
         self.delivery.storage.find_stored(&batch.sender, *commitment, *salt).await.unwrap_or_else(|error| {

@@ -1,7 +1,8 @@
 //! Hands a pulled payload to its waiters, stores it, and signs for it, in that order.
 //!
-//! Consumers do not wait for the disk. So whether the ledger still wants the payload is decided before they get it, and an erasure
-//! or a deletion that comes later waits until it is stored. Otherwise they could get a record that is never signed for.
+//! Consumers do not wait for the disk. So whether the ledger still wants the payload is decided before they get it, and
+//! an erasure or a deletion that comes later waits until it is stored. Otherwise they could get a record that is never
+//! signed for.
 
 use super::flights::FlightGuard;
 use super::{Cause, Delivery, Seal};
@@ -54,7 +55,8 @@ impl Delivery {
     /// not pulled twice. The hold is released last, so that a backlog of receipts stops further pulls.
     async fn keep(self: Arc<Self>, write: Write, batch: BatchRef, pulled: Pulled, flight: FlightGuard, cause: Cause) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
-        // A payload that comes after a pause would hardly find another to share a sync with, and a crash would lose it meanwhile.
+        // A payload that comes after a pause would hardly find another to share a sync with, and a crash would lose it
+        // meanwhile.
         let follows_another =
             self.landed_at.lock().replace(Instant::now()).is_some_and(|at| at.elapsed() < STORE_EVERY);
         let may_wait = cause == Cause::Asked && batch.size_bytes <= SMALL_BATCH_BYTES && follows_another;
@@ -99,7 +101,8 @@ impl Delivery {
         self.storage.store_pulled(write, batch, payload).await.map(Some)
     }
 
-    /// The batch is pulled again later, unless its topic is lazy. Repeated alerts are merged, and the log would be flooded.
+    /// The batch is pulled again later, unless its topic is lazy. Repeated alerts are merged, and the log would be
+    /// flooded.
     pub(super) fn report_unstored(&self, batch: &BatchRef, reason: impl Display) {
         tracing::debug!(%reason, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
         let finding = Finding::failed(Check::NotStored, Subject::Node(self.node)).on(batch.ledger);

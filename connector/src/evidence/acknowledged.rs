@@ -1,8 +1,8 @@
 //! Offsets acknowledged since this process started, so that a batch that is both prefetched and requested is
 //! acknowledged only once.
 //!
-//! This is forgotten when the ledger's configuration changes, so a receipt that was given up while we had no access is made again once
-//! the access is back.
+//! This is forgotten when the ledger's configuration changes, so a receipt that was given up while we had no access is
+//! made again once the access is back.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;

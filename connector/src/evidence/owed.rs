@@ -1,7 +1,8 @@
 //! The signatures that we owe: ledger entries for batches that are stored here, until their ledgers have them.
 //!
-//! They are noted on disk, because the batch may be erased or deleted and the grant revoked before a node is back from a crash. A note
-//! has finished entries, and so only offsets and hashes: neither content nor salts, which must go with an erased payload.
+//! They are noted on disk, because the batch may be erased or deleted and the grant revoked before a node is back from
+//! a crash. A note has finished entries, and so only offsets and hashes: neither content nor salts, which must go with
+//! an erased payload.
 
 use crate::store::{Notes, StoreError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +32,8 @@ impl Owed {
         Ok(owed)
     }
 
-    /// For notes that cannot be read. Its numbers are far from those of any earlier run, whose rows so stay for the next start.
+    /// For notes that cannot be read. Its numbers are far from those of any earlier run, whose rows so stay for the
+    /// next start.
     pub fn beside_unreadable(notes: Notes, now_ms: u64) -> Self {
         Owed { next_number: now_ms << 20, ..Owed::empty(notes) }
     }

@@ -47,7 +47,8 @@ pub(crate) fn join(receiver: &OrgId, receipts: &[Receipt], ledgers: &dyn NodeLed
     let runs = receipts.chunk_by(Receipt::is_followed_by).flat_map(|run| run.chunks(BatchesRoot::COUNT_MAX));
     let entry = |run: &[Receipt]| {
         let oldest = &run[0];
-        let (first, last) = (oldest.batch.first, run[run.len() - 1].batch.last);
+        let first = oldest.batch.first;
+        let last = run[run.len() - 1].batch.last;
         let salts = receive_digest(receiver, run.iter().map(|receipt| receipt.possession.salt()));
         let root = || BatchesRoot::new(oldest.revision, run.iter().map(|receipt| &receipt.batch));
         if oldest.is_recheck {

@@ -7,7 +7,8 @@
 //!            noted on disk               pause
 //! ```
 //!
-//! A ledger has one attempt at a time, so one that is stuck holds up no other. Nothing here holds up a pull or an erasure.
+//! A ledger has one attempt at a time, so one that is stuck holds up no other. Nothing here holds up a pull or an
+//! erasure.
 
 use super::acknowledged::Acknowledged;
 use super::owed::{Owed, RowId};
@@ -26,11 +27,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_tasks::{Backoff, contain};
+use waybill_types::receive::ReceivedBatch;
 use waybill_types::{LedgerEntry, LedgerId, OrgId};
 
 /// An attempt takes whole rows until it has this many entries, which fill one envelope.
 const ENTRIES_PER_ATTEMPT: usize = 1024;
-/// The most entries that one ledger is owed, about 10 MB. An owner could otherwise fill our memory, by sequencing batches and no receipts.
+/// The most entries that one ledger is owed, about 10 MB. An owner could otherwise fill our memory, by sequencing
+/// batches and no receipts.
 const ENTRIES_PER_LEDGER_MAX: usize = 65_536;
 /// The least time between two notes, each of which costs syncs.
 const NOTE_EVERY: Duration = Duration::from_millis(25);
@@ -60,7 +63,7 @@ pub(crate) struct Signer {
     pub notes: Notes,
     /// How long receipts collect that are not deferred.
     pub linger: Duration,
-    /// So many are submitted without lingering any longer.
+    /// This many receipts are submitted without lingering any longer.
     pub batch_limit: usize,
 }
 
@@ -190,7 +193,8 @@ impl<'a> Signing<'a> {
     }
 
     fn add(&mut self, receipt: Receipt) {
-        let (ledger, first, last) = (receipt.ledger, receipt.batch.first, receipt.batch.last);
+        let ledger = receipt.ledger;
+        let ReceivedBatch { first, last, .. } = receipt.batch;
         let ledgers = &self.signer.ledgers;
         if !receipt.is_recheck && !self.acknowledged.insert(ledger, ledgers.config_version(ledger), first, last) {
             return;
@@ -204,7 +208,7 @@ impl<'a> Signing<'a> {
         group.receipts.push(receipt);
         group.has_grown = true;
         if due == Due::Deferred {
-            // Its payload has already waited for others with which to share a sync.
+            // The receipt's payload has already waited for others with which to share a sync.
             self.is_note_due = true;
             return;
         }

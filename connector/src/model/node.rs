@@ -62,8 +62,8 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
     fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> BoxFuture<'_, ()>;
 
-    /// Submits our signatures for batches of one ledger. Resolves to true when each is on the ledger, or never can be and has raised
-    /// an alert. After false, the same entries are submitted again. Calls for one ledger do not overlap.
+    /// Submits our signatures for batches of one ledger. Resolves to true when each is on the ledger, or never can be
+    /// and has raised an alert. After false, the same entries are submitted again. Calls for one ledger do not overlap.
     fn submit_receipts(&self, ledger: LedgerId, entries: Vec<LedgerEntry>) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             self.report(entries.into_iter().map(|entry| (ledger, entry)).collect()).await;

@@ -111,8 +111,8 @@ impl Answers {
 }
 
 impl Node {
-    /// Has the deferred evidence of these ledgers submitted, and waits until our copy of the global ledger has it, but
-    /// not beyond the deadline. A ledger without a recent batch costs no call and no wait.
+    /// Asks for the deferred evidence of these ledgers to be submitted, and waits until our copy of the global ledger
+    /// has it, but not beyond the deadline. A ledger without a recent batch costs no call and no wait.
     pub fn await_evidence(
         &self,
         mut ledgers: Vec<LedgerId>,
@@ -192,7 +192,8 @@ impl Node {
         awaited: Awaited,
         deadline: Instant,
     ) -> Result<Option<Lack>, StoreError> {
-        let (global, ledger) = (self.global(), replica.ledger);
+        let global = self.global();
+        let ledger = replica.ledger;
         let mut progress = replica.progress();
         let mut is_behind = progress.borrow().behind && self.follows(replica);
         if is_behind {

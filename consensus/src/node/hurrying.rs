@@ -1,4 +1,4 @@
-//! Has [deferred](crate::replica::Upkeep) upkeep done at once, here and at other nodes, for the
+//! Asks for [deferred](crate::replica::Upkeep) upkeep to be done at once, here and at other nodes, for the
 //! [barrier](super::barrier).
 //!
 //! A call lists ledgers. The answer has for each the height that includes the called node's evidence, if it had any
@@ -53,7 +53,7 @@ pub(super) async fn flush(replica: &ReplicaHandle, deadline: Instant) -> Flushed
 }
 
 impl Node {
-    /// Has the other nodes that keep these ledgers, and that respond, [`flush`] their evidence.
+    /// Asks the other nodes that keep these ledgers, and that respond, to [`flush`] their evidence.
     pub(super) async fn flush_others(
         &self,
         replicas: &[&ReplicaHandle],

@@ -1,7 +1,8 @@
 //! Puts a former reader's signatures on a ledger that it no longer follows.
 //!
-//! The ledger takes them for the offsets that the reader could read. But replicas accept envelopes only from their learners, and only
-//! blocks tell a learner of the outcome. So a former reader makes a call for each entry, and the answer says whether it is recorded.
+//! The ledger takes them for the offsets that the reader could read. But replicas accept envelopes only from their
+//! learners, and only blocks tell a learner of the outcome. So a former reader makes a call for each entry, and the
+//! answer says whether it is recorded.
 //!
 //! ```text
 //! former reader -> a replica                  the replica orders the envelope, and answers once it is certified
@@ -74,7 +75,8 @@ impl Sender {
 }
 
 impl Node {
-    /// Submits a `Receive` or a `ReceiveAgain` to a ledger that this node no longer follows. Calls for one ledger must not overlap.
+    /// Submits a `Receive` or a `ReceiveAgain` to a ledger that this node no longer follows. Calls for one ledger must
+    /// not overlap.
     pub fn submit_late_receipt(&self, ledger: LedgerId, entry: LedgerEntry) -> BoxFuture<'_, LateReceipt> {
         Box::pin(async move {
             let Some(members) = self.global().membership_of(ledger) else { return LateReceipt::Pending };
@@ -117,7 +119,8 @@ impl Node {
         }
     }
 
-    /// An envelope of a new incarnation, which needs no number from the ledger. `None` if the topic or this node is gone.
+    /// An envelope of a new incarnation, which needs no number from the ledger. `None` if the topic or this node is
+    /// gone.
     fn late_envelope(&self, ledger: LedgerId, entry: LedgerEntry) -> Option<Envelope> {
         let Sender { identity, used } = &self.0.late_receipts;
         let system = self.global().system();
@@ -165,8 +168,8 @@ pub fn has_receipt(
     }
 }
 
-/// The height up to which a former reader may have a ledger's blocks, so that its own receipts show its last signature. `None` if it
-/// may have none, as on a topic whose blocks are only for its parties.
+/// The height up to which a former reader may have a ledger's blocks, so that its own receipts show its last signature.
+/// `None` if it may have none, as on a topic whose blocks are only for its parties.
 pub(super) fn shown_through(global: &GlobalLedger, reader: &Reader, org: &OrgId) -> Option<Height> {
     let ledger = reader.ledger();
     global.system().topic(ledger.topic).filter(|topic| topic.is_open_to(org) && !topic.is_at_home())?;
@@ -216,14 +219,16 @@ impl Taker {
         self.peers.call(replica.node, Service::LateReceipt, request, CERTIFIED_WITHIN + HOP_TIMEOUT).await.ok()
     }
 
-    /// Orders only what the ledger accepts and does not have yet, so that a revocation still limits what a former reader can add.
+    /// Orders only what the ledger accepts and does not have yet, so that a revocation still limits what a former
+    /// reader can add.
     async fn order(
         &self,
         replica: &ReplicaHandle,
         org: &OrgId,
         envelope: Envelope,
     ) -> Result<Option<Answer>, Box<dyn Error + Send + Sync>> {
-        let (global, reader) = (self.network.global(), &replica.reader);
+        let global = self.network.global();
+        let reader = &replica.reader;
         let Some(end) = readable_end(reader, org) else { return Ok(None) };
         let [entry] = &envelope.entries[..] else { return Ok(None) };
         let Some((first, last)) = received_offsets(entry) else { return Ok(None) };

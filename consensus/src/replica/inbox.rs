@@ -150,7 +150,8 @@ impl Inbox {
         self.change(|queues| queues.reclaimed = Some(Arrived::Reclaimed(from, epoch, view)));
     }
 
-    /// Has the replica order a former reader's envelope. It replaces one that still waits here, whose sender then repeats it.
+    /// Asks the replica to order a former reader's envelope. It replaces one that still waits here, whose sender then
+    /// repeats it.
     pub(crate) fn late_receipt(&self, envelope: Envelope) {
         self.change(|queues| queues.late_receipt = Some(envelope));
     }

@@ -1,7 +1,8 @@
-//! Keeps a receipt archive from writing records that were erased while its node was away. No file there is ever removed, so that would last.
+//! Keeps a receipt archive from writing records that were erased while its node was away. No file there is ever
+//! removed, so that would last.
 //!
-//! After a start, or after the process has hung, a ledger's content waits until the node knows of its erasures. It does if it has a
-//! block that was sequenced since. Otherwise it asks.
+//! After a start, or after the process has hung, a ledger's content waits until the node knows of its erasures. It does
+//! if it has a block that was sequenced since. Otherwise it asks.
 
 use crate::erasure_news;
 use parking_lot::Mutex;

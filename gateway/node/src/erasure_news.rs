@@ -31,8 +31,8 @@ pub(crate) fn answer_others(node: &Node) {
     });
 }
 
-/// The offset before which an organisation may hear of erasures. Of a parties-only topic, a former party hears only of batches that it
-/// has sent or got. `None` if it may hear nothing.
+/// The offset before which an organisation may hear of erasures. Of a parties-only topic, a former party hears only of
+/// batches that it has sent or got. `None` if it may hear nothing.
 fn known_to(node: &Node, ledger: LedgerId, org: &OrgId) -> Result<Option<Offset>, StoreError> {
     let global = node.global();
     let system = global.system();
@@ -78,8 +78,8 @@ pub(crate) async fn ask(node: &Node, other: NodeId, wanted: &DeletionsWanted, be
     spawn_blocking("former-ledgers", hear).await.ok()?
 }
 
-/// Learns of the erasures that our copy of a ledger lacks, so that [`Erased`](crate::own_batches::Erased) has them. False if nobody who
-/// could know of some has answered.
+/// Learns of the erasures that our copy of a ledger lacks, so that [`Erased`](crate::own_batches::Erased) has them.
+/// False if nobody who could know of some has answered.
 pub(crate) async fn catch_up(node: &Node, ledger: LedgerId) -> bool {
     let global = node.global();
     let Some(tip) = global.head(ledger) else { return true };

@@ -22,9 +22,9 @@ const CHANGE_WAITS: Duration = Duration::from_secs(1);
 /// Which evidence somebody is about to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// That of all ledgers that this node keeps.
+    /// The evidence of all ledgers that this node keeps.
     All,
-    /// That of one topic.
+    /// The evidence of one topic.
     Topic(TopicId),
     /// What we and this partner have signed on the ledgers that concern it.
     Partner(OrgId),

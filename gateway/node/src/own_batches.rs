@@ -1,5 +1,6 @@
 //! The batches that our organisation has sent or signed for. Its own copies of them need no grant, no partner and no replica, and only
-//! an erasure takes them away. The same holds for a batch that it has stored and can no longer pull, whose signature may be missing.
+//! an erasure takes them away. The same holds for a batch that it has stored and can no longer pull, whose signature
+//! may be missing.
 
 use crate::participation;
 use std::ops::RangeInclusive;

@@ -28,10 +28,10 @@ pub enum Whereabouts {
 /// Why this node cannot say what it has.
 #[derive(Debug, thiserror::Error)]
 pub enum LookupError {
-    /// Its ledger cannot be read.
+    /// This node's copy of the ledger cannot be read.
     #[error(transparent)]
     Ledger(#[from] SourceError),
-    /// Its store cannot be read.
+    /// This node's store cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -76,7 +76,8 @@ async fn ask(node: &Node, sibling: NodeId, ledger: LedgerId, offsets: Vec<Offset
     Vec::from_bytes(&answer.ok()?).ok()
 }
 
-/// Whether each of the batches that begin at these offsets can be read at this node. What a consumer has just got counts too.
+/// Whether each of the batches that begin at these offsets can be read at this node. What a consumer has just got
+/// counts too.
 pub(crate) async fn stored_here(
     node: &Node,
     connector: &Connector,

@@ -33,7 +33,8 @@ pub struct Plan {
     has_three_nodes: [bool; 2],
     /// Whether the traders have receipt archives.
     has_archives: bool,
-    /// Whether they also have `evidence.retention`, after which only their archives have the receipts of deleted batches.
+    /// Whether they also have `evidence.retention`, after which only their archives have the receipts of deleted
+    /// batches.
     forgets_evidence: bool,
     topics: Vec<Topic>,
     /// One poll of a task in so many may be paused.

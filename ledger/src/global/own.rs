@@ -116,16 +116,17 @@ impl GlobalLedger {
         Ok((is_own && !entry.is_marker()).then(|| ReadPermit::for_own_copy(org.clone(), entry.clone())))
     }
 
-    /// Lets an organisation read its own copy of a batch that it can no longer pull, although its signature is not in our copy of the
-    /// ledger. That may have come too late for the ledger, or in a block that a former reader does not get. The caller must rule out an
-    /// erasure.
+    /// Lets an organisation read its own copy of a batch that it can no longer pull, although its signature is not in
+    /// our copy of the ledger. That may have come too late for the ledger, or in a block that a former reader does not
+    /// get. The caller must rule out an erasure.
     pub fn authorise_unsigned_copy(&self, org: &OrgId, entry: &Arc<BatchEntry>) -> Option<ReadPermit> {
         let is_out_of_reach = entry.last_offset() < self.out_of_reach_before(entry.ledger, org);
         let is_shown = !entry.is_marker() && entry.withheld.is_none();
         (is_out_of_reach && is_shown).then(|| ReadPermit::for_own_copy(org.clone(), entry.clone()))
     }
 
-    /// The offset before which an organisation can no longer pull a ledger's batches: they are deleted, or it has no part in the topic.
+    /// The offset before which an organisation can no longer pull a ledger's batches: they are deleted, or it has no
+    /// part in the topic.
     pub fn out_of_reach_before(&self, ledger: LedgerId, org: &OrgId) -> Offset {
         let system = self.system();
         match system.topic(ledger.topic) {

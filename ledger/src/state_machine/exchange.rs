@@ -82,7 +82,8 @@ pub struct Exchange {
 pub struct Involved {
     /// Those that have ever sent one.
     pub senders: BTreeSet<OrgId>,
-    /// Those that could read earlier, each with the log's end at that time. They may still sign for earlier offsets.
+    /// The organisations that could read earlier, each with the log's end at that time. They may still sign for earlier
+    /// offsets.
     pub former_readers: BTreeMap<OrgId, Offset>,
 }
 

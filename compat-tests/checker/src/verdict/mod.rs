@@ -3,7 +3,8 @@
 //! # Invariants
 //! - **No check passes on nothing.** A request that fails, an answer that cannot be parsed, and an audit or a receipt
 //!   that lacks an acknowledged record are findings themselves.
-//! - **What nodes must do by themselves is checked before the verdict reads,** since a fetch makes a node pull and sign.
+//! - **What nodes must do by themselves is checked before the verdict reads,** since a fetch makes a node pull and
+//!   sign.
 //!
 //! | module | checks | promises |
 //! |---|---|---|

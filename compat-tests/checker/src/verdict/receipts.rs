@@ -54,7 +54,8 @@ impl Verdict<'_> {
     }
 
     /// Each reader has signed for the records in the form in which a receipt shows them. After compaction or the
-    /// erasure of a neighbour, that is the rewritten batch, for which a reader signs only if it has compared it with its copy.
+    /// erasure of a neighbour, that is the rewritten batch, for which a reader signs only if it has compared it with
+    /// its copy.
     fn check_signed_content(&mut self, node: Node, log: &Log) -> Result<Option<Finding>, Finding> {
         let read = self.read.get(&(log.topic.name, log.owner)).into_iter().flatten();
         let is_value = |number: usize| log.writes.get(number).is_some_and(|write| !write.is_tombstone);

@@ -89,7 +89,8 @@ impl Verdict<'_> {
     }
 
     /// Senders have the lasting records that they have sent, and readers the records and files that they have signed
-    /// for. The signatures are read first, then the stores, and then the history, which says what may have gone meanwhile.
+    /// for. The signatures are read first, then the stores, and then the history, which says what may have gone
+    /// meanwhile.
     pub(super) fn check_possession(&mut self, recent: &Recent) -> Vec<Finding> {
         let before = self.network.history();
         let mut findings = Vec::new();

@@ -107,8 +107,8 @@ impl Task {
         }
     }
 
-    /// Replicas ignore envelopes of an earlier incarnation, so those that are under way would wait for ever, and block later ones once
-    /// our access is back.
+    /// Replicas ignore envelopes of an earlier incarnation, so those that are under way would wait for ever, and block
+    /// later ones once our access is back.
     fn on_overtaken(&mut self, incarnation: u64) {
         self.submitting.continue_after(incarnation);
         self.relaying.take_underway();

@@ -3,8 +3,8 @@
 //! Every read of a whole file is a check, so nothing is read here that a sink reads anyway. On a lazy topic, only the files are
 //! read whose chunks clients have pulled in ranges.
 //!
-//! A read gets bytes before they are stored, and also if they never are. So a file that has passed is signed for only once the ledger
-//! has our receipts for all its pieces, which a connector gives only for what is durable.
+//! A read gets bytes before they are stored, and also if they never are. So a file that has passed is signed for only
+//! once the ledger has our receipts for all its pieces, which a connector gives only for what is durable.
 
 use super::log::{AT_ONCE, Log};
 use super::{Backlog, File, FileError, FileTopic};
@@ -152,8 +152,8 @@ fn covers(ranges: &[Covered], offset: Offset) -> bool {
     ranges.get(ranges.partition_point(|range| range.last < offset)).is_some_and(|range| range.first <= offset)
 }
 
-/// The first of the files that have passed and are stored. Those whose receipts are overdue are left to a new check, since reading them
-/// again pulls what a failing store has not kept.
+/// The first of the files that have passed and are stored. Those whose receipts are overdue are left to a new check,
+/// since reading them again pulls what a failing store has not kept.
 async fn stored_files(topic: &FileTopic) -> Result<Vec<Offset>, FileError> {
     let log = &topic.log;
     let node = &log.ledgers().consensus;

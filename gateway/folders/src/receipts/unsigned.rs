@@ -1,7 +1,8 @@
-//! Finds the partners' batches that our nodes have stored without a signature on the ledger, before they go out of reach.
+//! Finds the partners' batches that our nodes have stored without a signature on the ledger, before they go out of
+//! reach.
 //!
-//! A consumer may have got them. Their signature may still be owed when retention passes, can no longer be recorded once the topic is
-//! deleted, and may be in a block that we do not get after a revocation.
+//! A consumer may have got them. Their signature may still be owed when retention passes, can no longer be recorded
+//! once the topic is deleted, and may be in a block that we do not get after a revocation.
 
 use super::Archive;
 use super::writing::{PATIENCE, Setback};
@@ -26,8 +27,8 @@ pub(super) fn offsets(archive: &Archive, ledger: LedgerId, before: Mark, now: Ma
     if could_read { end_of(before)..end_of(now) } else { 0..0 }
 }
 
-/// Takes the first offsets out of a range, and returns those of their batches that are stored, and were unsigned at the mark. `waited` is
-/// how long the ledger has been unable to go on.
+/// Takes the first offsets out of a range, and returns those of their batches that are stored, and were unsigned at the
+/// mark. `waited` is how long the ledger has been unable to go on.
 pub(super) async fn take(
     archive: &Archive,
     ledger: LedgerId,
@@ -37,8 +38,9 @@ pub(super) async fn take(
 ) -> Result<Vec<Due>, Setback> {
     let ledgers = &archive.broker.ledgers;
     let global = ledgers.consensus.global().clone();
-    let (org, searched) = (ledgers.org.clone(), offsets.clone());
-    let found = blocking(move || archiving::unsigned(&global, (ledger, &org), searched, mark)).await;
+    let org = ledgers.org.clone();
+    let searched = offsets.clone();
+    let found = blocking(move || archiving::unsigned(&global, ledger, &org, searched, mark)).await;
     let (unsigned, next) = found.map_err(Setback::unavailable)?;
     let firsts = Vec::from_iter(unsigned.iter().map(|due| due.batch.base_offset));
     let mut stored = Vec::new();

@@ -126,7 +126,7 @@ impl Receipt<'_> {
             if self.write_file(&due.batch, &manifest, &name).await? {
                 files.insert(due.batch.base_offset, name);
             } else if !(manifest.in_place && self.direction == Direction::Sent) && due.cause != Cause::Stored {
-                // Of a file that we have not checked, we may never have had more than the manifest.
+                // We may never have had more than the manifest of a file that we have not checked.
                 lacking.extend(self.missed(vec![due]).await?);
             }
         }
@@ -182,12 +182,13 @@ impl Receipt<'_> {
         blocking(move || export(&global, (id, &selection), extent, openings)).await
     }
 
-    /// The replicas of a topic that exists are waited for without limit. Those of a deleted one may have no link to us any more.
+    /// The replicas of a topic that exists are waited for without limit. Those of a deleted one may have no link to us
+    /// any more.
     fn can_learn_of_erasures(&self) -> bool {
         self.waited < PATIENCE || !self.archive.broker.ledgers.system().is_deleted(self.ledger.topic)
     }
 
-    /// Those of these batches without content for which that is a loss. An error while the content of any may still come.
+    /// Selects the batches whose missing content is a loss. Fails while the content of any of them may still come.
     async fn missed<'d>(&self, absent: Vec<&'d Due>) -> Result<Vec<&'d Due>, Setback> {
         let node = &self.archive.broker.ledgers.consensus;
         let mut missed = Vec::new();
@@ -205,7 +206,8 @@ impl Receipt<'_> {
             if let Some(sibling) = siblings.into_iter().find(|sibling| !node.responds(*sibling)) {
                 return Err(Setback::Unavailable(format!("offset {first} may be at node {sibling}, which is down")));
             }
-            // A node that is up can still fail to serve its copy, as when its store is down or its clock and ours differ.
+            // A node that is up can still fail to serve its copy, as when its store is down or its clock and ours
+            // differ.
             for (offset, found) in offsets.iter().zip(self.archive.whereabouts(self.ledger, &offsets).await?) {
                 if let Whereabouts::At(sibling) | Whereabouts::PerhapsAt(sibling) = found {
                     return Err(Setback::Unavailable(format!(
@@ -218,8 +220,8 @@ impl Receipt<'_> {
         Ok(missed)
     }
 
-    /// A batch's manifest, if the file's bytes are due with it: once, and of a partner's file after we have checked it, or
-    /// when it goes out of reach.
+    /// A batch's manifest, if the file's bytes are due with it: once, and of a partner's file after we have checked it,
+    /// or when it goes out of reach.
     fn manifest_to_follow(&self, Due { batch, cause }: &Due, openings: &Openings) -> Result<Option<Manifest>, Setback> {
         let ledgers = &self.archive.broker.ledgers;
         let opening = openings.get(&batch.base_offset).filter(|_| batch.send.is_manifest() && *cause >= Cause::Checked);

@@ -77,7 +77,8 @@ fn abandoned(node: &Node, ledger: LedgerId) -> Option<&'static str> {
     is_abandoned.then_some("the topic's owner has left the network")
 }
 
-/// Waits for the outcomes for as long as our replica follows the ledger. It repeats its envelopes itself while the replicas are down.
+/// Waits for the outcomes for as long as our replica follows the ledger. It repeats its envelopes itself while the
+/// replicas are down.
 async fn through_replica(node: &Node, replica: &ReplicaHandle, entries: Vec<LedgerEntry>) -> Result<bool, Failure> {
     let reader = &replica.reader;
     let was_taken_over = reader.takeovers().next().transpose()?.is_some();

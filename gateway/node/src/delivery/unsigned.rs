@@ -1,5 +1,5 @@
-//! Finds the partners' batches that are stored here, although no receipt for them is on the ledger or owed. A crash has come between
-//! storing the payload and noting its receipt, or the node was restored from a backup.
+//! Finds the partners' batches that are stored here, although no receipt for them is on the ledger or owed. A crash has
+//! come between storing the payload and noting its receipt, or the node was restored from a backup.
 
 use super::Deleted;
 use crate::participation;

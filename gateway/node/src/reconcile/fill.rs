@@ -96,8 +96,8 @@ impl Work<'_> {
         }
     }
 
-    /// Signs for what is stored here and will not be pulled ahead, which would sign for it too. False if that must be asked again when
-    /// our part in the topic has changed.
+    /// Signs for what is stored here and will not be pulled ahead, which would sign for it too. False if that must be
+    /// asked again when our part in the topic has changed.
     async fn sign_for_stored(self) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
         if self.node.global().system().is_deleted(self.ledger.topic) {
             return Ok(true);

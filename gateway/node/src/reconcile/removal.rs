@@ -104,8 +104,8 @@ impl Work<'_> {
         let global = self.node.global();
         match unarchived::content_mark(self.node, self.ledger) {
             None => Offset::MAX,
-            // No further blocks come, so an archive would never learn of the deletions that we have only heard of. It has taken
-            // all that we know of.
+            // No further blocks come, so an archive would never learn of the deletions that we have only heard of. It
+            // has taken all that we know of.
             Some(mark)
                 if source.replica().is_none()
                     && !source.is_deleted

@@ -3,12 +3,13 @@
 //! # Exceptions
 //! Waybill does not keep its promises in these cases yet, so seeds avoid them. This file is the only place that does.
 //!
-//! 1. **A core that hides its members is restored.** The members cannot give the system ledger back, so whatever any party
-//!    has granted, revoked, created, deleted or altered since the backup may be undone. No operator acts from the backup
-//!    on, and the backup is repeated if a node has published a key meanwhile. The same holds if the members are off.
-//! 2. **Groups after a restore.** A group that began after the backup would skip records with `auto.offset.reset=latest`,
-//!    and a partner's group after a small `--gap`. So groups begin at the earliest offset, and the gap is the default one.
-//!    A restored share group may also deliver again what it had accepted.
+//! 1. **A core that hides its members is restored.** The members cannot give the system ledger back, so whatever any
+//! party has granted, revoked, created, deleted or altered since the backup may be undone. No operator acts from the
+//! backup on, and the backup is repeated if a node has published a key meanwhile. The same holds if the members are
+//! off.
+//! 2. **Groups after a restore.** A group that began after the backup would skip records with
+//! `auto.offset.reset=latest`, and a partner's group after a small `--gap`. So groups begin at the earliest offset, and
+//! the gap is the default one. A restored share group may also deliver again what it had accepted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -74,8 +75,8 @@ impl Plan {
     }
 }
 
-/// Gives up the blocks that only the lost node had and a partner has countersigned, as the restore's report advises. A topic has
-/// such blocks if its last reader was revoked after the backup.
+/// Gives up the blocks that only the lost node had and a partner has countersigned, as the restore's report advises. A
+/// topic has such blocks if its last reader was revoked after the backup.
 fn take_over_the_rest(sim: &mut Sim, name: &'static str) {
     let mut without = BTreeSet::new();
     sim.eventually("every partition is taken over", |sim| {

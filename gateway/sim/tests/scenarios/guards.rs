@@ -1,7 +1,7 @@
 //! The verdict's guards: for each kind of finding, a deliberate fault and a test that the finding appears.
 //!
-//! A fault is a misdeed of a node (`gateway/node/src/misbehave.rs`), or something that happens to a disk or a link. Each
-//! run is short and has two companies. [`fault`] does not compile until a new kind of finding has its test here.
+//! A fault is a misdeed of a node (`gateway/node/src/misbehave.rs`), or something that happens to a disk or a link.
+//! Each run is short and has two companies. [`fault`] does not compile until a new kind of finding has its test here.
 
 use std::fs;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use waybill_sim::{Act, Sim, scenario};
 
 use crate::common::holds;
 
-/// A healthy network needs less for each promise, as the first test shows, so no finding comes from haste. The slowest is
-/// a reader that signs for a compaction only after its archive has the earlier batch.
+/// A healthy network needs less for each promise, as the first test shows, so no finding comes from haste. The slowest
+/// is a reader that signs for a compaction only after its archive has the earlier batch.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Lists each kind with the function that breaks its promise, and makes a test of that name.

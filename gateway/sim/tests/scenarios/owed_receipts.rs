@@ -1,5 +1,5 @@
-//! A record that a consumer got has its receipt and reaches the archive, whatever the owner does while the reader is away. And nothing
-//! is signed for without a copy.
+//! A record that a consumer got has its receipt and reaches the archive, whatever the owner does while the reader is
+//! away. And nothing is signed for without a copy.
 
 use crate::common::{BY_NETWORK, COMPACTED_AT_ONCE, LAZY, SEALED, assert_has, assert_lacks, forgets, holds, trade};
 use crate::deferring::defer_a_delivery;
@@ -279,7 +279,8 @@ fn an_erasure_just_after_a_read_finds_the_copy_that_is_signed_for() {
     });
 }
 
-/// globex, which has an archive, is killed while its receipt for offset 2 is deferred. It returns after the owner has acted.
+/// globex, which has an archive, is killed while its receipt for offset 2 is deferred. It returns after the owner has
+/// acted.
 fn while_globex_is_down(sim: &mut Sim, settings: &[(&str, &str)], act: impl FnOnce(&mut Sim)) {
     configure(sim, "globex");
     sim.two_companies();

@@ -1,4 +1,5 @@
-//! The fixed seeds. Only seed 12, which is a cheap one, runs by default. `.ci/full` runs the others, and adds those with the largest networks.
+//! The fixed seeds. Only seed 12, which is a cheap one, runs by default. `.ci/full` runs the others, and adds those
+//! with the largest networks.
 
 use std::process::Command;
 

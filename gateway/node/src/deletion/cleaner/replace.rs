@@ -295,8 +295,9 @@ impl Replacing<'_> {
         Ok(())
     }
 
-    /// Signs for the checked rewrites among these stored ones, since what we signed before can no longer be shown. That comes before
-    /// their earlier copies go, so that a crash repeats it. It does not wait for the ledger, and so neither does an erasure.
+    /// Signs for the checked rewrites among these stored ones, since what we signed before can no longer be shown. That
+    /// comes before their earlier copies go, so that a crash repeats it. It does not wait for the ledger, and so
+    /// neither does an erasure.
     async fn sign_again(&mut self, stored: &[Arc<BatchEntry>]) -> Result<(), CleanError> {
         let with_salt = |entry: &Arc<BatchEntry>| Some((entry.clone(), self.salts.remove(&entry.base_offset)?));
         let checked: Vec<_> = stored.iter().filter_map(with_salt).collect();
