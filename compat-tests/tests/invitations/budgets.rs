@@ -44,7 +44,7 @@ fn pulling_ahead_stops_at_the_budget_of_bytes_and_consumers_are_still_served() {
 }
 
 #[test]
-fn a_file_beyond_the_budget_is_signed_for_only_when_it_is_stored_or_a_client_has_read_it() {
+fn a_file_beyond_the_budget_can_be_read_and_is_signed_for_only_when_it_is_stored() {
     let _turn = turn::take();
     let acme = Machine::founder("acme");
     let globex = Machine::guest(&acme.invite("globex"), false);
@@ -58,10 +58,11 @@ fn a_file_beyond_the_budget_is_signed_for_only_when_it_is_stored_or_a_client_has
     acme.says("file get globex.plans wanted -o wanted");
     assert_eq!(std::fs::read(acme.path("wanted")).unwrap(), std::fs::read(globex.path("wanted")).unwrap());
     let signed = || Vec::from_iter(globex.run("file ls plans --json").text().lines().map(|it| it.contains("acme")));
-    eventually("only the file that was read is signed for", LIMIT, || (signed() == [false, true]).then_some(()));
     assert!(!stores(&acme, "wanted"));
+    assert_eq!(signed(), [false, false]);
     acme.says("partner limit globex --reset");
     eventually("both are signed for", LIMIT, || (signed() == [true, true]).then_some(()));
+    assert!(stores(&acme, "wanted"));
 }
 
 #[test]

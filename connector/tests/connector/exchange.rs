@@ -16,7 +16,7 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::RefuseReason;
 use waybill_ledger::versions::Version;
 use waybill_types::entry::{Receive, Refuse, SendEntry};
-use waybill_types::{Digest, LedgerEntry, NodeId, Offset};
+use waybill_types::{Digest, LedgerEntry, NodeId};
 
 fn pull_error(outcome: Result<waybill_connector::Verified, DeliverError>) -> PullError {
     match outcome {
@@ -444,7 +444,7 @@ async fn a_payload_lost_at_the_sender_comes_back_from_who_received_it() {
 }
 
 #[tokio::test]
-async fn what_the_ledger_has_deleted_is_not_kept_when_it_comes_late() {
+async fn what_the_ledger_has_deleted_is_neither_served_nor_kept_nor_signed_for_when_it_comes_late() {
     let [acme, globex] = network(["acme", "globex"]);
     let sender = Site::serve(&acme, &["globex"], quick());
     let receiver = Site::start(&globex, &["globex"], Options { cache_bytes_limit: 0, ..quick() });
@@ -453,11 +453,10 @@ async fn what_the_ledger_has_deleted_is_not_kept_when_it_comes_late() {
     }
     let permits = [receiver.permit(0), receiver.permit(1)];
     receiver.reports.delete_before(1);
-    assert!(receiver.connector.payloads(&permits, soon()).await.iter().all(Result::is_ok));
-    let stored = |offset: Offset, reports: &[LedgerEntry]| {
-        reports.iter().any(|report| matches!(report, LedgerEntry::Receive(r) if (r.first..=r.last).contains(&offset)))
-    };
-    receiver.reports.wait(|reports| stored(0, reports) && stored(1, reports)).await;
+    let served = receiver.connector.payloads(&permits, soon()).await;
+    assert!(matches!(served[..], [Err(DeliverError::Overtaken), Ok(_)]), "{served:?}");
+    let received = receiver.reports.wait(|reports| !reports.is_empty()).await;
+    assert!(matches!(received[..], [LedgerEntry::Receive(Receive { first: 1, last: 1, .. })]), "{received:?}");
     let [deleted, kept] = permits.each_ref().map(|permit| receiver.connector.inbox().read(permit));
     assert!(deleted.await.unwrap().is_none());
     assert!(kept.await.unwrap().is_some());
