@@ -62,7 +62,7 @@ pub enum Level {
     Checked = 19,
     /// It is a piece of a file that its sender or the topic's owner has dropped. The index has the file's first offset only.
     Dropped = 20,
-    /// After an erasure, the receiver has compared the rewritten batch with its copy, and signed for it.
+    /// After compaction or an erasure, the receiver has compared the rewritten batch with its copy, and signed for it.
     Rechecked = 21,
 }
 

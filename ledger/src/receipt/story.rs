@@ -1,6 +1,6 @@
 //! [`Story`]: what a verified receipt proves, and its rendering as text.
 
-use super::{Content, Level, Orderers, Party};
+use super::{Content, Level, Orderers, Party, SignedFor};
 use crate::state_machine::RefuseReason;
 use crate::witness::Countersignature;
 use core::fmt;
@@ -268,10 +268,9 @@ impl Story {
             writeln!(f, "    commitment and stored them.")?;
         }
         if has(Level::Rechecked) {
-            writeln!(
-                f,
-                "  - rechecked: the receiver's node compared the rewritten batch with its copy, and signed for it."
-            )?;
+            let is_shown = self.receivers().any(|org| self.signed_for(org) == Some(SignedFor::Rewritten));
+            let which = if is_shown { "the rewritten batch" } else { "a rewrite that is not shown here" };
+            writeln!(f, "  - rechecked: the receiver's node compared {which} with its copy, and signed for it.")?;
         }
         self.on_two_signatures().try_for_each(|sentence| writeln!(f, "  - {sentence}"))?;
         if has(Level::Committed) {

@@ -129,6 +129,9 @@ fn give_up(node: &Node, ledger: LedgerId, entries: &[LedgerEntry], reason: &str)
     let span = signed.reduce(|all, next| (all.0.min(next.0), all.1.max(next.1)));
     let Some((first, last)) = span else { return };
     tracing::warn!(parent: &node.span_of(ledger), %ledger, first, last, reason, "a receipt cannot be put on its ledger");
-    let finding = Finding::failed(Check::ReceiptLost, Subject::Topic).on(ledger);
+    let mut finding = Finding::failed(Check::ReceiptLost, Subject::Topic).on(ledger);
+    if let Some(known) = node.global().topic_by_id(ledger.topic) {
+        finding = finding.with("owner", &known.topic.owner);
+    }
     node.findings().raise(finding.with("offsets", format!("{first}-{last}")).with("reason", reason));
 }

@@ -73,7 +73,10 @@ fn a_record_that_expires_while_its_reader_is_down_is_signed_for_and_archived() {
 fn a_receipt_for_a_topic_that_is_deleted_meanwhile_ends_with_an_alert_and_its_record_is_archived() {
     scenario(|sim| {
         while_globex_is_down(sim, &[AT_ONCE], |sim| sim.delete_topic("acme", "orders"));
-        assert_has(&sim.alert("globex", "receipt-lost").to_string(), &["the topic is deleted", "2-2"]);
+        assert_has(
+            &sim.alert("globex", "receipt-lost").to_string(),
+            &["the topic is deleted", "2-2", "\"owner\":\"acme\""],
+        );
         archives(sim, "globex", &[VALUE]);
         forgets_payloads(sim, "globex");
     });

@@ -262,6 +262,7 @@ fn what_is_left_after_each_erasure_has_both_signatures_once_it_is_rechecked() {
     assert!(has_both(&after((2, vec![receive_again(1, &batch(0, 2, &two))]), &two)));
     let outdated = after((1, erase(1, &two, &one)), &one);
     assert!(!has_both(&outdated));
+    assert!(told(&outdated, &genesis()).unwrap()[0].to_string().contains("compared a rewrite that is not shown here"));
     check("valid.not-rechecked.v3", &outdated);
     // Another of its nodes is late with the first.
     let rechecked = after((2, vec![receive_again(2, &batch(0, 2, &one)), receive_again(1, &batch(0, 2, &two))]), &one);
