@@ -100,8 +100,8 @@ impl Group {
         };
         let is_due = |number: &usize| {
             let write = &log.writes[*number];
-            // Compaction may remove a tombstone at any moment, and so may retention any record.
-            let stays = !write.is_tombstone && !log.is_expiring();
+            // Compaction may remove a tombstone or a replaced record at any moment, and so may retention any record.
+            let stays = !write.is_tombstone && !log.is_replaced(*number) && !log.is_expiring();
             write.outcome == Outcome::Kept && stays && readable.contains(number)
                 || log.is_lasting(*number) && is_passed(*number)
         };

@@ -238,6 +238,11 @@ impl Log {
         !may_go && self.writes.get(number).is_some_and(is_intact)
     }
 
+    /// Whether a later record has the same key, so that compaction may remove this one at any moment.
+    pub(crate) fn is_replaced(&self, number: usize) -> bool {
+        self.topic.is_compacted && self.writes[number + 1..].iter().any(|later| later.key == self.writes[number].key)
+    }
+
     /// A record that was sent, unless its transaction was aborted.
     pub(crate) fn committed(&self, number: usize) -> Option<&Write> {
         self.writes.get(number).filter(|write| write.outcome != Outcome::Aborted)

@@ -5,7 +5,7 @@ use super::network::Network;
 use super::replicas::Replicas;
 use super::services::Services;
 use crate::peers::Service;
-use crate::replica::catch_up;
+use crate::replica::{Progress, catch_up};
 use bytes::Bytes;
 use std::future::ready;
 use std::sync::Arc;
@@ -40,6 +40,16 @@ impl Serving {
         let Some(replica) = self.replicas.get(request.ledger) else {
             return catch_up::serve_shared(&request, &self.global);
         };
+        // A former reader's replica stands still, while the global ledger goes on. A restored owner needs those blocks.
+        let Progress { executed, member, learner, .. } = *replica.progress.borrow();
+        if request.ledger != LedgerId::SYSTEM
+            && !member
+            && !learner
+            && request.from > executed
+            && let Some(shared) = catch_up::serve_shared(&request, &self.global)
+        {
+            return Some(shared);
+        }
         if from.org != self.org
             && !replica.may_copy(from.node, request.from)
             && !replica.may_be_taken_over_by(&from.org)

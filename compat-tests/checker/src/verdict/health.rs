@@ -1,7 +1,7 @@
 //! No honest node is accused, panics or stays stuck.
 
 use super::answers::Alert;
-use super::signatures::RECEIPT_LOST;
+use super::signatures::{ARCHIVE_INCOMPLETE, RECEIPT_LOST};
 use super::{Node, Verdict};
 use crate::finding::{Finding, Kind};
 use crate::history::History;
@@ -55,6 +55,8 @@ fn has_cause(alert: &Alert, organisation: &str, history: &History) -> bool {
     match alert.kind.as_str() {
         kind if history.expected_alerts.contains(&kind) => true,
         kind if NO_ROOM_ALERTS.contains(&kind) => lapses.any(|lapse| lapse.cause == Cause::NoRoom),
+        // The lost disk may have had the only copy of what the archive had yet to write.
+        ARCHIVE_INCOMPLETE => lapses.any(|lapse| lapse.cause == Cause::LostDisk),
         // A pull may be under way when access ends.
         "denied-pull" => topics.any(|log| log.has_revocations()),
         RECEIPT_LOST => topics.any(|log| log.is_deleted),

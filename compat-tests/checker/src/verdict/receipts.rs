@@ -83,11 +83,7 @@ impl Verdict<'_> {
             };
             content.records.iter().any(|shown| shown.offset == record.offset) && log.readers.iter().all(has_signed)
         };
-        // Compaction may still remove a record that a later one has replaced.
-        let is_replaced = |number: usize| {
-            log.topic.is_compacted && log.writes[number + 1..].iter().any(|later| later.key == log.writes[number].key)
-        };
-        let unproved = values.into_iter().filter(|record| !is_replaced(record.number) && !is_proved(*record));
+        let unproved = values.into_iter().filter(|record| !log.is_replaced(record.number) && !is_proved(*record));
         let place = format!("records of {} whose content lacks a reader's signature", log.topic.name);
         Ok(Kind::Unproved.among(place, BTreeSet::from_iter(unproved)))
     }

@@ -13,6 +13,9 @@ use crate::lapses::{Cause, Lapse, NO_ROOM_ALERTS};
 
 /// The alert with which a receipt ends that its ledger can no longer take.
 pub(super) const RECEIPT_LOST: &str = "receipt-lost";
+/// The alert with which an archive goes on without some content.
+pub(super) const ARCHIVE_INCOMPLETE: &str = "receipt-archive-incomplete";
+const NO_CONTENT: &str = "no content";
 
 impl Verdict<'_> {
     /// Some party can show both signatures for each record that a partner's consumer got.
@@ -44,10 +47,14 @@ impl Verdict<'_> {
                 let mut findings = Vec::new();
                 for (party, records) in due {
                     let needs_signature = party != log.owner && !verdict.has_lost_receipts(log, party)?;
+                    let alerts = verdict.alerts(verdict.setup.first_node_of(party))?;
+                    let has_lost_content =
+                        verdict.was_restored(party) && alerts.iter().any(|alert| alert.kind == ARCHIVE_INCOMPLETE);
                     let stories = verdict.archived(party, log)?;
                     let lacking = records.into_iter().filter_map(|record| {
                         Some((record, lack_in_archive(&stories, log, record, party, needs_signature)?))
                     });
+                    let lacking = lacking.filter(|(_, lack)| !(has_lost_content && *lack == NO_CONTENT));
                     let place = format!("records of {} in the archive of {party}", log.topic.name);
                     findings.extend(Kind::Unarchived.among(place, lacking));
                 }
@@ -181,7 +188,7 @@ fn lack_in_archive(
     let is_erased = write.erasure != Erasure::None
         || !can_pull_again && neighbours.any(|other| log.writes[other.number].erasure != Erasure::None);
     // An archive takes the content of sealed topics only if it is told to.
-    (!has_content && !is_erased && !log.topic.is_sealed()).then_some("no content")
+    (!has_content && !is_erased && !log.topic.is_sealed()).then_some(NO_CONTENT)
 }
 
 /// The receipts below a folder, in the order of their names.

@@ -280,7 +280,8 @@ impl Session<'_> {
         let stored = self.state.read::<Cursor>(Row::Archived(ledger))?;
         let reported =
             node.organisation().receipt_archives().get(&archive.id).and_then(|it| it.marks.get(&ledger).copied());
-        let kept_from = reported.unwrap_or(mark).deleted_before;
+        // A mark counts all as deleted after a revocation, which takes no payload away.
+        let kept_from = reported.unwrap_or(mark).deleted_before.min(node.global().deleted_before(ledger));
         let mut cursor = stored.unwrap_or_default();
         rewrites::look_for(archive, ledger, mark, &mut cursor).await?;
         loop {

@@ -38,6 +38,8 @@ pub(super) async fn take(
 ) -> Result<Vec<Due>, Setback> {
     let ledgers = &archive.broker.ledgers;
     let global = ledgers.consensus.global().clone();
+    // A new grant brings batches back into reach, and they are then signed for as usual.
+    offsets.end = offsets.end.min(global.out_of_reach_before(ledger, &ledgers.org));
     let org = ledgers.org.clone();
     let searched = offsets.clone();
     let found = blocking(move || archiving::unsigned(&global, ledger, &org, searched, mark)).await;

@@ -192,7 +192,9 @@ impl Receipt<'_> {
     async fn missed<'d>(&self, absent: Vec<&'d Due>) -> Result<Vec<&'d Due>, Setback> {
         let node = &self.archive.broker.ledgers.consensus;
         let mut missed = Vec::new();
-        for due in absent.into_iter().filter(|due| !self.has_had_content(due)) {
+        let reachable_from = node.global().out_of_reach_before(self.ledger, node.org());
+        let is_back_in_reach = |due: &Due| due.cause == Cause::Stored && *due.batch.offsets().end() >= reachable_from;
+        for due in absent.into_iter().filter(|due| !self.has_had_content(due) && !is_back_in_reach(due)) {
             let erased = Erased::within(node, self.ledger, due.batch.offsets()).map_err(Setback::unavailable)?;
             missed.extend(erased.is_empty().then_some(due));
         }

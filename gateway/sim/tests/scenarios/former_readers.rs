@@ -1,6 +1,7 @@
 //! A reader whose access has ended still has duties for what it has received.
 
 use crate::common::{GAP, assert_lacks, forgets, holds, trade, wait_for_first_flush};
+use std::time::Duration;
 use waybill_sim::scenario;
 
 const TABLES: &str = "data/archive/tables";
@@ -49,5 +50,23 @@ fn a_successor_fetches_from_a_reader_that_was_revoked_after_the_backup() {
             sim.send("acme", topic, "c=third");
             sim.reads("acme", topic, &format!("0:a=first 1:b=second {}:c=third", GAP + 2));
         }
+    });
+}
+
+#[test]
+fn a_successor_fetches_from_a_former_reader_what_only_its_global_ledger_has() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "globex", "acme", "orders");
+        sim.back_up("globex");
+        sim.revoke("globex", "acme", "orders");
+        sim.sleep(Duration::from_secs(5));
+        sim.delete_records("globex", "orders", 1);
+        // The owner shares its blocks with the core after at most 25 s.
+        sim.sleep(Duration::from_secs(30));
+        assert_lacks(&sim.restore("globex"), &["NOT taken over"]);
+        sim.grant("globex", "acme", "orders");
+        sim.send("globex", "orders", "b=second");
+        sim.reads("acme", "globex.orders", &format!("{}:b=second", GAP + 1));
     });
 }
