@@ -25,14 +25,30 @@ const AGAIN_MAX: usize = 1024;
 /// How many of a ledger's batches can wait for their rewrites. Each is looked for in every round.
 const UNREWRITTEN_MAX: usize = 1024;
 
+/// A mark has this as its `deleted_before` while the organisation has no part in the topic, and so can pull nothing.
+const CLOSED: Offset = Offset::MAX - 1;
+
 /// Where a ledger stands now for an organisation. All that it can no longer pull counts as deleted.
 pub fn mark(global: &GlobalLedger, ledger: LedgerId, org: &OrgId) -> Mark {
     // Read before the tip, which then has all that came before the deletion.
-    let deleted_before = global.out_of_reach_before(ledger, org);
+    let deleted_before =
+        if global.is_closed_to(ledger, org) { CLOSED } else { global.out_of_reach_before(ledger, org) };
     let tip = global.head(ledger);
     let time_ms = tip.as_ref().map_or(0, |tip| tip.time_ms);
     let end = tip.map(|tip| tip.boundary()).unwrap_or_default();
     Mark { height: end.height, tree_size: end.tree_size, next_offset: end.next_offset, time_ms, deleted_before }
+}
+
+/// The offset before which an archive that has passed a mark needs no deleted payload any more.
+///
+/// A mark from the time of a revocation holds only while that lasts. After a new grant, the organisation pulls batches
+/// that the archive has passed.
+pub fn released_before(global: &GlobalLedger, ledger: LedgerId, org: &OrgId, mark: Mark) -> Offset {
+    match mark.deleted_before {
+        CLOSED if global.is_closed_to(ledger, org) => mark.next_offset,
+        CLOSED => 0,
+        offset => offset,
+    }
 }
 
 /// The first of the partners' batches within these offsets that an organisation had not signed for at a mark. Of files,

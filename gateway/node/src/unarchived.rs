@@ -13,6 +13,7 @@
 use std::time::Duration;
 use waybill_connector::BatchCopy;
 use waybill_consensus::node::Node;
+use waybill_ledger::archiving::released_before;
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::sinks::{Archived, Mark, SinkId};
 use waybill_types::{Codec, LedgerId, NodeId};
@@ -45,6 +46,8 @@ fn mark(node: &Node, ledger: LedgerId, counts: impl Fn(&Archived) -> bool) -> Op
     let is_running = |id: &SinkId| !is_dismissed(node, id.0) || node.serving_for() < TAKEN_OVER_WITHIN;
     let counted = archives.iter().filter(|(id, archived)| counts(archived) && is_running(id));
     let marks = counted.map(|(_, archived)| archived.marks.get(&ledger).copied().unwrap_or_default());
+    let marks =
+        marks.map(|mark| Mark { deleted_before: released_before(node.global(), ledger, node.org(), mark), ..mark });
     let least = marks.reduce(|one, other| Mark {
         height: one.height.min(other.height),
         tree_size: one.tree_size.min(other.tree_size),

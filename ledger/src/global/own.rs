@@ -128,14 +128,18 @@ impl GlobalLedger {
     /// The offset before which an organisation can no longer pull a ledger's batches: they are deleted, or it has no
     /// part in the topic.
     pub fn out_of_reach_before(&self, ledger: LedgerId, org: &OrgId) -> Offset {
-        let system = self.system();
-        match system.topic(ledger.topic) {
-            _ if system.is_deleted(ledger.topic) => Offset::MAX,
-            Some(topic) if topic.parties().all(|party| party != org) => {
-                self.row(ledger).map_or(0, |row| row.tip.next_offset)
-            }
-            _ => self.deleted_before(ledger),
+        if self.system().is_deleted(ledger.topic) {
+            Offset::MAX
+        } else if self.is_closed_to(ledger, org) {
+            self.row(ledger).map_or(0, |row| row.tip.next_offset)
+        } else {
+            self.deleted_before(ledger)
         }
+    }
+
+    /// Whether a ledger's topic exists, and an organisation has no part in it.
+    pub fn is_closed_to(&self, ledger: LedgerId, org: &OrgId) -> bool {
+        self.system().topic(ledger.topic).is_some_and(|topic| topic.parties().all(|party| party != org))
     }
 
     /// Whether our organisation has sent or signed for any batch of a ledger.

@@ -280,8 +280,9 @@ impl Session<'_> {
         let stored = self.state.read::<Cursor>(Row::Archived(ledger))?;
         let reported =
             node.organisation().receipt_archives().get(&archive.id).and_then(|it| it.marks.get(&ledger).copied());
-        // A mark counts all as deleted after a revocation, which takes no payload away.
-        let kept_from = reported.unwrap_or(mark).deleted_before.min(node.global().deleted_before(ledger));
+        // A mark counts all as deleted during a revocation, which takes no payload away.
+        let released = archiving::released_before(node.global(), ledger, org, reported.unwrap_or(mark));
+        let kept_from = released.min(node.global().deleted_before(ledger));
         let mut cursor = stored.unwrap_or_default();
         rewrites::look_for(archive, ledger, mark, &mut cursor).await?;
         loop {

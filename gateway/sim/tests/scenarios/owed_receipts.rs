@@ -186,6 +186,26 @@ fn an_archive_takes_what_another_node_had_stored_unsigned_when_the_topic_was_del
 }
 
 #[test]
+fn an_archive_takes_a_backlog_that_expires_just_after_a_new_grant() {
+    scenario(|sim| {
+        configure(sim, "globex");
+        sim.configure("globex", "receipt.archive.interval.ms", "10000");
+        sim.two_companies();
+        sim.share("acme", "orders", &[AT_ONCE], &["globex"]);
+        sim.send("acme", "orders", "a=first");
+        archives(sim, "globex", &["\"first\""]);
+        sim.revoke("acme", "globex", "orders");
+        sim.send("acme", "orders", &format!("b={VALUE}"));
+        sim.sleep(4 * SETTLED);
+        sim.grant("acme", "globex", "orders");
+        sim.reads("globex", "acme.orders", &format!("0:a=first 1:b={VALUE}"));
+        sim.delete_records("acme", "orders", 2);
+        archives(sim, "globex", &[VALUE]);
+        assert_eq!(kinds_of_alerts(sim, "globex"), [""; 0]);
+    });
+}
+
+#[test]
 fn a_backup_has_a_stored_batch_whose_receipt_is_still_owed() {
     scenario(|sim| {
         sim.two_companies();
