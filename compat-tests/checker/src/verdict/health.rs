@@ -55,6 +55,8 @@ fn has_cause(alert: &Alert, organisation: &str, history: &History) -> bool {
     match alert.kind.as_str() {
         kind if history.expected_alerts.contains(&kind) => true,
         kind if NO_ROOM_ALERTS.contains(&kind) => lapses.any(|lapse| lapse.cause == Cause::NoRoom),
+        // A node cannot store a renewed certificate on a full disk.
+        "certificate-expires" => lapses.any(|lapse| lapse.cause == Cause::NoRoom),
         // The lost disk may have had the only copy of what the archive had yet to write.
         ARCHIVE_INCOMPLETE => lapses.any(|lapse| lapse.cause == Cause::LostDisk),
         // A pull may be under way when access ends.

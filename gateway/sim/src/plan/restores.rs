@@ -4,12 +4,12 @@
 //! Waybill does not keep its promises in these cases yet, so seeds avoid them. This file is the only place that does.
 //!
 //! 1. **A core that hides its members is restored.** The members cannot give the system ledger back, so whatever any
-//! party has granted, revoked, created, deleted or altered since the backup may be undone. No operator acts from the
-//! backup on, and the backup is repeated if a node has published a key meanwhile. The same holds if the members are
-//! off.
+//!    party has granted, revoked, created, deleted or altered since the backup may be undone. No operator acts from the
+//!    backup on, and the backup is repeated if a node has published a key meanwhile. The same holds if the members are
+//!    off.
 //! 2. **Groups after a restore.** A group that began after the backup would skip records with
-//! `auto.offset.reset=latest`, and a partner's group after a small `--gap`. So groups begin at the earliest offset, and
-//! the gap is the default one. A restored share group may also deliver again what it had accepted.
+//!    `auto.offset.reset=latest`, and a partner's group after a small `--gap`. So groups begin at the earliest offset,
+//!    and the gap is the default one. A restored share group may also deliver again what it had accepted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

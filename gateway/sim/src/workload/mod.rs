@@ -32,6 +32,9 @@ use waybill_checker::topics::{Topic, Writer};
 /// How long an operator keeps trying. Longer than any fault.
 const RETRY_FOR: Duration = Duration::from_secs(300);
 
+/// An activity holds this for reading, and whoever pauses the activity holds it for writing.
+type Gate = Arc<RwLock<()>>;
+
 #[derive(Default)]
 pub struct Workload {
     flows: Mutex<Vec<Arc<Flow>>>,
@@ -40,7 +43,7 @@ pub struct Workload {
     tasks: Mutex<Vec<JoinHandle<()>>>,
     is_over: AtomicBool,
     /// Each is held for reading while an organisation has such an activity under way, and for writing by a [`Pause`].
-    gates: Mutex<BTreeMap<(Activity, &'static str), Arc<RwLock<()>>>>,
+    gates: Mutex<BTreeMap<(Activity, &'static str), Gate>>,
     /// Ends the groups.
     pub is_judged: AtomicBool,
     /// The organisation whose only node has been backed up, and is about to be lost.
