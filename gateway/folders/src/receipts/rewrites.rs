@@ -25,10 +25,12 @@ pub(super) async fn look_for(
     mark: Mark,
     cursor: &mut Cursor,
 ) -> Result<(), Setback> {
+    // A revocation does not end the wait, since a new grant brings the rewrite.
+    let deleted_before = mark.deleted_before.min(archive.broker.ledgers.consensus.global().deleted_before(ledger));
     for offset in cursor.unrewritten() {
         if !read_own(archive, ledger, &[offset]).await?.is_empty() {
             cursor.note_rewritten(offset);
-        } else if offset < mark.deleted_before || !is_expected(archive, ledger, offset)? {
+        } else if offset < deleted_before || !is_expected(archive, ledger, offset)? {
             cursor.give_up_rewrite(offset);
         }
     }

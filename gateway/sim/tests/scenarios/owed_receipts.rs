@@ -206,6 +206,27 @@ fn an_archive_takes_a_backlog_that_expires_just_after_a_new_grant() {
 }
 
 #[test]
+fn an_archive_takes_a_rewrite_that_arrives_only_after_a_new_grant() {
+    scenario(|sim| {
+        configure(sim, "globex");
+        sim.configure("globex", "receipt.archive.mount", "../globex.share");
+        sim.two_companies();
+        sim.share("acme", "orders", &[], &["globex"]);
+        sim.send("acme", "orders", &format!("a=erased b={VALUE}"));
+        sim.has_signed("globex", "acme.orders", 1, "received globex");
+        sim.revoke("acme", "globex", "orders");
+        sim.erase("acme", "orders", 0);
+        sim.configure("globex", "receipt.archive.mount", "");
+        sim.kill_and_restart(&["globex"]);
+        sim.sleep(2 * SETTLED);
+        assert_lacks(&archived(sim, "globex").concat(), &[VALUE]);
+        sim.grant("acme", "globex", "orders");
+        sim.reads("globex", "acme.orders", &format!("1:b={VALUE}"));
+        archives(sim, "globex", &[VALUE]);
+    });
+}
+
+#[test]
 fn a_backup_has_a_stored_batch_whose_receipt_is_still_owed() {
     scenario(|sim| {
         sim.two_companies();
