@@ -109,7 +109,8 @@ impl Connector {
         let stages = [port.tasks().clone(), delivery.tasks.clone()];
         // The queues of evidence close only when nothing adds to them any more, also if all tasks are stopped at once.
         let closing = || {
-            let (stop, stages) = (reporting.clone(), stages.clone());
+            let stop = reporting.clone();
+            let stages = stages.clone();
             async move {
                 stop.stopping().await;
                 for stage in stages {

@@ -101,8 +101,8 @@ impl Delivery {
         self.storage.store_pulled(write, batch, payload).await.map(Some)
     }
 
-    /// The batch is pulled again later, unless its topic is lazy. Repeated alerts are merged, and the log would be
-    /// flooded.
+    /// Raises `not-stored`. It logs only at the debug level, since a failing store fails every batch and only alerts
+    /// are merged. The batch is pulled again later, unless its topic is lazy.
     pub(super) fn report_unstored(&self, batch: &BatchRef, reason: impl Display) {
         tracing::debug!(%reason, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
         let finding = Finding::failed(Check::NotStored, Subject::Node(self.node)).on(batch.ledger);

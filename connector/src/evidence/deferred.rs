@@ -51,9 +51,9 @@ impl Deferred {
     /// Keeps an event, or returns it if it is due.
     pub fn offer(&mut self, event: Event, ledgers: &dyn NodeLedgers) -> Option<Event> {
         let Event::Retrieved { first, request, .. } = &event else { return Some(event) };
-        let (ledger, offset) = (request.request.ledger, *first);
+        let ledger = request.request.ledger;
         let has_room = self.events.get(&ledger).is_none_or(|events| events.len() < EVENTS_PER_LEDGER_MAX);
-        let Some(wait) = ledgers.defer(ledger, offset).filter(|_| has_room) else { return Some(event) };
+        let Some(wait) = ledgers.defer(ledger, *first).filter(|_| has_room) else { return Some(event) };
         let events = self.events.entry(ledger).or_insert_with(|| {
             self.waits.push(Box::pin(wait.map(move |kept| (ledger, kept))));
             Vec::new()

@@ -14,6 +14,7 @@ use super::acknowledged::Acknowledged;
 use super::owed::{Owed, RowId};
 use super::receipt::{Receipt, join};
 use crate::model::NodeLedgers;
+use crate::request::now_ms;
 use crate::store::Notes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -22,7 +23,7 @@ use metrics::counter;
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use waybill_ledger::findings::{Check, Finding, Subject};
@@ -133,8 +134,7 @@ impl<'a> Signing<'a> {
             let reason =
                 format!("this node's notes of what it owes cannot be read, and wait for its next start: {error}");
             signer.ledgers.findings().raise(Finding::failed(Check::ReceiptLost, Subject::Topic).with("reason", reason));
-            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            Owed::beside_unreadable(signer.notes.clone(), now.as_millis() as u64)
+            Owed::beside_unreadable(signer.notes.clone(), now_ms())
         });
         Signing {
             signer,

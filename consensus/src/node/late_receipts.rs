@@ -81,7 +81,7 @@ impl Node {
         Box::pin(async move {
             let Some(members) = self.global().membership_of(ledger) else { return LateReceipt::Pending };
             // Where several organisations sequence, one of them must not be able to make us drop the signature.
-            let is_of_one_organisation = members.members.iter().all(|member| member.org == members.members[0].org);
+            let is_of_one_organisation = members.members.first().is_none_or(|first| members.is_only_of(&first.org));
             let needed = if is_of_one_organisation { 1 } else { members.size() - members.quorum() + 1 };
             let mut candidates = Vec::from_iter(self.sources(ledger).into_iter().filter(|node| self.responds(*node)));
             candidates.sort_by_key(|node| members.index_of(*node).is_none());

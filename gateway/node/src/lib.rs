@@ -31,7 +31,8 @@
 //! | [`received`] | which of its partners' batches the organisation should have |
 //! | [`unarchived`] | what removal and cuts leave until the receipt archives have written it |
 //! | [`whereabouts`] | which of the organisation's nodes have a batch in their stores |
-//! | `erasure_news`, [`absences`] | asking others for erasures that this node has missed; doing so before an archive takes content |
+//! | `erasure_news` | asking other nodes for erasures that this one has missed |
+//! | [`absences`] | whether a receipt archive must wait for such erasures before it takes content |
 //! | [`controller`] | which partitions the node has, and the workers that run for each |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |

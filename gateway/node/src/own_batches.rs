@@ -75,7 +75,8 @@ impl Erased {
     }
 }
 
-/// Permits our own copy of a batch, if it is one of those, and its current payload has nothing that is erased.
+/// Permits our own copy of a batch that we have sent, have signed for or can no longer pull, unless its current payload
+/// has erased records.
 pub fn permit(node: &Node, entry: &Arc<BatchEntry>, erased: &Erased) -> Result<Option<ReadPermit>, SourceError> {
     if !erased.spares(entry, entry.send.commitment) {
         return Ok(None);

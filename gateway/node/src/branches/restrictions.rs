@@ -91,7 +91,8 @@ fn last_shared(node: &Node, Shown { start, restricting }: &Shown) -> Result<Opti
 
 /// Whether the lost replicas have certified these blocks, and our ledger has none of them.
 fn is_left_out(replica: &ReplicaHandle, lost: &Membership, range: &Anchor) -> Result<bool, Failure> {
-    let (reader, checkpoint) = (&replica.reader, &range.certificate.checkpoint);
+    let reader = &replica.reader;
+    let checkpoint = &range.certificate.checkpoint;
     // They may have begun further epochs in the branch.
     let signers = Membership { epoch: checkpoint.epoch, ..lost.clone() };
     if checkpoint.cluster != replica.cluster || range.certificate.verify(&signers).is_err() {

@@ -46,7 +46,7 @@ async fn attempt(node: &Node, ledger: LedgerId, entries: Vec<LedgerEntry>) -> Re
         return Ok(true);
     }
     // Our replica of a topic to which we are a party has yet to start, or has halted until the next start.
-    if system.topic(ledger.topic).is_none_or(|topic| topic.parties().any(|party| party == node.org())) {
+    if !node.global().is_closed_to(ledger, node.org()) {
         return Ok(false);
     }
     // The replica takes the block with our signature, if the topic's blocks are not only for its parties.
