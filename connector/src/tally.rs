@@ -46,7 +46,7 @@ impl Tally {
     pub(crate) fn new(inbox: Arc<dyn Store>, ledgers: Arc<dyn NodeLedgers>, notes: Notes) -> Self {
         let mut state = State::default();
         match notes.all() {
-            Ok(all) => all.into_iter().for_each(|(ledger, saved)| state.set(ledger, saved)),
+            Ok(all) => all.rows.into_iter().for_each(|(ledger, saved)| state.set(ledger, saved)),
             // The node counts every ledger after a start, so the saved counts only bridge the time until then.
             Err(error) => tracing::warn!(%error, "the saved counts of partners' payloads cannot be read"),
         }

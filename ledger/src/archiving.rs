@@ -25,14 +25,11 @@ const AGAIN_MAX: usize = 1024;
 /// How many of a ledger's batches can wait for their rewrites. Each is looked for in every round.
 const UNREWRITTEN_MAX: usize = 1024;
 
-/// A mark has this as its `deleted_before` while the organisation has no part in the topic, and so can pull nothing.
-const CLOSED: Offset = Offset::MAX - 1;
-
 /// Where a ledger stands now for an organisation. All that it can no longer pull counts as deleted.
 pub fn mark(global: &GlobalLedger, ledger: LedgerId, org: &OrgId) -> Mark {
     // Read before the tip, which then has all that came before the deletion.
     let deleted_before =
-        if global.is_closed_to(ledger, org) { CLOSED } else { global.out_of_reach_before(ledger, org) };
+        if global.is_closed_to(ledger, org) { Mark::CLOSED } else { global.out_of_reach_before(ledger, org) };
     let tip = global.head(ledger);
     let time_ms = tip.as_ref().map_or(0, |tip| tip.time_ms);
     let end = tip.map(|tip| tip.boundary()).unwrap_or_default();
@@ -45,8 +42,8 @@ pub fn mark(global: &GlobalLedger, ledger: LedgerId, org: &OrgId) -> Mark {
 /// that the archive has passed.
 pub fn released_before(global: &GlobalLedger, ledger: LedgerId, org: &OrgId, mark: Mark) -> Offset {
     match mark.deleted_before {
-        CLOSED if global.is_closed_to(ledger, org) => mark.next_offset,
-        CLOSED => 0,
+        Mark::CLOSED if global.is_closed_to(ledger, org) => mark.next_offset,
+        Mark::CLOSED => 0,
         offset => offset,
     }
 }

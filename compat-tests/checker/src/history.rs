@@ -117,6 +117,8 @@ pub struct Log {
     revocations: Vec<Revocation>,
     /// Retention or DeleteRecords may remove the records with lower numbers than this.
     expiring_before: usize,
+    /// How many records had been sent when each organisation last lost a disk.
+    sent_before_loss: BTreeMap<&'static str, usize>,
 }
 
 /// All that a run has done to its network.
@@ -163,6 +165,7 @@ impl Log {
             is_stuck: false,
             revocations: Vec::new(),
             expiring_before: if topic.deletion == Deletion::Never { 0 } else { usize::MAX },
+            sent_before_loss: BTreeMap::new(),
             topic,
         }
     }
@@ -189,6 +192,16 @@ impl Log {
     /// Notes that the owner's node has confirmed a retention that outlasts the run. Later records must stay.
     pub fn confirm_long_retention(&mut self) {
         self.expiring_before = self.expiring_before.min(self.writes.len());
+    }
+
+    /// Notes that an organisation has just lost a disk.
+    pub fn note_lost_disk(&mut self, organisation: &'static str) {
+        self.sent_before_loss.insert(organisation, self.writes.len());
+    }
+
+    /// Whether a record may have been on a disk that an organisation has lost.
+    pub(crate) fn may_be_lost_at(&self, organisation: &str, number: usize) -> bool {
+        self.sent_before_loss.get(organisation).is_some_and(|sent| number < *sent)
     }
 
     /// Whether the log start may move past new records.

@@ -165,7 +165,11 @@ impl<'round> Workload<'round> {
     /// Notes an accident at a site that has lasted from `since` until now.
     pub fn note_lapse(&self, site: usize, cause: Cause, since: Duration) {
         let accident = since.saturating_sub(SYNC_MAX)..=now();
-        lock(&self.lapses).push(Lapse::new(self.plan.sites[site].name, cause, accident));
+        let organisation = self.plan.sites[site].name;
+        lock(&self.lapses).push(Lapse::new(organisation, cause, accident));
+        if cause == Cause::LostDisk {
+            self.logs.iter().for_each(|log| lock(log).note_lost_disk(organisation));
+        }
     }
 
     /// The history of a topic of records.

@@ -36,7 +36,7 @@ impl Deferred {
     pub fn open(notes: Notes) -> Self {
         let mut deferred =
             Deferred { notes, events: BTreeMap::new(), waits: FuturesUnordered::new(), unnoted: BTreeSet::new() };
-        let noted = deferred.notes.all::<Served>().unwrap_or_else(|error| {
+        let noted = deferred.notes.all::<Served>().map(|noted| noted.rows).unwrap_or_else(|error| {
             tracing::error!(%error, "the notes of what was served cannot be read, so its evidence waits for the next start");
             Vec::new()
         });

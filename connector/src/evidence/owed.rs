@@ -22,12 +22,15 @@ pub(super) struct Owed {
 }
 
 impl Owed {
-    /// Begins with what earlier runs have noted.
-    pub fn open(notes: Notes) -> Result<Self, StoreError> {
+    /// Begins with what earlier runs have noted. Calls `on_loss` if some of that is damaged.
+    pub fn open(notes: Notes, on_loss: impl FnOnce()) -> Result<Self, StoreError> {
         let noted = notes.all::<(u64, Vec<LedgerEntry>)>()?;
-        let next_number = noted.iter().map(|(_, (number, _))| number + 1).max().unwrap_or(0);
+        if noted.has_losses {
+            on_loss();
+        }
+        let next_number = noted.rows.iter().map(|(_, (number, _))| number + 1).max().unwrap_or(0);
         let mut owed = Owed { next_number, ..Owed::empty(notes) };
-        noted.into_iter().for_each(|(ledger, (number, entries))| owed.set((ledger, number), entries));
+        noted.rows.into_iter().for_each(|(ledger, (number, entries))| owed.set((ledger, number), entries));
         owed.unnoted.clear();
         Ok(owed)
     }

@@ -129,11 +129,13 @@ impl Signer {
 
 impl<'a> Signing<'a> {
     fn new(signer: &'a Signer) -> Self {
-        let owed = Owed::open(signer.notes.clone()).unwrap_or_else(|error| {
-            tracing::error!(%error, "the notes of owed receipts cannot be read");
-            let reason =
-                format!("this node's notes of what it owes cannot be read, and wait for its next start: {error}");
+        let alert = |reason: &str| {
             signer.ledgers.findings().raise(Finding::failed(Check::ReceiptLost, Subject::Topic).with("reason", reason));
+        };
+        let on_loss = || alert("this node's notes of what it owes were damaged, so its last signatures may be missing");
+        let owed = Owed::open(signer.notes.clone(), on_loss).unwrap_or_else(|error| {
+            tracing::error!(%error, "the notes of owed receipts cannot be read");
+            alert(&format!("this node's notes of what it owes cannot be read, and wait for its next start: {error}"));
             Owed::beside_unreadable(signer.notes.clone(), now_ms())
         });
         Signing {

@@ -101,7 +101,7 @@ async fn a_receipt_that_its_ledger_does_not_take_is_submitted_after_the_next_sta
     let taken = sign(&notes, receipts, true).await;
     assert_eq!(Vec::from_iter(taken.iter().map(|(ledger, _)| *ledger)), [OTHER], "a stuck ledger holds up no other");
 
-    let noted = notes.all::<(u64, Vec<LedgerEntry>)>().unwrap();
+    let noted = notes.all::<(u64, Vec<LedgerEntry>)>().unwrap().rows;
     let salt = [7; 32];
     assert_eq!(noted.len(), 1);
     assert!(!noted[0].1.to_bytes().windows(salt.len()).any(|bytes| bytes == salt), "the note has a salt");

@@ -12,6 +12,8 @@ use waybill_types::codec::Codec;
 
 /// sled syncs its file this often, even if nothing has changed.
 const FLUSH_EVERY_MS: u64 = 2_000;
+/// The key of a row that cannot be decoded. It stands for the rows that were lost with damaged notes.
+const LOST_ROWS: &[u8] = b"lost";
 
 /// A few notes per ledger on how far its payloads are removed and rewritten. Its size does not grow with history.
 #[derive(Clone, Debug)]
@@ -52,6 +54,13 @@ pub struct Progress {
 #[derive(Clone, derive_more::Debug)]
 pub struct Notes(#[debug(skip)] Arc<dyn Tree>);
 
+/// All that a [`Notes`] has.
+pub(crate) struct Noted<T> {
+    pub rows: Vec<(LedgerId, T)>,
+    /// Whether further rows were damaged.
+    pub has_losses: bool,
+}
+
 /// A sorted map that outlives the process.
 pub trait Tree: Send + Sync {
     /// The value of a key.
@@ -65,7 +74,8 @@ pub trait Tree: Send + Sync {
 }
 
 impl Progress {
-    /// Opens the notes in `dir`. Damaged ones are moved aside and the ledgers are walked again, which is harmless.
+    /// Opens the notes in `dir`. Damaged ones are moved aside, and the ledgers are walked again. That does not bring
+    /// back a signature that is owed for a batch which has gone, so those notes remember the loss.
     pub fn open(dir: &Path) -> Result<Self, sled::Error> {
         #[cfg(feature = "simulation")]
         if let Some(database) = super::simulation::database() {
@@ -78,7 +88,10 @@ impl Progress {
             Err(error) if derived::is_damage(&error) => {
                 let aside = derived::put_aside(dir)?;
                 tracing::error!(%error, aside = %aside.display(), "moved damaged retention notes aside");
-                open()
+                let progress = open()?;
+                progress.owed.0.set(LOST_ROWS, Some(&[]))?;
+                progress.owed.0.flush()?;
+                Ok(progress)
             }
             opened => opened,
         }
@@ -122,10 +135,21 @@ impl Notes {
         Ok(noted.and_then(|noted| T::from_bytes(&Bytes::from(noted)).ok()))
     }
 
-    /// All notes that can be decoded. The note of a [row](Self::write_row) begins with its number.
-    pub(crate) fn all<T: Codec>(&self) -> Result<Vec<(LedgerId, T)>, StoreError> {
-        let rows = self.0.rows().map_err(unavailable)?.into_iter();
-        Ok(rows.flat_map(|(key, note)| Codec::from_bytes(&[&key[..], &note[..]].concat().into())).collect())
+    /// Reads all notes. The note of a [row](Self::write_row) begins with its number. Those that cannot be decoded are
+    /// removed, so that their loss is reported once.
+    pub(crate) fn all<T: Codec>(&self) -> Result<Noted<T>, StoreError> {
+        let mut noted = Noted { rows: Vec::new(), has_losses: false };
+        for (key, note) in self.0.rows().map_err(unavailable)? {
+            match Codec::from_bytes(&[&key[..], &note[..]].concat().into()) {
+                Ok(row) => noted.rows.push(row),
+                Err(error) => {
+                    tracing::error!(%error, "a note of the connector is damaged, and is dropped");
+                    noted.has_losses = true;
+                    self.0.set(&key, None).map_err(unavailable)?;
+                }
+            }
+        }
+        Ok(noted)
     }
 
     /// Replaces or removes one of several notes that a ledger has.
@@ -196,5 +220,16 @@ mod tests {
             }
         };
         assert_eq!([0, 1].map(|partition| progress.removed.read(ledger(partition)).unwrap()), [None, Some(77_i64)]);
+    }
+
+    #[test]
+    fn notes_that_were_moved_aside_tell_once_that_owed_signatures_may_be_lost() {
+        let dir = tempfile::tempdir().unwrap();
+        let notes = dir.path().join("notes");
+        std::fs::create_dir(&notes).unwrap();
+        std::fs::write(notes.join("conf"), "this is not what sled has written").unwrap();
+        let owed = Progress::open(&notes).unwrap().owed;
+        assert!(owed.all::<u64>().unwrap().has_losses);
+        assert!(!owed.all::<u64>().unwrap().has_losses);
     }
 }

@@ -115,7 +115,8 @@ pub(crate) fn serve_through(request: &Request, reader: &Reader, limit: Height) -
 
 /// Answers from the global ledger, which outlives the replicas of a ledger whose blocks are for all nodes.
 pub(crate) fn serve_shared(request: &Request, global: &GlobalLedger) -> Option<Bytes> {
-    match global.next_command(request.ledger, request.from.checked_sub(1)?).ok()?? {
+    let command = global.next_command(request.ledger, request.from.checked_sub(1)?);
+    match command.or_log("a request for blocks is refused")?? {
         Command::Anchor(Anchor { blocks, certificate, .. }) => {
             Some(Answer { blocks, certificate: Some(certificate) }.to_bytes())
         }

@@ -18,7 +18,7 @@
 //! | [`policy`] | topics' settings, ordering and placement |
 //! | [`registry`] | which ledger a change of topics or access goes to |
 //! | [`joining`] | invitations, and changes of the network that wait for signatures |
-//! | [`participation`] | whether we read a partition, and whether this node still follows it |
+//! | [`participation`] | whether we read a partition |
 //! | [`own_batches`] | what we have sent or signed for, which stays ours without a grant |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`budgets`] | how much each partner can make our nodes hold |

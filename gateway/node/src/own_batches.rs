@@ -2,7 +2,6 @@
 //! an erasure takes them away. The same holds for a batch that it has stored and can no longer pull, whose signature
 //! may be missing.
 
-use crate::participation;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use waybill_consensus::node::Node;
@@ -16,7 +15,7 @@ use waybill_types::{Commitment, Height, LedgerId, Offset};
 ///
 /// They come from our replica while that follows the ledger and has them, and otherwise from the global ledger.
 pub fn entries(node: &Node, ledger: LedgerId, from: Offset, count: usize) -> Result<Vec<Arc<BatchEntry>>, SourceError> {
-    let replica = node.replica(ledger).filter(|replica| participation::follows(node, replica));
+    let replica = node.replica(ledger).filter(|replica| node.follows(replica));
     match replica.map(|replica| replica.reader.clone()) {
         Some(reader) if (reader.log_start_offset()..reader.log_end_offset()).contains(&from) => {
             Ok(reader.entries(from, count)?)

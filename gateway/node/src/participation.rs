@@ -15,8 +15,3 @@ pub fn reads(node: &Node, replica: &ReplicaHandle) -> bool {
     topic.is_none_or(|topic| topic.allows(node.org(), PartnerOperation::Read, node.time().latest_ms()))
         && replica.reader.config().is_some_and(|config| may_read(&config, node.org()))
 }
-
-/// See [`Node::follows`].
-pub fn follows(node: &Node, replica: &ReplicaHandle) -> bool {
-    node.follows(replica)
-}

@@ -4,7 +4,7 @@
 //! An operator can give lost ones up. Unlike for our own batches, that erases nothing: the organisation's ledger notes their offsets.
 
 use crate::ledgers::Ledgers;
-use crate::{holds, kept_files, participation};
+use crate::{holds, kept_files};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use waybill_consensus::node::Node;
@@ -59,7 +59,7 @@ impl<'a> Wants<'a> {
         let first = entries.first().map_or(0, |entry| entry.base_offset);
         let offsets = first..=entries.last().map_or(first, |entry| entry.last_offset());
         let mut unseen = None;
-        if !participation::follows(node, replica) {
+        if !node.follows(replica) {
             let mut erasures = global.erasures(ledger, offsets.clone())?;
             erasures.retain(|erasure| erasure.height > replica.reader.executed_height());
             unseen = Some((erasures, global.deleted_before(ledger)));

@@ -69,10 +69,22 @@ pub struct Mark {
     pub next_offset: Offset,
     /// Its time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The log start, or the highest offset if the topic was deleted.
+    /// The log start, or else [`Self::DELETED`] or [`Self::CLOSED`].
     pub deleted_before: Offset,
 }
 codec_struct!(Mark { height, tree_size, next_offset, time_ms, deleted_before });
+
+impl Mark {
+    /// The value of `deleted_before` once the topic is deleted.
+    pub const DELETED: Offset = Offset::MAX;
+    /// The value of `deleted_before` while the organisation has no part in the topic, and so can pull nothing.
+    pub const CLOSED: Offset = Offset::MAX - 1;
+
+    /// The offset before which the organisation could no longer pull the batches that the ledger had.
+    pub fn out_of_reach_before(self) -> Offset {
+        self.deleted_before.min(self.next_offset)
+    }
+}
 
 impl Organisation {
     /// The receipt archives of all nodes, also of those that have left.

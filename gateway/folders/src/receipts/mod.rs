@@ -228,7 +228,7 @@ impl Session<'_> {
             match outcome {
                 Ok(()) => {
                     // A deleted topic's last blocks can come after its deletion, and their payloads must stay until the next round.
-                    let is_overtaken = mark.deleted_before == Offset::MAX && archive.mark(ledger) != mark;
+                    let is_overtaken = mark.deleted_before == Mark::DELETED && archive.mark(ledger) != mark;
                     if !is_overtaken {
                         self.passed.insert(ledger, mark);
                     }

@@ -23,8 +23,7 @@ pub(super) fn offsets(archive: &Archive, ledger: LedgerId, before: Mark, now: Ma
             || replica.reader.involved().former_readers.contains_key(&ledgers.org)
     });
     // A deleted topic's last blocks can come after the mark that shows its deletion.
-    let end_of = |mark: Mark| mark.deleted_before.min(mark.next_offset);
-    if could_read { end_of(before)..end_of(now) } else { 0..0 }
+    if could_read { before.out_of_reach_before()..now.out_of_reach_before() } else { 0..0 }
 }
 
 /// Takes the first offsets out of a range, and returns those of their batches that are stored, and were unsigned at the

@@ -5,7 +5,7 @@
 
 use super::erase::{EraseError, check_reason};
 use crate::ledgers::Ledgers;
-use crate::{own_batches, participation};
+use crate::own_batches;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -37,8 +37,7 @@ pub async fn is_the_only_way(
     let has_lost_senders = !senders.is_empty() && senders.iter().all(|sender| roster.has_left(sender));
 
     let is_entitled = topic.owner == ledgers.org || senders.iter().all(|sender| *sender == ledgers.org);
-    let is_followed =
-        system.topic(topic.id).is_some() && node.replica(ledger).is_some_and(|it| participation::follows(node, &it));
+    let is_followed = system.topic(topic.id).is_some() && node.replica(ledger).is_some_and(|it| node.follows(&it));
     let has_lost_partner = roster.has_left(&topic.owner) || has_lost_senders;
     Ok(roster.is_alone() || has_lost_orderers || has_lost_partner && !(is_entitled && is_followed))
 }

@@ -7,7 +7,6 @@
 //! | the topic is deleted, or its owner or we have left the network | is given up, with an alert |
 
 use crate::ledgers::submit_when_ready;
-use crate::participation;
 use std::error::Error;
 use waybill_consensus::node::{LateReceipt, Node, has_receipt, received_offsets};
 use waybill_consensus::replica::ReplicaHandle;
@@ -62,7 +61,7 @@ async fn attempt(node: &Node, ledger: LedgerId, entries: Vec<LedgerEntry>) -> Re
 }
 
 fn can_submit(node: &Node, replica: &ReplicaHandle) -> bool {
-    participation::follows(node, replica) && abandoned(node, replica.ledger).is_none()
+    node.follows(replica) && abandoned(node, replica.ledger).is_none()
 }
 
 /// Why nobody will sequence our entries on a ledger again, although its topic is not deleted.

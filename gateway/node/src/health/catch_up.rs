@@ -9,7 +9,6 @@
 use super::Peer;
 use crate::ledgers::Ledgers;
 use crate::newest::{self, PROGRESS_INTERVAL, STALL_MAX};
-use crate::participation;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -177,7 +176,7 @@ async fn await_replicas(node: &Node, ledgers: Vec<LedgerId>, leader_timeout: Dur
 fn can_get_more(node: &Node, ledger: LedgerId, height: Height, peers: &[NodeId]) -> bool {
     let Some(replica) = node.replica(ledger) else { return false };
     let executed = replica.progress().borrow().executed;
-    participation::follows(node, &replica)
+    node.follows(&replica)
         && executed < height
         && match node.is_member() {
             true => node.sources(ledger).iter().any(|source| peers.contains(source)),

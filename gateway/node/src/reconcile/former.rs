@@ -4,7 +4,7 @@
 
 use super::Reconciler;
 use super::source::Source;
-use crate::{erasure_news, participation};
+use crate::erasure_news;
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::{Node, Selection};
@@ -18,7 +18,7 @@ const LEDGERS_PER_ROUND: usize = 8;
 
 pub(super) async fn follow(all: Arc<Reconciler>) {
     let (node, global, mut asked) = (&all.node, all.node.global(), 0);
-    let mut followed = Selection::new(node, participation::follows);
+    let mut followed = Selection::new(node, Node::follows);
     loop {
         waybill_tasks::tick(ASK_EVERY).await;
         let followed = followed.current();

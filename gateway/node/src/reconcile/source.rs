@@ -2,7 +2,6 @@
 //! topics, and those that we may no longer read.
 
 use super::StepError;
-use crate::participation;
 use std::ops::Range;
 use std::sync::Arc;
 use waybill_connector::Removal;
@@ -35,7 +34,7 @@ pub(super) struct Page {
 impl Source {
     pub fn of(node: &Node, ledger: LedgerId) -> Self {
         let (global, is_deleted) = (node.global().clone(), node.global().system().is_deleted(ledger.topic));
-        let followed = node.replica(ledger).filter(|replica| participation::follows(node, replica) && !is_deleted);
+        let followed = node.replica(ledger).filter(|replica| node.follows(replica) && !is_deleted);
         Source { global, ledger, followed, is_deleted, heard: None }
     }
 

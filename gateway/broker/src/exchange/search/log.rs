@@ -14,7 +14,6 @@ use waybill_ledger::state_machine::{Topic, authorise_sender};
 use waybill_node::deletion::{erase, erase_own};
 use waybill_node::ledgers::Partition;
 use waybill_node::own_batches::{self, Erased};
-use waybill_node::participation;
 use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
@@ -73,7 +72,7 @@ impl<'a> Log<'a> {
             exchange,
             topic,
             ledger,
-            replica: node.replica(ledger).filter(|replica| is_in_use && participation::follows(node, replica)),
+            replica: node.replica(ledger).filter(|replica| is_in_use && node.follows(replica)),
             is_granted: is_in_use && topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.access_ms()),
             served,
         }

@@ -35,7 +35,7 @@ impl Watch {
         let Some(deadline_ms) = config.and_then(|config| config.conditions.delivery_deadline_ms) else {
             return Ok(Next::AfterABlock);
         };
-        if !participation::follows(&self.node, &self.replica)
+        if !self.node.follows(&self.replica)
             || !self.node.looks_after(ledger)
             || self.replica.progress().borrow().behind
         {
