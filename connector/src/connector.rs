@@ -257,12 +257,17 @@ impl Connector {
     }
 
     /// The copies that our own nodes have of batches of one ledger, in ascending order. Never asks a partner, and signs for nothing.
+    /// With `only_at`, it asks only that other node of ours.
     pub fn own_copies<'a>(
         &'a self,
         permits: &'a [ReadPermit],
+        only_at: Option<NodeId>,
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<crate::OwnCopy>> {
-        Box::pin(self.delivery.own_copies(permits, deadline))
+        match only_at {
+            Some(node) => Box::pin(self.delivery.own_copies_at(node, permits, deadline)),
+            None => Box::pin(self.delivery.own_copies(permits, deadline)),
+        }
     }
 
     /// Starts to read batches that will probably be asked for next. Never blocks, and never pulls: a pull is a delivery.

@@ -212,9 +212,10 @@ impl SeparateConnector {
     pub fn own_copies<'a>(
         &'a self,
         permits: &'a [ReadPermit],
+        only_at: Option<NodeId>,
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<crate::OwnCopy>> {
-        Box::pin(self.delivery.own_copies_at(self.connector, permits, deadline))
+        Box::pin(self.delivery.own_copies_at(only_at.unwrap_or(self.connector), permits, deadline))
     }
 
     /// Abandons all work in progress.

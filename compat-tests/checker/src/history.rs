@@ -114,6 +114,8 @@ pub struct Log {
     pub is_deleted: bool,
     /// Whether its writer or an operator has given up.
     pub is_stuck: bool,
+    /// The partners that have declined it for a while.
+    pub declined_by: BTreeSet<&'static str>,
     revocations: Vec<Revocation>,
     /// Retention or DeleteRecords may remove the records with lower numbers than this.
     expiring_before: usize,
@@ -163,6 +165,7 @@ impl Log {
             groups: Vec::new(),
             is_deleted: false,
             is_stuck: false,
+            declined_by: BTreeSet::new(),
             revocations: Vec::new(),
             expiring_before: if topic.deletion == Deletion::Never { 0 } else { usize::MAX },
             sent_before_loss: BTreeMap::new(),
@@ -228,6 +231,11 @@ impl Log {
     /// Whether the owner has ever revoked a partner's access.
     pub(crate) fn has_revocations(&self) -> bool {
         !self.revocations.is_empty()
+    }
+
+    /// Whether a partner has ever been without access, because it was revoked or has declined the topic.
+    pub(crate) fn has_lost_access(&self, partner: &str) -> bool {
+        self.declined_by.contains(partner) || self.revocations.iter().any(|revocation| revocation.reader == partner)
     }
 
     /// Whether a revocation keeps a record from an organisation at this time.

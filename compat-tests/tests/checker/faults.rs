@@ -127,6 +127,10 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
             }
         }
         Fault::Decline(topics, lasts) => {
+            let of_acme = cluster.plan.topics.iter().filter(|topic| topic.site == ACME);
+            for topic in of_acme.filter(|topic| topics.is_empty() || topics.contains(&topic.name)) {
+                lock(workload.log(topic.name)).declined_by.insert("globex");
+            }
             respond(cluster, "decline", topics);
             sleep(lasts / 2);
             stop_for(cluster, workload, &Nodes { site: GLOBEX, slots: vec![0] }, || workload.on_fault());

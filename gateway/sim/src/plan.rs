@@ -301,6 +301,7 @@ impl Plan {
         let is_meant = |topic: &&Topic| topic.site == ACME && ![Writer::Once, Writer::Trickle].contains(&topic.writer);
         for (verb, pause) in [("decline", time), ("accept", Duration::ZERO)] {
             for topic in self.topics.iter().filter(is_meant) {
+                sim.note_decline("globex", topic.name);
                 let line = format!("partner {verb} acme --topic {}", topic.name);
                 sim.eventually(&line, |sim| sim.try_waybill("globex", &line).result());
             }

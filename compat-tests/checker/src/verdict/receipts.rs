@@ -49,7 +49,11 @@ impl Verdict<'_> {
             return Ok(None);
         }
         let stories = self.export(node, log, "")?;
-        let unproved = audit.0.values().filter(|row| !proves(&stories, row));
+        // A reader that was away continues from the owner's cut. Another reader may have signed for batches on both
+        // sides of it at once, and only a node that knows them all can prove that.
+        let may_have_gap = self.setup.forgets_evidence && log.may_expire(0) && node.organisation != log.owner;
+        let may_omit = |level: &str, signer: &str| may_have_gap && level == "received" && signer != node.organisation;
+        let unproved = audit.0.values().filter(|row| !proves(&stories, row, may_omit));
         Ok(Kind::Unproved.among(format!("batches of {} in its receipt at {}", log.topic.name, node.name), unproved))
     }
 
@@ -78,7 +82,8 @@ impl Verdict<'_> {
             let form = if content.rewritten { "rewritten" } else { "sent" };
             let has_signed = |reader: &&str| {
                 let signs = |event: &Event| event.organisation == *reader && event.details["signed_for"] == form;
-                let may_lack_copy = || after_restore.contains(&reader) || log.has_revocations() && has_erasure(story);
+                let may_lack_copy =
+                    || after_restore.contains(&reader) || log.has_lost_access(reader) && has_erasure(story);
                 story.events.iter().any(signs) || content.rewritten && may_lack_copy()
             };
             content.records.iter().any(|shown| shown.offset == record.offset) && log.readers.iter().all(has_signed)
@@ -108,13 +113,17 @@ fn differences<'a>(one: &'a Audit, other: &'a Audit, may_begin_later: bool) -> V
 }
 
 /// Whether a receipt has all offsets of a batch, with its sender and with exactly the deliveries that the audit has.
-fn proves(stories: &[Story], row: &Row) -> bool {
+fn proves(stories: &[Story], row: &Row, may_omit: impl Fn(&str, &str) -> bool) -> bool {
     let of_batch = |story: &&Story| story.partition == row.partition && row.offsets().contains(&story.first_offset);
     let stories = Vec::from_iter(stories.iter().filter(of_batch));
     let all_have = |level, organisation: &str| stories.iter().all(|story| story.has(level, organisation));
+    let agrees = |level, organisation: &str| match all_have(level, organisation) {
+        true => row.has(level, organisation),
+        false => !row.has(level, organisation) || may_omit(level, organisation),
+    };
     let in_receipt = stories.iter().flat_map(|story| &story.events).map(|event| &event.organisation);
     let mut organisations = in_receipt.chain(row.organisations.keys());
     stories.iter().flat_map(|story| story.offsets()).eq(row.offsets())
         && all_have("sent", &row.sender)
-        && organisations.all(|it| COMPARED_LEVELS.iter().all(|level| row.has(level, it) == all_have(level, it)))
+        && organisations.all(|it| COMPARED_LEVELS.iter().all(|level| agrees(level, it)))
 }

@@ -13,7 +13,8 @@ use crate::lapses::Cause;
 
 impl Verdict<'_> {
     /// Every organisation that had an erased record has confirmed that it has destroyed its copies. A former reader
-    /// erases too, but no longer follows the ledger, and nobody can confirm once a topic is deleted.
+    /// erases too, but no longer follows the ledger. After a new grant it confirms, unless `evidence.retention` has
+    /// removed the batch's evidence meanwhile. Nobody can confirm once a topic is deleted.
     pub(super) fn check_confirmations(&mut self) -> Vec<Finding> {
         self.for_each_topic(
             |log| !log.is_deleted,
@@ -24,14 +25,17 @@ impl Verdict<'_> {
                     let erasure =
                         listed.iter().find(|it| (it.partition, it.first) == (record.partition, record.offset));
                     let answers = erasure.map_or(&[][..], |erasure| &erasure.copies);
-                    if answers.is_empty() && !(verdict.setup.forgets_evidence && log.may_expire(record.number)) {
+                    let may_be_forgotten = verdict.setup.forgets_evidence && log.may_expire(record.number);
+                    if answers.is_empty() && !may_be_forgotten {
                         silent.push((record, "the list of erasures"));
                     }
                     for answer in answers {
                         if answer.copies == "destroyed" {
                             let destroyed = (answer.organisation.clone(), marker(log.topic.name, record.number));
                             verdict.destroyed.insert(destroyed);
-                        } else if log.is_readable_by(&answer.organisation) {
+                        } else if log.is_readable_by(&answer.organisation)
+                            && !(may_be_forgotten && log.has_lost_access(&answer.organisation))
+                        {
                             silent.push((record, &answer.organisation));
                         }
                     }

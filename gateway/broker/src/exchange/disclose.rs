@@ -23,7 +23,7 @@ use waybill_node::payloads::{at_once, canonical};
 use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
-use waybill_types::{LedgerId, Offset};
+use waybill_types::{Commitment, LedgerId, NodeId, Offset};
 
 /// How many entries a search for a file looks up at a time.
 const ENTRIES_AT_ONCE: usize = 1024;
@@ -35,6 +35,18 @@ pub struct OwnBatch {
     /// Its records. Those of a file's manifest are padded.
     pub batch: Canonical,
     payload: Verified,
+}
+
+impl OwnBatch {
+    /// Tells the forms of a rewritten batch apart.
+    pub fn commitment(&self) -> Commitment {
+        self.payload.commitment()
+    }
+
+    /// What a receipt needs to show its records.
+    pub fn opening(&self) -> Opening {
+        self.payload.opening()
+    }
 }
 
 /// The batches that begin at these ascending offsets, with their salts: the first, and as many more as fit into memory. It pulls
@@ -75,7 +87,7 @@ pub async fn own_openings(
     let end = entries.split_off(at_once(&entries)).first().map_or(Offset::MAX, |later| later.base_offset);
     let copies = entries.iter().zip(own_copies(exchange, &entries, deadline).await?);
     let mut openings: BTreeMap<_, _> =
-        copies.filter_map(|(entry, copy)| Some((entry.base_offset, copy?.payload.opening()))).collect();
+        copies.filter_map(|(entry, copy)| Some((entry.base_offset, copy?.opening()))).collect();
     Ok(offsets.iter().take_while(|offset| **offset < end).map(|offset| openings.remove(offset)).collect())
 }
 
@@ -87,7 +99,17 @@ pub async fn own_copies(
     entries: &[Arc<BatchEntry>],
     deadline: Instant,
 ) -> Result<Vec<Option<OwnBatch>>, Refusal> {
-    copies_of(exchange, entries, |entry| entry.file().is_none() || entry.is_manifest(), deadline).await
+    copies_of(exchange, entries, |entry| entry.file().is_none() || entry.is_manifest(), None, deadline).await
+}
+
+/// Like [`own_copies`], for the copy that one of our other nodes has. That may be an earlier form of the batch.
+pub async fn own_copy_at(
+    exchange: &Exchange,
+    sibling: NodeId,
+    entry: &Arc<BatchEntry>,
+    deadline: Instant,
+) -> Result<Option<OwnBatch>, Refusal> {
+    Ok(copies_of(exchange, std::slice::from_ref(entry), |_| true, Some(sibling), deadline).await?.pop().flatten())
 }
 
 /// Like [`own_copies`], with the chunks and notes of files too.
@@ -96,13 +118,14 @@ pub(crate) async fn own_pieces(
     entries: &[Arc<BatchEntry>],
     deadline: Instant,
 ) -> Result<Vec<Option<OwnBatch>>, Refusal> {
-    copies_of(exchange, entries, |_| true, deadline).await
+    copies_of(exchange, entries, |_| true, None, deadline).await
 }
 
 async fn copies_of(
     exchange: &Exchange,
     entries: &[Arc<BatchEntry>],
     is_wanted: fn(&BatchEntry) -> bool,
+    only_at: Option<NodeId>,
     deadline: Instant,
 ) -> Result<Vec<Option<OwnBatch>>, Refusal> {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(Vec::new()) };
@@ -113,7 +136,7 @@ async fn copies_of(
     for entry in entries.iter().filter(|entry| is_wanted(entry)) {
         permits.extend(own_batches::permit(node, entry, &before).map_err(internal)?);
     }
-    let payloads = connector.own_copies(&permits, deadline).await;
+    let payloads = connector.own_copies(&permits, only_at, deadline).await;
     // Something may have been erased while they were read.
     let (after, mut copies) = (erased()?, BTreeMap::new());
     for (entry, payload) in permits.iter().map(|permit| permit.entry()).zip(payloads) {

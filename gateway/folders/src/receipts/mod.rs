@@ -11,11 +11,13 @@
 //! |---|---|
 //! | `writing` | one receipt, with its index and its files |
 //! | `rewrites` | waiting for the neighbours of erased records |
+//! | `compacted` | getting compacted records from our other nodes |
 //! | `unsigned` | finding what is stored without our signature on the ledger |
 //! | `days` | each day's folder, and its list of checksums |
 //! | `time_stamps` | asking an authority to sign those lists |
 //! | `destination` | writing whole files, and noticing that the archive is away |
 
+mod compacted;
 mod days;
 mod destination;
 mod rewrites;

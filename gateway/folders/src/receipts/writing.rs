@@ -1,7 +1,7 @@
 //! Writes one receipt, the files whose manifests it has, and an index by which a clerk finds it.
 
 use super::days::Days;
-use super::{Archive, rewrites};
+use super::{Archive, compacted, rewrites};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -28,7 +28,7 @@ use waybill_tasks::blocking;
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
 
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a partition waits for evidence, or for a node that is down. Then the archive goes on without.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3600);
 /// How long it asks again for content that another of our nodes may be about to serve.
@@ -85,7 +85,7 @@ impl Receipt<'_> {
         let offsets = Vec::from_iter(wanted.iter().map(|due| due.batch.base_offset));
         let may_be_erased = !offsets.is_empty() && !self.archive.absences.knows_erasures(self.ledger).await;
         let openings = match may_be_erased {
-            false => read_own(self.archive, self.ledger, &offsets).await?,
+            false => self.read_content(&offsets).await?,
             true if self.can_learn_of_erasures() => {
                 let reason = "this node has been away, and no node answers that knows what was erased meanwhile";
                 return Err(Setback::Waiting(reason.into()));
@@ -154,6 +154,17 @@ impl Receipt<'_> {
             cursor.note_unwitnessed(node.global(), self.ledger, &self.due);
         }
         Ok(())
+    }
+
+    /// The batches at these offsets, each with as many of its records as our nodes have.
+    async fn read_content(&self, offsets: &[Offset]) -> Result<Openings, Setback> {
+        let mut openings = read_own(self.archive, self.ledger, offsets).await?;
+        for (offset, opening) in &mut openings {
+            if let Some(earlier) = compacted::earlier_form(self.archive, self.ledger, *offset, self.waited).await? {
+                *opening = earlier;
+            }
+        }
+        Ok(openings)
     }
 
     fn takes_content(&self, due: &Due) -> bool {

@@ -48,8 +48,13 @@ impl Payloads for Embedded {
         Some(&self.0)
     }
 
-    fn own_copies<'a>(&'a self, permits: &'a [ReadPermit], deadline: Instant) -> BoxFuture<'a, Vec<OwnCopy>> {
-        self.0.own_copies(permits, deadline)
+    fn own_copies<'a>(
+        &'a self,
+        permits: &'a [ReadPermit],
+        only_at: Option<NodeId>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Vec<OwnCopy>> {
+        self.0.own_copies(permits, only_at, deadline)
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {

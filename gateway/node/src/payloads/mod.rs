@@ -39,8 +39,14 @@ pub trait Payloads: Send + Sync {
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>>;
 
-    /// Gets the copies that our own nodes have of batches of one ledger, in ascending order. No partner is asked.
-    fn own_copies<'a>(&'a self, permits: &'a [ReadPermit], deadline: Instant) -> BoxFuture<'a, Vec<OwnCopy>>;
+    /// Gets the copies that our own nodes have of batches of one ledger, in ascending order. No partner is asked, and
+    /// with `only_at` no other node than that.
+    fn own_copies<'a>(
+        &'a self,
+        permits: &'a [ReadPermit],
+        only_at: Option<NodeId>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Vec<OwnCopy>>;
 
     /// Prepares batches that are about to be read, if the connector can.
     fn read_ahead(&self, _permits: &mut dyn Iterator<Item = ReadPermit>) {}

@@ -69,8 +69,13 @@ impl Payloads for Separate {
         Box::pin(self.connector.payloads(permits, deadline))
     }
 
-    fn own_copies<'a>(&'a self, permits: &'a [ReadPermit], deadline: Instant) -> BoxFuture<'a, Vec<OwnCopy>> {
-        self.connector.own_copies(permits, deadline)
+    fn own_copies<'a>(
+        &'a self,
+        permits: &'a [ReadPermit],
+        only_at: Option<NodeId>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Vec<OwnCopy>> {
+        self.connector.own_copies(permits, only_at, deadline)
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {

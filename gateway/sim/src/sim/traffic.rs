@@ -38,6 +38,11 @@ impl Sim {
         self.workload.expected_alerts.lock().push(kind);
     }
 
+    /// Tells the verdict that a partner declines a topic of the workload for a while.
+    pub(crate) fn note_decline(&mut self, partner: &'static str, topic: &str) {
+        self.workload.flow(topic).log.lock().declined_by.insert(partner);
+    }
+
     /// Forgets a machine whose organisation has left, or whose node is dismissed.
     pub fn retire(&mut self, name: &str) {
         self.end_process(name);

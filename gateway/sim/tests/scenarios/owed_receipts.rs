@@ -268,6 +268,34 @@ fn an_archive_waits_for_a_node_that_is_up_and_refuses_to_serve_its_copy() {
 }
 
 #[test]
+fn an_archive_that_was_away_takes_a_compacted_record_from_the_node_that_has_delivered_it() {
+    scenario(|sim| {
+        configure(sim, "globex-3");
+        sim.configure("*", "log.cleaner.backoff.ms", "200");
+        sim.core(&["acme", "globex"]);
+        sim.grow_to_three("globex");
+        sim.share("acme", "prices", &COMPACTED_AT_ONCE, &["globex"]);
+        sim.send("acme", "prices", "oats=first");
+        archives(sim, "globex-3", &["\"first\""]);
+        sim.cut_off(&["globex-3"]);
+        // By then no pull is open, whose answer would arrive after all.
+        sim.sleep(SETTLED);
+        sim.send("acme", "prices", "tea=superseded rye=untouched");
+        sim.reads("globex", "prices", "0:oats=first 1:tea=superseded 2:rye=untouched");
+        sim.send("acme", "prices", "tea=2");
+        sim.reads("acme", "prices", "0:oats=first 2:rye=untouched 3:tea=2");
+        // The returning node reaches the sender first, and gets the compacted batch.
+        sim.heal();
+        sim.cut_link(["globex-3", "globex"]);
+        sim.cut_link(["globex-3", "globex-2"]);
+        sim.eventually("globex-3 has the batch", |sim| holds(sim.is_on_disk("globex-3", "untouched"), "it has not"));
+        assert!(!sim.is_on_disk("globex-3", "superseded"));
+        sim.heal();
+        archives(sim, "globex-3", &["\"superseded\"", "\"untouched\""]);
+    });
+}
+
+#[test]
 fn a_record_keeps_its_receivers_signature_when_compaction_removes_its_neighbour() {
     scenario(|sim| {
         sim.configure("*", "log.cleaner.backoff.ms", "200");
