@@ -257,7 +257,8 @@ impl Connector {
     }
 
     /// The copies that our own nodes have of batches of one ledger, in ascending order. Never asks a partner, and signs for nothing.
-    /// With `only_at`, it asks only that other node of ours.
+    /// With `only_at`, only that node of ours is asked, for the earliest form of each batch. This node then has none of
+    /// a batch that was never rewritten.
     pub fn own_copies<'a>(
         &'a self,
         permits: &'a [ReadPermit],
@@ -265,6 +266,7 @@ impl Connector {
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<crate::OwnCopy>> {
         match only_at {
+            Some(node) if node == self.delivery.node => Box::pin(self.delivery.replaced_copies_here(permits)),
             Some(node) => Box::pin(self.delivery.own_copies_at(node, permits, deadline)),
             None => Box::pin(self.delivery.own_copies(permits, deadline)),
         }

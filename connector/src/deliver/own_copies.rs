@@ -40,6 +40,19 @@ impl Delivery {
         copies
     }
 
+    /// The earliest of the replaced payloads that this node still has of partners' batches.
+    pub async fn replaced_copies_here(&self, permits: &[ReadPermit]) -> Vec<OwnCopy> {
+        let batches: Vec<_> = permits.iter().map(|permit| self.batch_ref(permit)).collect();
+        let mut copies = Vec::with_capacity(batches.len());
+        for (batch, copy) in batches.iter().zip(self.former_payloads(&batches, |_| true).await) {
+            copies.push(match self.check_not_withheld(batch).and(copy) {
+                Ok(Some(payload)) => self.open_here(batch, payload).await,
+                other => other,
+            });
+        }
+        copies
+    }
+
     /// From one of our connectors. The error says that it has not answered.
     pub async fn own_copies_at(
         self: &Arc<Self>,

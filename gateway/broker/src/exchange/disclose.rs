@@ -102,14 +102,14 @@ pub async fn own_copies(
     copies_of(exchange, entries, |entry| entry.file().is_none() || entry.is_manifest(), None, deadline).await
 }
 
-/// Like [`own_copies`], for the copy that one of our other nodes has. That may be an earlier form of the batch.
-pub async fn own_copy_at(
+/// Like [`own_copies`], for the earliest form of a partner's rewritten batch that one of our nodes has.
+pub async fn earliest_copy_at(
     exchange: &Exchange,
-    sibling: NodeId,
+    holder: NodeId,
     entry: &Arc<BatchEntry>,
     deadline: Instant,
 ) -> Result<Option<OwnBatch>, Refusal> {
-    Ok(copies_of(exchange, std::slice::from_ref(entry), |_| true, Some(sibling), deadline).await?.pop().flatten())
+    Ok(copies_of(exchange, std::slice::from_ref(entry), |_| true, Some(holder), deadline).await?.pop().flatten())
 }
 
 /// Like [`own_copies`], with the chunks and notes of files too.

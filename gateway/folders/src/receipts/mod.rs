@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `writing` | one receipt, with its index and its files |
 //! | `rewrites` | waiting for the neighbours of erased records |
-//! | `compacted` | getting compacted records from our other nodes |
+//! | `compacted` | finding the records that compaction has removed meanwhile |
 //! | `unsigned` | finding what is stored without our signature on the ledger |
 //! | `days` | each day's folder, and its list of checksums |
 //! | `time_stamps` | asking an authority to sign those lists |

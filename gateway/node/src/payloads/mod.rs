@@ -39,8 +39,8 @@ pub trait Payloads: Send + Sync {
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>>;
 
-    /// Gets the copies that our own nodes have of batches of one ledger, in ascending order. No partner is asked, and
-    /// with `only_at` no other node than that.
+    /// Gets the copies that our own nodes have of batches of one ledger, in ascending order. No partner is asked.
+    /// With `only_at`, that node alone is asked for the earliest form of rewritten batches.
     fn own_copies<'a>(
         &'a self,
         permits: &'a [ReadPermit],
