@@ -59,6 +59,10 @@ fn has_cause(alert: &Alert, organisation: &str, history: &History) -> bool {
         "certificate-expires" => lapses.any(|lapse| lapse.cause == Cause::NoRoom),
         // The lost disk may have had the only copy of what the archive had yet to write.
         ARCHIVE_INCOMPLETE => lapses.any(|lapse| lapse.cause == Cause::LostDisk),
+        // A reader without access cannot pull again what it has signed for since its backup.
+        "lost-payload" => {
+            lapses.any(|lapse| lapse.cause == Cause::LostDisk) && topics.any(|log| log.has_lost_access(organisation))
+        }
         // A pull may be under way when access ends.
         "denied-pull" => topics.any(|log| log.has_revocations()),
         RECEIPT_LOST => topics.any(|log| log.is_deleted),
