@@ -82,6 +82,10 @@ async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_u
     let pair = early.connector.replacements(&[early.permit(0)], soon()).await.remove(0).unwrap().unwrap();
     assert!(pair.former.to_bytes() == whole && pair.current.to_bytes() == thinned);
     assert_eq!(read(&early).await.unwrap().to_bytes(), whole);
+    for (only_at, expected) in [(None, &thinned), (Some(globex.node()), &whole)] {
+        let copy = early.connector.own_copies(&[early.permit(0)], only_at, soon()).await.remove(0).unwrap().unwrap();
+        assert_eq!(copy.to_bytes(), *expected, "a receipt archive can ask for the earliest form");
+    }
     let versions = Some([sent.version(), sent.version()].into());
     let unchanged = Arc::new(BatchEntry { versions, ..(*sent).clone() });
     assert_eq!(early.dispose(Removal::former_of(&unchanged), Disposal::Destroy).await, 0, "it replaces itself");

@@ -5,7 +5,8 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::Connector;
+use waybill_connector::store::Disposal;
+use waybill_connector::{Connector, Removal};
 use waybill_consensus::node::Node;
 use waybill_ledger::global::CutLimits;
 use waybill_tasks::blocking;
@@ -21,6 +22,8 @@ const LOOK_EVERY_MAX: Duration = Duration::from_secs(3600);
 const ARCHIVES_KNOWN_AFTER: Duration = Duration::from_secs(10);
 /// Removing evidence goes over all that is kept of transactions, so it may be rarer.
 const FORGET_EVERY_MAX: Duration = Duration::from_secs(24 * 3600);
+/// How many batches are destroyed together.
+const BATCHES_AT_ONCE: usize = 16_384;
 
 /// For how long a node keeps what concerns deleted batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,8 +74,7 @@ pub async fn follow(
                 tracing::error!(parent: &node.span_of(ledger), %ledger, %error, "a ledger cannot be cut now");
             }
             let Some(time_ms) = forget_ms.map(|it| it.min(unarchived::cut_limit_ms(&node, ledger))) else { continue };
-            let global = node.global().clone();
-            if let Err(error) = blocking(move || global.forget(ledger, time_ms)).await {
+            if let Err(error) = forget(&node, connector.as_deref(), ledger, time_ms).await {
                 tracing::error!(parent: &node.span_of(ledger), %ledger, %error, "old evidence cannot be removed now");
             }
         }
@@ -99,5 +101,42 @@ async fn cut(
         if !blocking(step).await? {
             return Ok(());
         }
+    }
+}
+
+/// Removes our evidence of the deleted batches that were sent up to this time.
+async fn forget(
+    node: &Node,
+    connector: Option<&Connector>,
+    ledger: LedgerId,
+    time_ms: u64,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    if let Some(connector) = connector {
+        destroy_remains(node, connector, ledger, time_ms).await?;
+    }
+    let global = node.global().clone();
+    Ok(blocking(move || global.forget(ledger, time_ms)).await?)
+}
+
+/// Destroys what the stores still have of those batches' payloads. Their removal has left bytes behind, and without
+/// their commitments a later erasure could not find those.
+async fn destroy_remains(
+    node: &Node,
+    connector: &Connector,
+    ledger: LedgerId,
+    time_ms: u64,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let global = node.global();
+    let removed_before: Offset = connector.progress().removed.read(ledger)?.unwrap_or(0);
+    let end = removed_before.min(global.cut_at(ledger).next_offset);
+    let mut next = global.forgotten(ledger)?.map_or(0, |forgotten| forgotten.next_offset);
+    loop {
+        let page = global.row_sent_from(ledger, next, BATCHES_AT_ONCE)?.into_iter();
+        let batches = Vec::from_iter(page.take_while(|batch| *batch.offsets().end() < end && batch.time_ms <= time_ms));
+        let Some(last) = batches.last() else { return Ok(()) };
+        next = last.offsets().end() + 1;
+        let payloads = global.payloads_of(ledger, &batches)?.into_iter();
+        let payloads = Vec::from_iter(payloads.map(|(sender, commitment)| Removal { sender, commitment }));
+        connector.dispose(&payloads, &[], Disposal::Destroy).await?;
     }
 }

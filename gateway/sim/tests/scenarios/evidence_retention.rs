@@ -49,6 +49,22 @@ fn a_batch_keeps_its_receipt_if_it_was_signed_for_together_with_removed_ones() {
 }
 
 #[test]
+fn an_erasure_leaves_no_byte_at_a_reader_that_has_removed_the_batchs_evidence() {
+    scenario(|sim| {
+        configure(sim, "globex");
+        sim.two_companies();
+        sim.share("acme", "orders", &[("file.delete.delay.ms", "0")], &["globex"]);
+        ["a=a-private-matter", "b=2"].iter().for_each(|records| sim.send("acme", "orders", records));
+        sim.has_signed("acme", "orders", 1, "received globex");
+        sim.delete_records("acme", "orders", 1);
+        forgets(sim, "globex", 0);
+        sim.erase("acme", "orders", 0);
+        sim.sleep(LONG);
+        assert!(!sim.is_on_disk("globex", "a-private-matter"));
+    });
+}
+
+#[test]
 fn it_waits_for_the_receipt_archive() {
     scenario(|sim| {
         configure(sim, "globex");

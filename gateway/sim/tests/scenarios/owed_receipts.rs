@@ -296,25 +296,6 @@ fn an_archive_that_was_away_takes_a_compacted_record_from_the_node_that_has_deli
 }
 
 #[test]
-fn an_archive_takes_a_compacted_record_although_its_node_has_the_compacted_batch_too() {
-    scenario(|sim| {
-        configure(sim, "globex");
-        sim.configure("globex", "receipt.archive.interval.ms", "60000");
-        sim.configure("*", "log.cleaner.backoff.ms", "200");
-        sim.two_companies();
-        sim.share("acme", "prices", &COMPACTED_AT_ONCE, &["globex"]);
-        sim.sleep(SETTLED);
-        sim.send("acme", "prices", "tea=superseded rye=untouched");
-        sim.reads("globex", "prices", "0:tea=superseded 1:rye=untouched");
-        sim.send("acme", "prices", "tea=2");
-        sim.reads("acme", "prices", "1:rye=untouched 2:tea=2");
-        // After a start, a node gets the current form of all batches.
-        sim.kill_and_restart(&["globex"]);
-        archives(sim, "globex", &["\"superseded\"", "\"untouched\""]);
-    });
-}
-
-#[test]
 fn a_record_keeps_its_receivers_signature_when_compaction_removes_its_neighbour() {
     scenario(|sim| {
         sim.configure("*", "log.cleaner.backoff.ms", "200");
