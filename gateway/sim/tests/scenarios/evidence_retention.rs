@@ -49,15 +49,17 @@ fn a_batch_keeps_its_receipt_if_it_was_signed_for_together_with_removed_ones() {
 }
 
 #[test]
-fn an_erasure_leaves_no_byte_at_a_reader_that_has_removed_the_batchs_evidence() {
+fn an_erasure_leaves_no_byte_at_a_former_reader_that_has_removed_the_batchs_evidence() {
     scenario(|sim| {
         configure(sim, "globex");
         sim.two_companies();
-        sim.share("acme", "orders", &[("file.delete.delay.ms", "0")], &["globex"]);
+        // A removal that comes before the global ledger has the deletion would overwrite the bytes by itself.
+        sim.share("acme", "orders", &[("file.delete.delay.ms", "30000")], &["globex"]);
         ["a=a-private-matter", "b=2"].iter().for_each(|records| sim.send("acme", "orders", records));
         sim.has_signed("acme", "orders", 1, "received globex");
         sim.delete_records("acme", "orders", 1);
         forgets(sim, "globex", 0);
+        sim.revoke("acme", "globex", "orders");
         sim.erase("acme", "orders", 0);
         sim.sleep(LONG);
         assert!(!sim.is_on_disk("globex", "a-private-matter"));
