@@ -32,7 +32,7 @@ fn a_reader_that_cannot_store_a_file_serves_it_raises_an_alert_and_signs_only_on
     eventually("globex serves the file", LIMIT, || {
         globex.run("file get acme.invoices second -o copy").status.success().then_some(())
     });
-    alerts::expect(&globex.http(), "not-stored", None);
+    alerts::expect(&globex.http(), "not-stored", Some("globex"));
     let said = receipt();
     assert!(!said.contains("checked ") && !said.contains("received "), "globex has signed without a copy: {said}");
 

@@ -240,10 +240,8 @@ impl Pull {
         let delivery = &self.server.delivery;
         if batches.iter().any(|batch| self.was_sent_by_caller(batch)) {
             let copies = delivery.copies(batches).await;
-            // It may have been deleted or rewritten while it was read.
-            let missing = |batch: &BatchRef| self.permitted(batch.first).err().unwrap_or(ErrorCode::Missing);
             let outcome = |(batch, copy): (_, Result<Option<_>, _>)| {
-                copy.map_err(|_| ErrorCode::Unavailable)?.ok_or_else(|| missing(batch))
+                copy.map_err(|_| ErrorCode::Unavailable)?.ok_or_else(|| self.why_absent(batch))
             };
             return batches.iter().zip(copies).map(outcome).collect();
         }
@@ -252,6 +250,19 @@ impl Pull {
             payload.map_err(|error| self.not_delivered(batch.first, error))
         };
         batches.iter().zip(payloads).map(outcome).collect()
+    }
+
+    /// Why we have no copy of a batch that the caller has sent.
+    fn why_absent(&self, batch: &BatchRef) -> ErrorCode {
+        // It may have been deleted or rewritten while it was read.
+        if let Err(refusal) = self.permitted(batch.first) {
+            return refusal;
+        }
+        // Our own nodes may ask for deleted batches too. One that has yet to learn of the deletion would report a loss.
+        match self.server.delivery.ledgers.fate(batch.copy(batch.commitment)) {
+            Fate::Deleted | Fate::Erased if batch.is_own_copy => ErrorCode::Refused(Refusal::Gone),
+            _ => ErrorCode::Missing,
+        }
     }
 
     /// The batch at this offset, if our own node allows it to the caller and it is ours to serve.

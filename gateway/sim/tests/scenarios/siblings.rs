@@ -1,8 +1,9 @@
 //! Organisations with more than one node.
 
 use crate::common::trade;
-use crate::common::{BY_NETWORK, holds, refused};
+use crate::common::{BY_NETWORK, assert_lacks, holds, refused};
 use kafka_protocol::ResponseError::{NotLeaderOrFollower, OffsetOutOfRange};
+use std::time::Duration;
 use waybill_sim::scenario;
 
 /// Clients can hear of a partition's first move before its new leader does. An offset that is out of range makes them start over.
@@ -60,5 +61,27 @@ fn the_last_of_a_founders_three_nodes_recovers_with_one_command() {
             sim.send("acme-3", topic, "b=2");
             sim.reads(reader, topic, "0:a=first 11:b=2");
         }
+    });
+}
+
+#[test]
+fn a_node_that_lags_reports_no_loss_for_a_batch_that_its_siblings_have_deleted() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.grow_to_three("acme");
+        sim.create("acme", "notes", &[("file.delete.delay.ms", "0")]);
+        sim.wait_for_spare_replicas("acme", "notes");
+        sim.cut_off(&["acme-3"]);
+        sim.sleep(Duration::from_secs(15));
+        sim.send("acme", "notes", "a=first");
+        sim.sleep(Duration::from_secs(5));
+        sim.heal();
+        sim.slow_down_disk("acme-3", Duration::from_secs(5));
+        sim.sleep(Duration::from_millis(200));
+        sim.delete_records("acme", "notes", 1);
+        sim.sleep(Duration::from_secs(40));
+        sim.slow_down_disk("acme-3", Duration::ZERO);
+        sim.sleep(Duration::from_secs(15));
+        assert_lacks(&format!("{:?}", sim.alerts("acme")), &["lost-payload"]);
     });
 }
