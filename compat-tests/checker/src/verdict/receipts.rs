@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::answers::{Audit, Event, Row, Story};
 use super::{Node, Verdict, is_shared};
 use crate::finding::{Finding, Kind};
-use crate::history::{Erasure, Log};
+use crate::history::{Erasure, Log, Seen};
+use crate::lapses::Cause;
 
 /// Where a receipt is exported to, in the directory of commands.
 const EXPORTED: &str = "verdict.receipt";
@@ -69,28 +70,42 @@ impl Verdict<'_> {
             return Ok(None);
         }
         let stories = self.export(node, log, "--with-content")?;
-        // A restore can cost the copy or the signature, and an erasure takes the copy of a reader that has no access.
-        let after_restore =
-            Vec::from_iter(log.readers.iter().filter(|it| self.was_restored(it) || self.was_restored(log.owner)));
-        let has_erasure = |story: &Story| {
-            let mut erased = log.acknowledged().filter(|it| log.writes[it.number].erasure != Erasure::None);
-            erased.any(|record| stories.iter().any(|other| other.batch() == story.batch() && other.covers(record)))
-        };
         let is_proved = |record| {
             let Some(story) = stories.iter().find(|story| story.covers(record)) else { return false };
             let Some(content) = &story.content else { return false };
             let form = if content.rewritten { "rewritten" } else { "sent" };
             let has_signed = |reader: &&str| {
                 let signs = |event: &Event| event.organisation == *reader && event.details["signed_for"] == form;
-                let may_lack_copy =
-                    || after_restore.contains(&reader) || log.has_lost_access(reader) && has_erasure(story);
-                story.events.iter().any(signs) || content.rewritten && may_lack_copy()
+                story.events.iter().any(signs)
+                    || content.rewritten && self.may_miss_rewrite(log, reader, &stories, story)
             };
             content.records.iter().any(|shown| shown.offset == record.offset) && log.readers.iter().all(has_signed)
         };
         let unproved = values.into_iter().filter(|record| !log.is_replaced(record.number) && !is_proved(*record));
         let place = format!("records of {} whose content lacks a reader's signature", log.topic.name);
         Ok(Kind::Unproved.among(place, BTreeSet::from_iter(unproved)))
+    }
+
+    /// Whether the manual excuses a reader from signing for the rewritten batch that one of these stories shows.
+    fn may_miss_rewrite(&self, log: &Log, reader: &str, stories: &[Story], story: &Story) -> bool {
+        let batch = Vec::from_iter(stories.iter().filter(|other| other.batch() == story.batch()));
+        let is_in_batch = |record: &Seen| batch.iter().any(|other| other.covers(*record));
+        let is_erased = |record: Seen| log.writes[record.number].erasure != Erasure::None;
+        let has_erasure = log.acknowledged().filter(is_in_batch).any(is_erased);
+
+        let shown = Vec::from_iter(batch.iter().flat_map(|other| &other.content).flat_map(|content| &content.records));
+        let groups = log.groups.iter().filter(|group| group.organisation == reader);
+        let mut got = groups.flat_map(|group| &group.deliveries).map(|delivery| delivery.record).filter(is_in_batch);
+        let has_read_earlier_form = got.any(|record| shown.iter().all(|shown| shown.offset != record.offset));
+
+        let lapses = self.network.history().lapses;
+        let had_no_room = lapses.iter().any(|lapse| lapse.organisation == reader && lapse.cause == Cause::NoRoom);
+        // A restore or a full disk can cost the copy or the signature.
+        had_no_room || self.was_restored(reader) || self.was_restored(log.owner)
+            // An erasure takes the copy of a reader that has no access.
+            || has_erasure && log.has_lost_access(reader)
+            // The rewrite destroys the earlier key, which the reader may not have fetched yet.
+            || log.topic.is_sealed() && !has_read_earlier_form
     }
 
     fn export(&mut self, node: Node, log: &Log, options: &str) -> Result<Vec<Story>, Finding> {
