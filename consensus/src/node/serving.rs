@@ -37,6 +37,9 @@ struct Serving {
 impl Serving {
     fn blocks(&self, from: &Peer, request: &Bytes) -> Option<Bytes> {
         let request = catch_up::Request::from_bytes(request).ok()?;
+        if from.org == self.org && self.global.system().is_deleted(request.ledger.topic) {
+            return catch_up::serve_deleted(&request, &self.global);
+        }
         let Some(replica) = self.replicas.get(request.ledger) else {
             return catch_up::serve_shared(&request, &self.global);
         };

@@ -10,12 +10,14 @@ use super::placement::Placer;
 use super::replicas::Replicas;
 use super::services::Services;
 use crate::peers::{Peers, Service};
-use crate::replica::ReplicaHandle;
+use crate::replica::{ReplicaHandle, catch_up};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
+use waybill_ledger::global::StoreError;
 use waybill_ledger::state_machine::SystemState;
 use waybill_storage::hint::Hint;
+use waybill_tasks::{BoxFuture, blocking};
 use waybill_types::{Codec, Height, LedgerId, NodeId};
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -118,6 +120,26 @@ impl Node {
     pub fn lacks_stranded_blocks(&self, ledger: LedgerId) -> bool {
         let reported = self.0.network.stranded.lock().values().filter_map(|it| it.get(&ledger)).max().copied();
         reported.is_some_and(|height| height > self.global().whole_height(ledger))
+    }
+
+    /// Takes the blocks of a deleted topic's ledger that another of our nodes has, and this one has missed. No replica
+    /// supplies them any more. False if that node has not answered.
+    pub fn copy_deleted_ledger(&self, sibling: NodeId, ledger: LedgerId) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(async move {
+            loop {
+                let height = self.global().whole_height(ledger);
+                let answer = catch_up::ask_for_deleted(self.links(), sibling, ledger, height + 1).await;
+                let Some(Some(anchor)) = answer else { return Ok(answer.is_some()) };
+                let global = self.global().clone();
+                match blocking(move || global.feed(&anchor)).await? {
+                    Ok(fed) if fed > height => {}
+                    outcome => {
+                        tracing::warn!(%ledger, %sibling, ?outcome, "a deleted topic's blocks do not continue ours");
+                        return Ok(true);
+                    }
+                }
+            }
+        })
     }
 }
 

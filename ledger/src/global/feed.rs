@@ -16,7 +16,7 @@ use crate::state_machine::home::Home;
 use std::sync::Arc;
 use waybill_storage::archive::Archive;
 use waybill_types::Digest;
-use waybill_types::{Header, Height, LedgerId};
+use waybill_types::{Certificate, Header, Height, LedgerId};
 
 impl GlobalLedger {
     /// Adds certified blocks of one epoch that follow the last whole one. Returns the new height of whole blocks.
@@ -62,6 +62,22 @@ impl GlobalLedger {
         let height = row.tip.height;
         self.commit_locally(row, stage, change);
         Ok(Ok(height))
+    }
+
+    /// The whole blocks after a height up to the next certificate, for another of our nodes to [feed](Self::feed) its
+    /// copy with. `None` if this copy has none.
+    pub fn blocks_after(&self, ledger: LedgerId, after: Height) -> Result<Option<Anchor>, StoreError> {
+        let Some(first) = after.checked_add(1) else { return Ok(None) };
+        let next = Stage::new(&self.archive).at_or_after::<Certificate>(&Key::Certificate(ledger, first))?;
+        let Some((last, certificate)) = next.filter(|(last, _)| *last <= self.whole_height(ledger)) else {
+            return Ok(None);
+        };
+        let mut blocks = Vec::new();
+        for height in first..=last {
+            let Some(block) = self.block(ledger, height)? else { return Ok(None) };
+            blocks.push(block);
+        }
+        Ok(Some(Anchor { ledger, blocks, certificate }))
     }
 
     /// Continues from a cut, because the blocks before it are no longer available. Existing blocks stay.

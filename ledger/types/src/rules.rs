@@ -331,6 +331,11 @@ impl Rules {
         self >= Rules::FOURTH
     }
 
+    /// A node gives its organisation's other nodes the blocks of deleted topics, and says when it has no more.
+    pub fn serve_deleted_ledgers(self) -> bool {
+        self >= Rules::FIFTH
+    }
+
     /// Nodes store rewrites as proposals, and copy them to their organisation's other nodes. An earlier release would
     /// find no `Send` for such a payload, and destroy it.
     pub fn copy_rewrites(self) -> bool {

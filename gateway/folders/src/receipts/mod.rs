@@ -46,9 +46,9 @@ use waybill_ledger::state_machine::Topic;
 use waybill_ledger::statement::Direction;
 use waybill_node::absences::Absences;
 use waybill_node::whereabouts::{self, Whereabouts};
-use waybill_node::{kept_files, unarchived};
+use waybill_node::{kept_files, siblings, unarchived};
 use waybill_tasks::{blocking, tick};
-use waybill_types::{LedgerId, Offset};
+use waybill_types::{LedgerId, NodeId, Offset};
 use writing::{PATIENCE, Receipt, Setback};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -205,6 +205,21 @@ impl Archive {
         finding.await.map_err(Setback::unavailable)
     }
 
+    /// Gets the last blocks of a deleted topic from our other nodes, whose consumers may have read on while this one was
+    /// away. Returns a node that has not answered.
+    async fn copy_deleted_ledger(&self, ledger: LedgerId) -> Result<Option<NodeId>, Setback> {
+        let node = &self.broker.ledgers.consensus;
+        let mut silent = None;
+        for sibling in siblings::connectors(node) {
+            let has_answered = node.responds(sibling)
+                && node.copy_deleted_ledger(sibling, ledger).await.map_err(Setback::unavailable)?;
+            // An earlier release does not say that it has no more blocks.
+            let can_answer = node.links().about(sibling).is_none_or(|about| about.rules.serve_deleted_ledgers());
+            silent = silent.or((!has_answered && can_answer).then_some(sibling));
+        }
+        Ok(silent)
+    }
+
     /// The system ledger has no topic, and a private one no receipts.
     fn shared_topic(&self, ledger: LedgerId) -> Option<Arc<KnownTopic>> {
         self.broker.ledgers.consensus.global().topic_by_id(ledger.topic).filter(|known| !known.topic.is_at_home())
@@ -285,6 +300,8 @@ impl Session<'_> {
         // A mark counts all as deleted during a revocation, which takes no payload away.
         let released = archiving::released_before(node.global(), ledger, org, reported.unwrap_or(mark));
         let kept_from = released.min(node.global().deleted_before(ledger));
+        let has_new_deletion = mark.deleted_before == Mark::DELETED && reported != Some(mark);
+        let silent = if has_new_deletion { archive.copy_deleted_ledger(ledger).await? } else { None };
         let mut cursor = stored.unwrap_or_default();
         rewrites::look_for(archive, ledger, mark, &mut cursor).await?;
         loop {
@@ -308,7 +325,10 @@ impl Session<'_> {
             true => self.waiting.insert(ledger),
             false => self.waiting.remove(&ledger),
         };
-        Ok(())
+        match silent.filter(|_| self.waited(ledger) < PATIENCE) {
+            Some(node) => Err(Setback::Waiting(format!("node {node} may have later blocks, and does not answer"))),
+            None => Ok(()),
+        }
     }
 
     /// Writes one receipt for those of the batches that we have sent and one for the others, and then saves the cursor.

@@ -242,6 +242,11 @@ impl Replacing<'_> {
                     self.remove_former(vec![entry.clone()]).await?;
                     self.postponed.push(entry.base_offset);
                 }
+                // The rewrite has destroyed the earlier key before we got it, so nobody here has seen our copy.
+                Err(_) if self.lacks_only_earlier_key(entry).await? => {
+                    self.remove_former(vec![entry.clone()]).await?;
+                    self.postponed.push(entry.base_offset);
+                }
                 failed => {
                     if matches!(failed, Err(DeliverError::Late { .. })) {
                         self.away.insert(entry.send.connector);
@@ -261,6 +266,12 @@ impl Replacing<'_> {
         });
         self.check = comparing.await?;
         Ok(())
+    }
+
+    /// Whether a batch's new payload can be read here, and none of its earlier ones can.
+    async fn lacks_only_earlier_key(&self, entry: &Arc<BatchEntry>) -> Result<bool, CleanError> {
+        let holdings = self.log.connector.holdings(std::slice::from_ref(entry)).await?;
+        Ok(holdings.iter().all(|holding| holding.is_whole() && !holding.can_read_former))
     }
 
     /// Ends the check of the batches that were compared so far.
