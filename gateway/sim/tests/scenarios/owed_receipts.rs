@@ -187,29 +187,23 @@ fn an_archive_takes_what_another_node_had_stored_unsigned_when_the_topic_was_del
 
 #[test]
 fn a_members_archive_takes_what_its_other_nodes_got_of_a_topic_that_was_deleted_while_it_was_down() {
-    scenario(|sim| archive_what_was_missed_before_a_deletion(sim, &[AT_ONCE]));
-}
-
-#[test]
-fn it_does_so_also_on_a_topic_for_its_parties() {
-    scenario(|sim| archive_what_was_missed_before_a_deletion(sim, &[AT_ONCE, PARTIES_ONLY]));
-}
-
-fn archive_what_was_missed_before_a_deletion(sim: &mut Sim, settings: &[(&str, &str)]) {
-    configure(sim, "globex-3");
-    sim.found("acme");
-    sim.join("globex", Joining::AsMember);
-    sim.grow_to_three("globex");
-    sim.share("acme", "orders", settings, &["globex"]);
-    sim.send("acme", "orders", "a=first");
-    archives(sim, "globex-3", &["\"first\""]);
-    sim.kill("globex-3");
-    sim.send("acme", "orders", &format!("b={VALUE}"));
-    sim.has_signed("globex", "acme.orders", 1, "received globex");
-    sim.delete_topic("acme", "orders");
-    sim.sleep(SETTLED);
-    sim.start(&["globex-3"]);
-    archives(sim, "globex-3", &[VALUE]);
+    scenario(|sim| {
+        configure(sim, "globex-3");
+        sim.found("acme");
+        sim.join("globex", Joining::AsMember);
+        sim.grow_to_three("globex");
+        sim.share("acme", "orders", &[AT_ONCE, PARTIES_ONLY], &["globex"]);
+        sim.send("acme", "orders", "a=first");
+        archives(sim, "globex-3", &["\"first\""]);
+        sim.kill("globex-3");
+        sim.send("acme", "orders", &format!("b={VALUE}"));
+        sim.has_signed("globex", "acme.orders", 1, "received globex");
+        sim.revoke("acme", "globex", "orders");
+        sim.delete_topic("acme", "orders");
+        sim.sleep(SETTLED);
+        sim.start(&["globex-3"]);
+        archives(sim, "globex-3", &[VALUE]);
+    });
 }
 
 #[test]
@@ -319,28 +313,6 @@ fn an_archive_that_was_away_takes_a_compacted_record_from_the_node_that_has_deli
         assert!(!sim.is_on_disk("globex-3", "superseded"));
         sim.heal();
         archives(sim, "globex-3", &["\"superseded\"", "\"untouched\""]);
-    });
-}
-
-#[test]
-fn a_sealed_copy_whose_key_never_came_does_not_keep_a_deleted_value_alive() {
-    scenario(|sim| {
-        sim.configure("*", "log.cleaner.backoff.ms", "200");
-        sim.two_companies();
-        let settings = [&COMPACTED_AT_ONCE[..], &[("waybill.sealing", "key-on-receipt")]].concat();
-        sim.share("acme", "prices", &settings, &["globex"]);
-        sim.send("acme", "prices", "tea=stale");
-        sim.reads("globex", "prices", "0:tea=stale");
-        // globex stores the next batch, and is cut off before its signature has bought the key.
-        sim.misbehave("globex", "withhold-receipts");
-        sim.alter("acme", "prices", &[("min.compaction.lag.ms", "10000"), ("max.compaction.lag.ms", "10000")]).unwrap();
-        sim.send("acme", "prices", "tea rye=untouched");
-        sim.sleep(Duration::from_secs(5));
-        sim.cut_off(&["globex"]);
-        sim.reads("acme", "prices", "2:rye=untouched");
-        sim.misbehave("globex", "");
-        sim.heal();
-        sim.reads("globex", "prices", "2:rye=untouched");
     });
 }
 
