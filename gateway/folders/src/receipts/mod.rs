@@ -205,8 +205,8 @@ impl Archive {
         finding.await.map_err(Setback::unavailable)
     }
 
-    /// Gets the last blocks of a deleted topic from our other nodes, whose consumers may have read on while this one was
-    /// away. Returns a node that has not answered.
+    /// Gets the last blocks of a deleted topic from our other nodes, whose consumers may have read on while this one
+    /// was away. Returns a node that has not answered.
     async fn copy_deleted_ledger(&self, ledger: LedgerId) -> Result<Option<NodeId>, Setback> {
         let node = &self.broker.ledgers.consensus;
         let mut silent = None;

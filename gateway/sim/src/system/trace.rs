@@ -72,8 +72,21 @@ impl Place {
     }
 }
 
+/// The machine on which a span began.
+#[derive(PartialEq)]
+struct Origin(Option<&'static str>);
+
+impl Origin {
+    fn current() -> Self {
+        Origin(Machine::current().map(|machine| machine.name))
+    }
+}
+
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
+        if let Some(span) = context.span(id) {
+            span.extensions_mut().insert(Origin::current());
+        }
         self.on_record(id, &Record::new(attributes.values()), context);
     }
 
@@ -95,7 +108,10 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
             let _ =
                 if field.name() == "message" { write!(text, " {value:?}") } else { write!(text, " {field}={value:?}") };
         });
-        let mut spans = context.event_scope(event).into_iter().flatten();
+        // All machines share one thread, on which a span stays entered if its process aborts in it.
+        let origin = Origin::current();
+        let spans = context.event_scope(event).into_iter().flatten();
+        let mut spans = spans.filter(|span| span.extensions().get() == Some(&origin));
         let place =
             spans.find_map(|span| span.extensions().get::<Place>().map(|place| format!(" [{}]", place.0.trim())));
         note(format_args!("{:5}{}{text}", event.metadata().level().as_str(), place.unwrap_or_default()));
