@@ -4,6 +4,7 @@ use super::{Machine, elapsed, is_crashing};
 use parking_lot::Mutex;
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
+use std::sync::OnceLock;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
@@ -17,6 +18,8 @@ pub const PASSED: &str = "passed, with traffic";
 const LEVELS: &str = "info,openraft=error,openraft::replication=off,openraft::core=off,turmoil=off";
 
 static TRACE: Mutex<Trace> = Mutex::new(Trace { lines: Vec::new(), printed: 0 });
+/// Where the machines have their files.
+static DIRECTORY: OnceLock<String> = OnceLock::new();
 
 struct Trace {
     /// Each with its machine's name, or none for the scenario's own.
@@ -32,6 +35,7 @@ pub fn levels() -> Result<Targets, String> {
 }
 
 pub(super) fn install(targets: Targets) {
+    DIRECTORY.get_or_init(|| std::env::current_dir().expect("the run's directory").display().to_string());
     let subscriber = tracing_subscriber::registry().with(Lines).with(targets);
     tracing::subscriber::set_global_default(subscriber).expect("no other subscriber");
 }
@@ -46,9 +50,11 @@ pub fn note(text: fmt::Arguments<'_>) {
 /// Prints the lines that are new. A machine must not call this, or its disk would take the output for its own.
 pub fn flush() {
     let trace = &mut *TRACE.lock();
+    // Some alerts name an absolute path, and the run's directory differs each time.
+    let directory = DIRECTORY.get().map_or(".", String::as_str);
     for (_, line) in &trace.lines[trace.printed..] {
         // The reader may have gone, as `head` does.
-        let _ = std::io::stdout().write_all(line.as_bytes());
+        let _ = std::io::stdout().write_all(line.replace(directory, ".").as_bytes());
     }
     trace.printed = trace.lines.len();
 }
