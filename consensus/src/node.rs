@@ -21,6 +21,7 @@
 //! | `groups` | runs the two Raft groups |
 //! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger; and from there to the core |
 //! | `barrier` | waits for evidence, and says what may still be missing |
+//! | `catching_up` | brings a replica up to date for a command that must miss nothing |
 //! | `hurrying` | has deferred upkeep done at once, here and at a ledger's other nodes |
 //! | `succession`, `admission`, `rules` | votes for a ledger's next epoch, and on who may submit; decides when newer rules apply |
 //! | `oversight` | countersigns what one organisation orders alone; proves forks; takes over from lost replicas |
@@ -33,6 +34,7 @@
 mod admission;
 mod anchor;
 mod barrier;
+mod catching_up;
 mod contacts;
 mod copies;
 mod disclosure;

@@ -13,7 +13,6 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::partition::{BatchEntry, Withheld};
 use waybill_ledger::state_machine::UploadStage;
 use waybill_node::deletion::erase::{check_reason, erase_files};
-use waybill_node::ledgers::Partition;
 use waybill_types::access::PartnerOperation;
 use waybill_types::files::DropReason;
 use waybill_types::{Offset, OrgId, Outcome, Rejection};
@@ -72,47 +71,25 @@ impl FileTopic {
         }
         check_reason(reason).map_err(|error| FileError::Invalid(error.to_string()))?;
         let sender = Some(org).filter(|org| **org != partition.topic.owner);
+        if !self.log.ledgers().consensus.catch_up_with_replicas(&partition.replica, Instant::now() + TIMEOUT).await {
+            let reason =
+                "this node cannot catch up with the topic's replicas, and may not know all versions of the file";
+            return Err(FileError::Unavailable(reason.into()));
+        }
         self.log.settle().await?;
-        let known_end = self.log.reader()?.log_end_offset();
-        let (files, unknown) = self.files_named(name, sender).await?;
-        let mut erased = Erased { versions: files.len(), unknown };
-        if files.is_empty() && unknown == 0 {
-            return self.guard(name, &Condition::None).await.and(Err(FileError::NoFile));
-        }
-        self.erase_audited(&partition, files.clone(), reason).await?;
-        // A node that was cut off learns of the versions that it has missed only with the blocks before its erasure.
-        if self.log.reader()?.log_end_offset() > known_end {
-            self.log.settle().await?;
-            let missed = &self.files_named(name, sender).await?.0 - &files;
-            if !missed.is_empty() {
-                erased.versions += missed.len();
-                self.erase_audited(&partition, missed, reason).await?;
-            }
-        }
-        Ok(erased)
-    }
-
-    /// The versions and uploads with this name, and how many others cannot be read now.
-    async fn files_named(&self, name: &str, sender: Option<&OrgId>) -> Result<(BTreeSet<Offset>, usize), FileError> {
         // Uploads first: one that is completed meanwhile is then among the versions.
         let (mut files, unknown_uploads) = Box::pin(self.uploads_of(name, sender)).await?;
         let (versions, unknown) = Box::pin(self.versions_ever(name, sender)).await?;
         files.extend(versions.iter().filter_map(|manifest| manifest.file()));
-        Ok((files, unknown + unknown_uploads))
-    }
-
-    /// Erases these files, with a line in the audit log.
-    async fn erase_audited(
-        &self,
-        partition: &Partition,
-        files: BTreeSet<Offset>,
-        reason: &str,
-    ) -> Result<(), FileError> {
+        let erased = Erased { versions: files.len(), unknown: unknown + unknown_uploads };
+        if files.is_empty() && erased.unknown == 0 {
+            return self.guard(name, &Condition::None).await.and(Err(FileError::NoFile));
+        }
         let change = Change::new("file", "erase", &*self.name).with("offsets", Vec::from_iter(files.iter().copied()));
         let begun = self.session.as_ref().map(|session| session.begin(change.with("reason", reason)));
-        let done = Box::pin(erase_files(partition, self.log.org(), files, reason, Instant::now() + TIMEOUT)).await;
+        let done = Box::pin(erase_files(&partition, self.log.org(), files, reason, Instant::now() + TIMEOUT)).await;
         let done = begun.into_iter().fold(done, |done, begun| begun.end_with_result(done));
-        done.map_err(|error| {
+        done.map(|()| erased).map_err(|error| {
             tracing::debug!(?error, "a file was not erased");
             FileError::Unavailable(error.to_string())
         })

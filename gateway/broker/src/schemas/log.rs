@@ -6,7 +6,6 @@
 use super::schema::{SUBJECT_BYTES_MAX, Schema};
 use crate::exchange::publish::{Batch, acknowledge};
 use crate::exchange::{Exchange, deliver};
-use futures_util::future::join_all;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -27,7 +26,6 @@ use waybill_types::{Offset, OrgId, TopicId};
 /// How many schemas a topic can have, with their references. Readers ignore further batches.
 pub(super) const SCHEMAS_MAX: usize = 10_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-const HEIGHT_TIMEOUT: Duration = Duration::from_secs(1);
 const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the index knows of a schema.
@@ -111,13 +109,8 @@ impl Log {
     pub async fn await_replicas(&self) -> Result<(), Failure> {
         let partition = self.partition().ok_or_else(behind)?;
         let (node, replica) = (&self.exchange.ledgers.consensus, &partition.replica);
-        let replicas = replica.membership();
-        let asked = replicas.members.iter().map(|it| it.node).filter(|it| *it != node.id() && node.responds(*it));
-        let answers = join_all(asked.map(|other| node.height_at(other, replica.ledger, HEIGHT_TIMEOUT))).await;
-        let mut heights: Vec<_> = answers.into_iter().flatten().collect();
-        heights.sort_unstable_by(|left, right| right.cmp(left));
-        // So many of them may lie.
-        let believed = heights.get((replicas.size() - 1) / 3).copied().unwrap_or(0);
+        // Schemas stay readable while their replicas are away.
+        let believed = node.height_of_replicas(replica).await.unwrap_or(0);
         let mut progress = replica.progress();
         let lacks_grant = || self.exchange.check_readable(&partition) == Err(Refusal::GatewayBehind);
         let reached = async {

@@ -11,6 +11,7 @@ mod damage;
 mod deferring;
 mod detector;
 mod disks;
+mod erasing_by_name;
 mod evidence_retention;
 mod exporters;
 mod forgetting;

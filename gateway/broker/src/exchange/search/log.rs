@@ -100,6 +100,12 @@ impl<'a> Log<'a> {
         is_current && !self.exchange.ledgers.consensus.lacks_stranded_blocks(self.ledger)
     }
 
+    /// Whether the partition's replicas confirm in time that this node has all batches.
+    pub async fn is_confirmed(&self, patience: Duration) -> bool {
+        let Some(replica) = &self.replica else { return true };
+        self.exchange.ledgers.consensus.catch_up_with_replicas(replica, Instant::now() + patience).await
+    }
+
     /// Whether this node has none of the topic's ledgers. A backup leaves out those of a deleted topic, and a new node gets those of
     /// a revoked one only from our other nodes.
     pub fn is_unknown(&self) -> bool {

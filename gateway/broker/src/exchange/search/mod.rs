@@ -181,7 +181,9 @@ impl Scan<'_> {
                     // A node that is far behind waits once, not for each partition.
                     let waited_for =
                         if self.progress.has_omitted(Omission::Behind) { Duration::ZERO } else { CATCH_UP_TIME };
-                    let is_behind = !log.catches_up(waited_for).await;
+                    // Other searches go on while the replicas are away, but an erasure needs them anyway.
+                    let is_behind = !log.catches_up(waited_for).await
+                        || self.search.for_erasure && !log.is_confirmed(waited_for).await;
                     let end = log.end();
                     if is_behind {
                         self.progress.omit(Omission::Behind, end..end);

@@ -59,7 +59,7 @@ pub enum Omission {
     Withheld,
     /// They are lost or damaged, or their key is. A deletion that came after our grant had ended can look the same.
     Unreadable,
-    /// This node does not have the partition's ledger up to its end.
+    /// This node may not have the partition's ledger up to its end.
     Behind,
     /// The topic has ended, and this node has none of its ledgers.
     NoLedger,
@@ -150,7 +150,8 @@ impl Omitted {
             }
             Omission::Behind => {
                 return format!(
-                    "Not searched: what follows offset {offset} of partition {partition}, since this node is catching up."
+                    "Not searched: what follows offset {offset} of partition {partition}, since this node is catching up, \
+                     or cannot reach the partition's replicas."
                 );
             }
         };
