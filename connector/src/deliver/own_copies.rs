@@ -16,13 +16,8 @@ impl Delivery {
     /// From this node's stores, or else from our other connectors. The batches are of one ledger, in ascending order.
     pub async fn own_copies(self: &Arc<Self>, permits: &[ReadPermit], deadline: Instant) -> Vec<OwnCopy> {
         let batches: Vec<_> = permits.iter().map(|permit| self.batch_ref(permit)).collect();
-        let mut copies = Vec::with_capacity(batches.len());
-        for (batch, copy) in batches.iter().zip(self.copies(&batches).await) {
-            copies.push(match self.check_not_withheld(batch).and(copy.map_err(DeliverError::InboxUnavailable)) {
-                Ok(Some(payload)) => self.open_here(batch, payload).await,
-                other => other,
-            });
-        }
+        let stored = self.copies(&batches).await.into_iter().map(|copy| copy.map_err(DeliverError::InboxUnavailable));
+        let mut copies = self.open_all_here(&batches, stored.collect()).await;
         // Also what is deleted: our other nodes may keep it for a receipt archive.
         let mut missing: Vec<_> = (0..batches.len()).filter(|place| !matches!(copies[*place], Ok(Some(_)))).collect();
         for node in batches.first().map(|batch| self.siblings(batch)).unwrap_or_default() {
@@ -43,14 +38,7 @@ impl Delivery {
     /// The earliest of the replaced payloads that this node still has of partners' batches.
     pub async fn replaced_copies_here(&self, permits: &[ReadPermit]) -> Vec<OwnCopy> {
         let batches: Vec<_> = permits.iter().map(|permit| self.batch_ref(permit)).collect();
-        let mut copies = Vec::with_capacity(batches.len());
-        for (batch, copy) in batches.iter().zip(self.former_payloads(&batches, |_| true).await) {
-            copies.push(match self.check_not_withheld(batch).and(copy) {
-                Ok(Some(payload)) => self.open_here(batch, payload).await,
-                other => other,
-            });
-        }
-        copies
+        self.open_all_here(&batches, self.former_payloads(&batches, |_| true).await).await
     }
 
     /// From one of our connectors. The error says that it has not answered.
@@ -85,6 +73,18 @@ impl Delivery {
             Err(error) => Err(error),
         };
         self.unseal(permits, payloads, at_node, deadline).await.into_iter().map(copy).collect()
+    }
+
+    /// Opens what the stores have of these batches, unless it is withheld.
+    async fn open_all_here(&self, batches: &[BatchRef], stored: Vec<OwnCopy>) -> Vec<OwnCopy> {
+        let mut copies = Vec::with_capacity(batches.len());
+        for (batch, copy) in batches.iter().zip(stored) {
+            copies.push(match self.check_not_withheld(batch).and(copy) {
+                Ok(Some(payload)) => self.open_here(batch, payload).await,
+                other => other,
+            });
+        }
+        copies
     }
 
     /// Opens a payload with the key that is here, if it is sealed.

@@ -79,6 +79,10 @@ impl Node {
     /// not overlap.
     pub fn submit_late_receipt(&self, ledger: LedgerId, entry: LedgerEntry) -> BoxFuture<'_, LateReceipt> {
         Box::pin(async move {
+            #[cfg(feature = "misbehave")]
+            if crate::misbehave::withholds(&entry) {
+                return LateReceipt::Pending;
+            }
             let Some(members) = self.global().membership_of(ledger) else { return LateReceipt::Pending };
             // Where several organisations sequence, one of them must not be able to make us drop the signature.
             let is_of_one_organisation = members.members.first().is_none_or(|first| members.is_only_of(&first.org));

@@ -38,7 +38,7 @@ impl Serving {
     fn blocks(&self, from: &Peer, request: &Bytes) -> Option<Bytes> {
         let request = catch_up::Request::from_bytes(request).ok()?;
         if from.org == self.org && self.global.system().is_deleted(request.ledger.topic) {
-            return catch_up::serve_deleted(&request, &self.global);
+            return catch_up::deleted::serve(&request, &self.global);
         }
         let Some(replica) = self.replicas.get(request.ledger) else {
             return catch_up::serve_shared(&request, &self.global);
@@ -81,7 +81,7 @@ impl Serving {
             Some(replica) if is_open || replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org) => {
                 catch_up::serve_cut(&self.global, &replica.reader)
             }
-            None if is_public => Some(self.global.cut_of(ledger).or_log("a request for a cut is refused")??.to_bytes()),
+            None if is_open => Some(self.global.cut_of(ledger).or_log("a request for a cut is refused")??.to_bytes()),
             _ => None,
         }
     }

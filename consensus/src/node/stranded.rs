@@ -10,12 +10,13 @@ use super::placement::Placer;
 use super::replicas::Replicas;
 use super::services::Services;
 use crate::peers::{Peers, Service};
-use crate::replica::{ReplicaHandle, catch_up};
+use crate::replica::ReplicaHandle;
+use crate::replica::catch_up::deleted::{self, Rest};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
-use waybill_ledger::global::StoreError;
-use waybill_ledger::state_machine::SystemState;
+use waybill_ledger::global::CutError;
+use waybill_ledger::state_machine::{SystemState, Visibility};
 use waybill_storage::hint::Hint;
 use waybill_tasks::{BoxFuture, blocking};
 use waybill_types::{Codec, Height, LedgerId, NodeId};
@@ -123,20 +124,37 @@ impl Node {
     }
 
     /// Takes the blocks of a deleted topic's ledger that another of our nodes has, and this one has missed. No replica
-    /// supplies them any more. False if that node has not answered.
-    pub fn copy_deleted_ledger(&self, sibling: NodeId, ledger: LedgerId) -> BoxFuture<'_, Result<bool, StoreError>> {
+    /// supplies them any more. False if that node may have more than it has supplied.
+    pub fn copy_deleted_ledger(&self, sibling: NodeId, ledger: LedgerId) -> BoxFuture<'_, Result<bool, CutError>> {
         Box::pin(async move {
+            let comes_by_raft = !self.is_member() && self.global().visibility(ledger) == Visibility::Network;
             loop {
-                let height = self.global().whole_height(ledger);
-                let answer = catch_up::ask_for_deleted(self.links(), sibling, ledger, height + 1).await;
-                let Some(Some(anchor)) = answer else { return Ok(answer.is_some()) };
                 let global = self.global().clone();
-                match blocking(move || global.feed(&anchor)).await? {
-                    Ok(fed) if fed > height => {}
-                    outcome => {
-                        tracing::warn!(%ledger, %sibling, ?outcome, "a deleted topic's blocks do not continue ours");
-                        return Ok(true);
+                let height = global.whole_height(ledger);
+                match deleted::ask(self.links(), sibling, ledger, height + 1).await {
+                    None => return Ok(false),
+                    Some(Rest::Nothing) => return Ok(true),
+                    // A cut would skip blocks that Raft has yet to bring.
+                    Some(Rest::CutOff) if comes_by_raft => return Ok(true),
+                    Some(Rest::CutOff) => {
+                        let Some(cut) = deleted::ask_for_cut(self.links(), sibling, ledger).await else {
+                            return Ok(false);
+                        };
+                        match blocking(move || global.feed_cut(ledger, cut)).await {
+                            Err(CutError::Refused(reason)) => {
+                                tracing::warn!(%ledger, %sibling, %reason, "a deleted topic's cut is rejected");
+                            }
+                            fed => fed?,
+                        }
                     }
+                    Some(Rest::Blocks(anchor)) => {
+                        if let Err(reason) = blocking(move || global.feed(&anchor)).await? {
+                            tracing::warn!(%ledger, %sibling, ?reason, "a deleted topic's blocks are rejected");
+                        }
+                    }
+                }
+                if self.global().whole_height(ledger) <= height {
+                    return Ok(false);
                 }
             }
         })

@@ -4,6 +4,7 @@
 //! and a snapshot only if it matches a certificate. A cut is only used if no peer has the blocks.
 
 pub(crate) mod comparing;
+pub(crate) mod deleted;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 
@@ -122,31 +123,6 @@ pub(crate) fn serve_shared(request: &Request, global: &GlobalLedger) -> Option<B
         }
         Command::Skip(_) => Some(cut_off()),
         Command::Headers(_) | Command::Succession(_) => None,
-    }
-}
-
-/// Answers another of our nodes from our copy of a deleted topic's ledger. An empty list says that we have no more.
-pub(crate) fn serve_deleted(request: &Request, global: &GlobalLedger) -> Option<Bytes> {
-    let next = global.blocks_after(request.ledger, request.from.checked_sub(1)?);
-    Some(match next.or_log("a request for blocks is refused")? {
-        Some(Anchor { blocks, certificate, .. }) => Answer { blocks, certificate: Some(certificate) }.to_bytes(),
-        None => cut_off(),
-    })
-}
-
-/// Asks one of our nodes for the blocks that [`serve_deleted`] gives. The outer `None` says that it has not answered,
-/// and the inner one that it has no more.
-pub(crate) async fn ask_for_deleted(
-    peers: &Peers,
-    sibling: NodeId,
-    ledger: LedgerId,
-    from: Height,
-) -> Option<Option<Anchor>> {
-    let request = Request { ledger, from, to: None }.to_bytes();
-    let answer = peers.call(sibling, Service::Blocks, request, ANSWER_TIMEOUT).await.ok()?;
-    match Answer::from_bytes(&answer).ok()? {
-        Answer { blocks, .. } if blocks.is_empty() => Some(None),
-        Answer { blocks, certificate } => Some(Some(Anchor { ledger, blocks, certificate: certificate? })),
     }
 }
 

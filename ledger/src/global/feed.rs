@@ -65,7 +65,7 @@ impl GlobalLedger {
     }
 
     /// The whole blocks after a height up to the next certificate, for another of our nodes to [feed](Self::feed) its
-    /// copy with. `None` if this copy has none.
+    /// copy with. `None` if this copy ends before them, or has cut them off.
     pub fn blocks_after(&self, ledger: LedgerId, after: Height) -> Result<Option<Anchor>, StoreError> {
         let Some(first) = after.checked_add(1) else { return Ok(None) };
         let next = Stage::new(&self.archive).at_or_after::<Certificate>(&Key::Certificate(ledger, first))?;

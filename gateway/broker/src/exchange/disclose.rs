@@ -23,7 +23,7 @@ use waybill_node::payloads::{at_once, canonical};
 use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
-use waybill_types::{Commitment, LedgerId, NodeId, Offset};
+use waybill_types::{LedgerId, NodeId, Offset};
 
 /// How many entries a search for a file looks up at a time.
 const ENTRIES_AT_ONCE: usize = 1024;
@@ -38,11 +38,6 @@ pub struct OwnBatch {
 }
 
 impl OwnBatch {
-    /// Tells the forms of a rewritten batch apart.
-    pub fn commitment(&self) -> Commitment {
-        self.payload.commitment()
-    }
-
     /// What a receipt needs to show its records.
     pub fn opening(&self) -> Opening {
         self.payload.opening()

@@ -3,67 +3,75 @@
 //! Consumers may have got them, at this node or at another. Each node keeps its earlier copy until the archive has
 //! written the batch, beside the compacted one that a plain read prefers.
 
-use super::Archive;
-use super::writing::{PATIENCE, READ_TIMEOUT, Setback};
-use std::time::Duration;
+use super::setbacks::{Place, Setback};
+use super::writing::{Openings, READ_TIMEOUT};
 use tokio::time::Instant;
-use waybill_broker::exchange::disclose::{OwnBatch, earliest_copy_at, own_copies};
+use waybill_broker::exchange::disclose::earliest_copy_at;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::receipt::Opening;
 use waybill_node::own_batches::{self, Erased};
 use waybill_node::siblings;
-use waybill_types::{LedgerId, Offset};
+use waybill_types::{NodeId, Offset};
 
-/// The earliest form of the batch at an offset that our nodes have, if that is earlier than the form that a plain
-/// read gives. `waited` is how long the ledger has been unable to go on.
-pub(super) async fn earlier_form(
-    archive: &Archive,
-    ledger: LedgerId,
-    offset: Offset,
-    waited: Duration,
-) -> Result<Option<Opening>, Setback> {
-    let exchange = &archive.broker.exchange;
-    let node = &archive.broker.ledgers.consensus;
-    let entry = own_batches::entry_at(node, ledger, offset).map_err(Setback::unavailable)?;
+/// Replaces each rewritten batch with the earliest form of it that our nodes have.
+pub(super) async fn take_earlier_forms(place: Place<'_>, openings: &mut Openings) -> Result<(), Setback> {
+    let mut doubtful = Vec::new();
+    for (offset, opening) in openings {
+        if let Some(holder) = take_earlier_form(place, *offset, opening).await? {
+            doubtful.push((*offset, holder));
+            // One node that hangs would otherwise cost a time-out for each batch of each attempt.
+            if place.is_patient() {
+                break;
+            }
+        }
+    }
+    let Some((offset, holder)) = doubtful.first() else { return Ok(()) };
+    let reason =
+        format!("node {holder} does not answer, and may have records that compaction has removed at offset {offset}");
+    place.wait_or_go_on(&reason, *offset, doubtful.len()).await
+}
+
+/// Returns a node that may have a still earlier form, and has not answered.
+async fn take_earlier_form(place: Place<'_>, offset: Offset, opening: &mut Opening) -> Result<Option<NodeId>, Setback> {
+    let exchange = &place.archive.broker.exchange;
+    let node = &place.archive.broker.ledgers.consensus;
+    let entry = own_batches::entry_at(node, place.ledger, offset).map_err(Setback::unavailable)?;
     let Some(entry) = entry.filter(|entry| entry.sender != *node.org() && !entry.former().is_empty()) else {
         return Ok(None);
     };
-    let erased = Erased::within(node, ledger, offset..=entry.last_offset()).map_err(Setback::unavailable)?;
-    let earliest = entry.all_versions().position(|version| erased.spares(&entry, version.commitment));
-    let deadline = Instant::now() + READ_TIMEOUT;
-    let here = Box::pin(own_copies(exchange, std::slice::from_ref(&entry), deadline)).await;
-    let here = here.map_err(|refusal| Setback::Unavailable(format!("our store: {refusal:?}")))?.pop().flatten();
-    let (Some(earliest), Some(mut best)) = (earliest, here) else { return Ok(None) };
+    let erased = Erased::within(node, place.ledger, offset..=entry.last_offset()).map_err(Setback::unavailable)?;
+    let Some(earliest) = entry.all_versions().position(|version| erased.spares(&entry, version.commitment)) else {
+        return Ok(None);
+    };
 
-    let mut found = None;
+    let deadline = Instant::now() + READ_TIMEOUT;
+    let mut best = revision(&entry, opening);
     let mut silent = None;
     let this_node = exchange.embedded_connector().map(|_| node.id());
     for holder in this_node.into_iter().chain(siblings::connectors(node)) {
-        if revision(&entry, &best) <= earliest {
+        if best <= earliest {
             break;
         }
-        let answer = match holder == node.id() || node.responds(holder) {
-            true => Box::pin(earliest_copy_at(exchange, holder, &entry, deadline)).await.ok(),
-            false => None,
-        };
-        match answer {
-            Some(Some(copy)) if revision(&entry, &copy) < revision(&entry, &best) => {
-                found = Some(copy.opening());
-                best = copy;
+        if holder != node.id() && !node.responds(holder) {
+            silent = Some(holder);
+            continue;
+        }
+        match Box::pin(earliest_copy_at(exchange, holder, &entry, deadline)).await {
+            Ok(copy) => {
+                let copy = copy.map(|copy| copy.opening()).map(|copy| (revision(&entry, &copy), copy));
+                if let Some(earlier) = copy.filter(|(revision, _)| *revision < best) {
+                    (best, *opening) = earlier;
+                }
             }
-            Some(_) => {}
-            None => silent = Some(holder),
+            Err(refusal) if holder == node.id() => return Err(Setback::Unavailable(format!("our store: {refusal:?}"))),
+            Err(_) => silent = Some(holder),
         }
     }
-    match silent.filter(|_| revision(&entry, &best) > earliest && waited < PATIENCE) {
-        Some(holder) => Err(Setback::Waiting(format!(
-            "node {holder} does not answer, and may have records that compaction has removed at offset {offset}"
-        ))),
-        None => Ok(found),
-    }
+    Ok(silent.filter(|_| best > earliest))
 }
 
 /// How often a batch had been rewritten when it was as in this copy.
-fn revision(entry: &BatchEntry, copy: &OwnBatch) -> usize {
-    entry.all_versions().take_while(|version| version.commitment != copy.commitment()).count()
+fn revision(entry: &BatchEntry, copy: &Opening) -> usize {
+    let commitment = copy.commitment();
+    entry.all_versions().take_while(|version| version.commitment != commitment).count()
 }

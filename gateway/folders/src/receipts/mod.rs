@@ -13,6 +13,7 @@
 //! | `rewrites` | waiting for the neighbours of erased records |
 //! | `compacted` | finding the records that compaction has removed meanwhile |
 //! | `unsigned` | finding what is stored without our signature on the ledger |
+//! | `setbacks` | waiting for what is missing, and the alert when the archive goes on without it |
 //! | `days` | each day's folder, and its list of checksums |
 //! | `time_stamps` | asking an authority to sign those lists |
 //! | `destination` | writing whole files, and noticing that the archive is away |
@@ -21,6 +22,7 @@ mod compacted;
 mod days;
 mod destination;
 mod rewrites;
+mod setbacks;
 mod time_stamps;
 mod unsigned;
 mod writing;
@@ -30,6 +32,7 @@ use crate::settings::ReceiptArchiveSettings;
 use crate::state::{Row, State};
 use days::Days;
 use destination::Destination;
+use setbacks::{PATIENCE, Place, Setback};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::io;
@@ -49,7 +52,7 @@ use waybill_node::whereabouts::{self, Whereabouts};
 use waybill_node::{kept_files, siblings, unarchived};
 use waybill_tasks::{blocking, tick};
 use waybill_types::{LedgerId, NodeId, Offset};
-use writing::{PATIENCE, Receipt, Setback};
+use writing::Receipt;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// By this age a batch usually has its readers' signatures and a countersignature, so that one receipt will do.
@@ -206,7 +209,7 @@ impl Archive {
     }
 
     /// Gets the last blocks of a deleted topic from our other nodes, whose consumers may have read on while this one
-    /// was away. Returns a node that has not answered.
+    /// was away. Returns a node that may have more than it has supplied.
     async fn copy_deleted_ledger(&self, ledger: LedgerId) -> Result<Option<NodeId>, Setback> {
         let node = &self.broker.ledgers.consensus;
         let mut silent = None;
@@ -231,7 +234,7 @@ impl Archive {
     }
 }
 
-impl Session<'_> {
+impl<'a> Session<'a> {
     /// Writes what is due before these marks. A ledger that cannot go on does not hold up the others.
     async fn round(&mut self, marks: BTreeMap<LedgerId, Mark>) -> io::Result<()> {
         let archive = self.archive;
@@ -285,15 +288,20 @@ impl Session<'_> {
         self.stalled.insert(ledger, Stall { since, alert_at, reason });
     }
 
-    /// How long a ledger has been unable to go on.
-    fn waited(&self, ledger: LedgerId) -> Duration {
-        self.stalled.get(&ledger).map(|stall| stall.since.elapsed()).unwrap_or_default()
+    fn place<'t>(&self, topic: &'t Topic, ledger: LedgerId) -> Place<'t>
+    where
+        'a: 't,
+    {
+        let waited = self.stalled.get(&ledger).map(|stall| stall.since.elapsed()).unwrap_or_default();
+        Place { archive: self.archive, topic, ledger, waited }
     }
 
     /// Writes all that is due in one ledger before a mark.
     async fn pass(&mut self, topic: &Topic, ledger: LedgerId, mark: Mark) -> Result<(), Setback> {
         let archive = self.archive;
         let (node, org) = (&archive.broker.ledgers.consensus, &archive.broker.ledgers.org);
+        // A mark takes a deleted topic whose rows are damaged for an empty one.
+        node.global().check_readable(ledger.topic).map_err(Setback::unavailable)?;
         let stored = self.state.read::<Cursor>(Row::Archived(ledger))?;
         let reported =
             node.organisation().receipt_archives().get(&archive.id).and_then(|it| it.marks.get(&ledger).copied());
@@ -318,17 +326,16 @@ impl Session<'_> {
         let before = self.passed.get(&ledger).copied().or(reported).unwrap_or_default();
         let mut offsets = unsigned::offsets(archive, ledger, before, mark);
         while !offsets.is_empty() {
-            let due = unsigned::take(archive, ledger, &mut offsets, mark, self.waited(ledger)).await?;
+            let due = unsigned::take(self.place(topic, ledger), &mut offsets, mark).await?;
             self.write(topic, ledger, due, kept_from, &mut cursor).await?;
         }
         match cursor.is_waiting() {
             true => self.waiting.insert(ledger),
             false => self.waiting.remove(&ledger),
         };
-        match silent.filter(|_| self.waited(ledger) < PATIENCE) {
-            Some(node) => Err(Setback::Waiting(format!("node {node} may have later blocks, and does not answer"))),
-            None => Ok(()),
-        }
+        let Some(silent) = silent else { return Ok(()) };
+        let reason = format!("node {silent} may have later blocks of this deleted topic, and does not supply them");
+        self.place(topic, ledger).wait_or_go_on(&reason, mark.next_offset, 1).await
     }
 
     /// Writes one receipt for those of the batches that we have sent and one for the others, and then saves the cursor.
@@ -343,7 +350,7 @@ impl Session<'_> {
         let archive = self.archive;
         let (sent, received) = due.into_iter().partition(|due| due.batch.sender == archive.broker.ledgers.org);
         for (direction, due) in [(Direction::Sent, sent), (Direction::Received, received)] {
-            let receipt = Receipt { archive, topic, ledger, direction, due, kept_from, waited: self.waited(ledger) };
+            let receipt = Receipt { place: self.place(topic, ledger), direction, due, kept_from };
             if !receipt.due.is_empty() {
                 receipt.write(&mut self.days, cursor).await?;
             }

@@ -2,7 +2,8 @@
 //! away. Its other records are written then.
 
 use super::Archive;
-use super::writing::{Setback, read_own};
+use super::setbacks::Setback;
+use super::writing::read_own;
 use waybill_ledger::archiving::Cursor;
 use waybill_ledger::organisation::sinks::Mark;
 use waybill_node::own_batches::{self, Erased};

@@ -5,9 +5,8 @@
 //! once the topic is deleted, and may be in a block that we do not get after a revocation.
 
 use super::Archive;
-use super::writing::{PATIENCE, Setback};
+use super::setbacks::{Place, Setback};
 use std::ops::Range;
-use std::time::Duration;
 use waybill_ledger::archiving::{self, Due};
 use waybill_ledger::organisation::sinks::Mark;
 use waybill_ledger::state_machine::may_read;
@@ -27,14 +26,9 @@ pub(super) fn offsets(archive: &Archive, ledger: LedgerId, before: Mark, now: Ma
 }
 
 /// Takes the first offsets out of a range, and returns those of their batches that are stored, and were unsigned at the
-/// mark. `waited` is how long the ledger has been unable to go on.
-pub(super) async fn take(
-    archive: &Archive,
-    ledger: LedgerId,
-    offsets: &mut Range<Offset>,
-    mark: Mark,
-    waited: Duration,
-) -> Result<Vec<Due>, Setback> {
+/// mark.
+pub(super) async fn take(place: Place<'_>, offsets: &mut Range<Offset>, mark: Mark) -> Result<Vec<Due>, Setback> {
+    let Place { archive, ledger, .. } = place;
     let ledgers = &archive.broker.ledgers;
     let global = ledgers.consensus.global().clone();
     // A new grant brings batches back into reach, and they are then signed for as usual.
@@ -45,15 +39,17 @@ pub(super) async fn take(
     let (unsigned, next) = found.map_err(Setback::unavailable)?;
     let firsts = Vec::from_iter(unsigned.iter().map(|due| due.batch.base_offset));
     let mut stored = Vec::new();
+    let mut doubtful = Vec::new();
     for (due, found) in unsigned.into_iter().zip(archive.whereabouts(ledger, &firsts).await?) {
         match found {
             Whereabouts::Here | Whereabouts::At(_) => stored.push(due),
-            Whereabouts::PerhapsAt(node) if waited < PATIENCE => {
-                let offset = due.batch.base_offset;
-                return Err(Setback::Waiting(format!("offset {offset} may be at node {node}, which does not answer")));
-            }
-            Whereabouts::PerhapsAt(_) | Whereabouts::Nowhere => {}
+            Whereabouts::PerhapsAt(node) => doubtful.push((due.batch.base_offset, node)),
+            Whereabouts::Nowhere => {}
         }
+    }
+    if let Some((offset, node)) = doubtful.first() {
+        let reason = format!("offset {offset} may be at node {node}, which does not answer");
+        place.wait_or_go_on(&reason, *offset, doubtful.len()).await?;
     }
     offsets.start = next;
     Ok(stored)

@@ -1,24 +1,21 @@
 //! Writes one receipt, the files whose manifests it has, and an index by which a clerk finds it.
 
 use super::days::Days;
+use super::setbacks::{Place, Setback};
 use super::{Archive, compacted, rewrites};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::fmt::Display;
-use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::exchange::disclose::own_openings;
 use waybill_broker::files::OwnContent;
 use waybill_ledger::archiving::{Cause, Cursor, Due};
-use waybill_ledger::findings::Check;
 use waybill_ledger::global::{GlobalLedger, SentBatch};
 use waybill_ledger::manifest::Manifest;
 use waybill_ledger::receipt::{
     ContentIo, ExportError, Exported, Extent, Level, Opening, Record, Selection, SourceError, VerifyError,
     export_bundle, export_content, utc,
 };
-use waybill_ledger::state_machine::Topic;
 use waybill_ledger::statement::{Direction, csv};
 use waybill_node::own_batches::Erased;
 use waybill_node::siblings;
@@ -29,8 +26,6 @@ use waybill_types::digest::Hasher;
 use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a partition waits for evidence, or for a node that is down. Then the archive goes on without.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3600);
 /// How long it asks again for content that another of our nodes may be about to serve.
 const ASKED_AGAIN_FOR: Duration = Duration::from_secs(5);
 const INDEX_COLUMNS: [&str; 6] = ["first_offset", "last_offset", "sent_utc", "sender", "key", "file"];
@@ -38,52 +33,26 @@ const INDEX_COLUMNS: [&str; 6] = ["first_offset", "last_offset", "sent_utc", "se
 const INDEX_GROWTH_MAX: usize = 32;
 const KEY_BYTES_MAX: usize = 1024;
 
-/// Why a receipt is not written now.
-pub(super) enum Setback {
-    /// The folder, the bucket or the state has failed, which concerns all ledgers.
-    Destination(io::Error),
-    /// This ledger or its payloads cannot be read.
-    Unavailable(String),
-    /// This ledger waits for a node that is down.
-    Waiting(String),
-}
-
-impl Setback {
-    pub fn unavailable(reason: impl Display) -> Self {
-        Setback::Unavailable(reason.to_string())
-    }
-}
-
-impl From<io::Error> for Setback {
-    fn from(error: io::Error) -> Self {
-        Setback::Destination(error)
-    }
-}
-
 /// Batches of one ledger and direction that go into one receipt.
 pub(super) struct Receipt<'a> {
-    pub archive: &'a Archive,
-    pub topic: &'a Topic,
-    pub ledger: LedgerId,
+    pub place: Place<'a>,
     pub direction: Direction,
     /// In the order of their offsets.
     pub due: Vec<Due>,
     /// Payloads before this offset were deleted before the archive could keep them.
     pub kept_from: Offset,
-    /// How long the ledger has been unable to go on.
-    pub waited: Duration,
 }
 
 /// Batches by their first offsets.
-type Openings = BTreeMap<Offset, Opening>;
+pub(super) type Openings = BTreeMap<Offset, Opening>;
 
 impl Receipt<'_> {
     /// Writes it, and notes in the cursor what it still lacks.
     pub async fn write(&self, days: &mut Days, cursor: &mut Cursor) -> Result<(), Setback> {
-        let node = &self.archive.broker.ledgers.consensus;
+        let node = &self.place.archive.broker.ledgers.consensus;
         let wanted = Vec::from_iter(self.due.iter().filter(|due| self.takes_content(due)));
         let offsets = Vec::from_iter(wanted.iter().map(|due| due.batch.base_offset));
-        let may_be_erased = !offsets.is_empty() && !self.archive.absences.knows_erasures(self.ledger).await;
+        let may_be_erased = !offsets.is_empty() && !self.place.archive.absences.knows_erasures(self.place.ledger).await;
         let openings = match may_be_erased {
             false => self.read_content(&offsets).await?,
             true if self.can_learn_of_erasures() => {
@@ -94,7 +63,7 @@ impl Receipt<'_> {
         };
         let (receipt, exported, openings) = match self.export(openings).await {
             Ok(done) => done,
-            Err(error) if self.waited < PATIENCE || matches!(error, ExportError::Source(_)) => {
+            Err(error) if self.place.is_patient() || matches!(error, ExportError::Source(_)) => {
                 return Err(Setback::unavailable(error));
             }
             Err(error) => {
@@ -106,7 +75,7 @@ impl Receipt<'_> {
         let mut lacking = Vec::new();
         for due in wanted.into_iter().filter(|due| !openings.contains_key(&due.batch.base_offset)) {
             let offset = due.batch.base_offset;
-            if !self.has_had_content(due) && rewrites::is_expected(self.archive, self.ledger, offset)? {
+            if !self.has_had_content(due) && rewrites::is_expected(self.place.archive, self.place.ledger, offset)? {
                 lacking.extend((!cursor.note_unrewritten(offset)).then_some(due));
             } else {
                 absent.push(due);
@@ -116,8 +85,8 @@ impl Receipt<'_> {
 
         let stem = format!(
             "{}/{}",
-            days.today(self.archive).await?,
-            self.direction.file_stem(self.topic, self.ledger.partition)
+            days.today(self.place.archive).await?,
+            self.direction.file_stem(self.place.topic, self.place.ledger.partition)
         );
         let mut files = BTreeMap::new();
         for due in &self.due {
@@ -147,28 +116,24 @@ impl Receipt<'_> {
         .await;
         // The hash keeps a later receipt of the same offsets from replacing this one.
         let name = format!("{stem}-{first}-{last}-{}", short(&digest));
-        self.archive.destination.put(&format!("{name}.receipt"), receipt.into()).await?;
-        self.archive.destination.put(&format!("{name}.csv"), index.into()).await?;
+        self.place.archive.destination.put(&format!("{name}.receipt"), receipt.into()).await?;
+        self.place.archive.destination.put(&format!("{name}.csv"), index.into()).await?;
         metrics::counter!("waybill_receipt_archive_batches_total").increment(self.due.len() as u64);
         if exported.lacks_countersignature {
-            cursor.note_unwitnessed(node.global(), self.ledger, &self.due);
+            cursor.note_unwitnessed(node.global(), self.place.ledger, &self.due);
         }
         Ok(())
     }
 
     /// The batches at these offsets, each with as many of its records as our nodes have.
     async fn read_content(&self, offsets: &[Offset]) -> Result<Openings, Setback> {
-        let mut openings = read_own(self.archive, self.ledger, offsets).await?;
-        for (offset, opening) in &mut openings {
-            if let Some(earlier) = compacted::earlier_form(self.archive, self.ledger, *offset, self.waited).await? {
-                *opening = earlier;
-            }
-        }
+        let mut openings = read_own(self.place.archive, self.place.ledger, offsets).await?;
+        compacted::take_earlier_forms(self.place, &mut openings).await?;
         Ok(openings)
     }
 
     fn takes_content(&self, due: &Due) -> bool {
-        let settings = &self.archive.settings;
+        let settings = &self.place.archive.settings;
         settings.has_content && due.wants_content() && (settings.has_sealed || due.batch.send.sealing().is_none())
     }
 
@@ -179,49 +144,52 @@ impl Receipt<'_> {
 
     /// Returns the receipt with the batches that are in it.
     async fn export(&self, openings: Openings) -> Result<(Vec<u8>, Exported, Openings), ExportError> {
-        let ledgers = &self.archive.broker.ledgers;
-        let partition = self.ledger.partition;
+        let ledgers = &self.place.archive.broker.ledgers;
+        let partition = self.place.ledger.partition;
         let selection = Selection {
-            topic: self.topic.id.to_string(),
+            topic: self.place.topic.id.to_string(),
             partition: Some(partition),
             offsets: 0..=Offset::MAX,
             receiver: (self.direction == Direction::Received).then(|| ledgers.org.clone()),
             only: Some(self.due.iter().map(|due| (partition, due.batch.offsets())).collect()),
         };
-        let extent = if self.topic.has_files() { Extent::File } else { Extent::Exact };
-        let (global, id) = (ledgers.consensus.global().clone(), self.topic.id);
+        let extent = if self.place.topic.has_files() { Extent::File } else { Extent::Exact };
+        let global = ledgers.consensus.global().clone();
+        let id = self.place.topic.id;
         blocking(move || export(&global, (id, &selection), extent, openings)).await
     }
 
     /// The replicas of a topic that exists are waited for without limit. Those of a deleted one may have no link to us
     /// any more.
     fn can_learn_of_erasures(&self) -> bool {
-        self.waited < PATIENCE || !self.archive.broker.ledgers.system().is_deleted(self.ledger.topic)
+        self.place.is_patient() || !self.place.archive.broker.ledgers.system().is_deleted(self.place.ledger.topic)
     }
 
     /// Selects the batches whose missing content is a loss. Fails while the content of any of them may still come.
     async fn missed<'d>(&self, absent: Vec<&'d Due>) -> Result<Vec<&'d Due>, Setback> {
-        let node = &self.archive.broker.ledgers.consensus;
+        let node = &self.place.archive.broker.ledgers.consensus;
         let mut missed = Vec::new();
-        let reachable_from = node.global().out_of_reach_before(self.ledger, node.org());
+        let reachable_from = node.global().out_of_reach_before(self.place.ledger, node.org());
         let is_back_in_reach = |due: &Due| due.cause == Cause::Stored && *due.batch.offsets().end() >= reachable_from;
         for due in absent.into_iter().filter(|due| !self.has_had_content(due) && !is_back_in_reach(due)) {
-            let erased = Erased::within(node, self.ledger, due.batch.offsets()).map_err(Setback::unavailable)?;
+            let erased = Erased::within(node, self.place.ledger, due.batch.offsets()).map_err(Setback::unavailable)?;
             missed.extend(erased.is_empty().then_some(due));
         }
         let offsets = Vec::from_iter(missed.iter().map(|due| due.batch.base_offset));
         let Some(first) = offsets.first() else { return Ok(missed) };
         let siblings = siblings::connectors(node);
-        if !siblings.is_empty() && self.waited < ASKED_AGAIN_FOR {
+        if !siblings.is_empty() && self.place.waited < ASKED_AGAIN_FOR {
             return Err(Setback::Unavailable(format!("the content at offset {first} is not here yet")));
         }
-        if self.waited < PATIENCE {
+        if self.place.is_patient() {
             if let Some(sibling) = siblings.into_iter().find(|sibling| !node.responds(*sibling)) {
                 return Err(Setback::Unavailable(format!("offset {first} may be at node {sibling}, which is down")));
             }
             // A node that is up can still fail to serve its copy, as when its store is down or its clock and ours
             // differ.
-            for (offset, found) in offsets.iter().zip(self.archive.whereabouts(self.ledger, &offsets).await?) {
+            for (offset, found) in
+                offsets.iter().zip(self.place.archive.whereabouts(self.place.ledger, &offsets).await?)
+            {
                 if let Whereabouts::At(sibling) | Whereabouts::PerhapsAt(sibling) = found {
                     return Err(Setback::Unavailable(format!(
                         "node {sibling} does not serve its copy of offset {offset}"
@@ -236,10 +204,11 @@ impl Receipt<'_> {
     /// A batch's manifest, if the file's bytes are due with it: once, and of a partner's file after we have checked it,
     /// or when it goes out of reach.
     fn manifest_to_follow(&self, Due { batch, cause }: &Due, openings: &Openings) -> Result<Option<Manifest>, Setback> {
-        let ledgers = &self.archive.broker.ledgers;
+        let ledgers = &self.place.archive.broker.ledgers;
         let opening = openings.get(&batch.base_offset).filter(|_| batch.send.is_manifest() && *cause >= Cause::Checked);
         let Some(opening) = opening else { return Ok(None) };
-        let checked = ledgers.consensus.global().stated(self.ledger, Level::Checked, &ledgers.org, batch.base_offset);
+        let checked =
+            ledgers.consensus.global().stated(self.place.ledger, Level::Checked, &ledgers.org, batch.base_offset);
         let is_unchecked = self.direction == Direction::Received && checked.map_err(Setback::unavailable)?.is_none();
         if is_unchecked && *cause != Cause::Stored {
             return Ok(None);
@@ -258,9 +227,10 @@ impl Receipt<'_> {
 
     /// False if our nodes do not have all of the file.
     async fn write_file(&self, batch: &SentBatch, manifest: &Manifest, name: &str) -> Result<bool, Setback> {
-        let opening = Box::pin(OwnContent::open(&self.archive.broker.exchange, self.ledger, batch, manifest));
+        let opening =
+            Box::pin(OwnContent::open(&self.place.archive.broker.exchange, self.place.ledger, batch, manifest));
         let Some(mut content) = opening.await.map_err(Setback::unavailable)? else { return Ok(false) };
-        let mut file = self.archive.destination.create(name, manifest.size).await?;
+        let mut file = self.place.archive.destination.create(name, manifest.size).await?;
         let copying = async {
             while !content.is_complete() {
                 let Some(page) = Box::pin(content.next()).await.map_err(Setback::unavailable)? else {
@@ -280,9 +250,7 @@ impl Receipt<'_> {
 
     async fn alert(&self, reason: &str, lacking: &[&Due]) {
         let Some(first) = lacking.iter().map(|due| due.batch.base_offset).min() else { return };
-        let reason = format!("{}.{}-{}: {reason}", self.topic.owner, self.topic.name, self.ledger.partition);
-        let offset = Some(("offset", first.unsigned_abs()));
-        self.archive.status.record(Check::ReceiptArchiveIncomplete, &reason, offset, lacking.len() as u64).await;
+        self.place.alert(reason, first, lacking.len()).await;
     }
 }
 

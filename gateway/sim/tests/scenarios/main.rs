@@ -1,6 +1,7 @@
 //! Stories of failures, each on a simulated network of its own.
 
 mod absences;
+mod archive_sources;
 mod attacks;
 mod branches;
 mod clocks;

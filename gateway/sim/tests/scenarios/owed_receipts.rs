@@ -9,11 +9,11 @@ use std::time::Duration;
 use waybill_sim::{Joining, Sim, scenario};
 
 /// The value of the record that globex gets in [`defer_a_delivery`], at offset 2.
-const VALUE: &str = "a-private-matter";
-const AT_ONCE: (&str, &str) = ("file.delete.delay.ms", "0");
-const PARTIES_ONLY: (&str, &str) = ("waybill.visibility", "parties");
+pub const VALUE: &str = "a-private-matter";
+pub const AT_ONCE: (&str, &str) = ("file.delete.delay.ms", "0");
+pub const PARTIES_ONLY: (&str, &str) = ("waybill.visibility", "parties");
 /// Long enough for a returning node to hear of erasures, and for its archive to make several rounds.
-const SETTLED: Duration = Duration::from_secs(15);
+pub const SETTLED: Duration = Duration::from_secs(15);
 
 #[test]
 fn a_reader_that_is_revoked_while_it_is_down_still_signs_and_both_sides_can_prove_it() {
@@ -186,27 +186,6 @@ fn an_archive_takes_what_another_node_had_stored_unsigned_when_the_topic_was_del
 }
 
 #[test]
-fn a_members_archive_takes_what_its_other_nodes_got_of_a_topic_that_was_deleted_while_it_was_down() {
-    scenario(|sim| {
-        configure(sim, "globex-3");
-        sim.found("acme");
-        sim.join("globex", Joining::AsMember);
-        sim.grow_to_three("globex");
-        sim.share("acme", "orders", &[AT_ONCE, PARTIES_ONLY], &["globex"]);
-        sim.send("acme", "orders", "a=first");
-        archives(sim, "globex-3", &["\"first\""]);
-        sim.kill("globex-3");
-        sim.send("acme", "orders", &format!("b={VALUE}"));
-        sim.has_signed("globex", "acme.orders", 1, "received globex");
-        sim.revoke("acme", "globex", "orders");
-        sim.delete_topic("acme", "orders");
-        sim.sleep(SETTLED);
-        sim.start(&["globex-3"]);
-        archives(sim, "globex-3", &[VALUE]);
-    });
-}
-
-#[test]
 fn an_archive_takes_a_backlog_that_expires_just_after_a_new_grant() {
     scenario(|sim| {
         configure(sim, "globex");
@@ -223,6 +202,32 @@ fn an_archive_takes_a_backlog_that_expires_just_after_a_new_grant() {
         sim.delete_records("acme", "orders", 2);
         archives(sim, "globex", &[VALUE]);
         assert_eq!(kinds_of_alerts(sim, "globex"), [""; 0]);
+    });
+}
+
+#[test]
+fn a_new_grant_does_not_make_the_archive_miss_the_content_of_an_unsigned_batch() {
+    scenario(|sim| {
+        configure(sim, "globex");
+        sim.configure("globex", "receipt.archive.interval.ms", "5000");
+        sim.make_corruptible(&["globex"]);
+        sim.two_companies();
+        sim.share("acme", "orders", &[LAZY], &["globex"]);
+        sim.send("acme", "orders", &format!("a={VALUE}"));
+        // This keeps the batch unsigned for as long as a slow ledger would.
+        sim.misbehave("globex", "withhold-receipts");
+        fetch(sim, "globex", "acme.orders");
+        // A round writes five seconds after its mark. One of the revocations covers a mark, and is lifted before that.
+        for _ in 0..2 {
+            sim.revoke("acme", "globex", "orders");
+            sim.sleep(Duration::from_secs(4));
+            sim.grant("acme", "globex", "orders");
+            sim.sleep(Duration::from_secs(8));
+        }
+        sim.misbehave("globex", "");
+        sim.kill_and_restart(&["globex"]);
+        archives(sim, "globex", &[VALUE]);
+        assert_lacks(&kinds_of_alerts(sim, "globex").concat(), &["receipt-archive-incomplete"]);
     });
 }
 
@@ -265,54 +270,30 @@ fn a_backup_has_a_stored_batch_whose_receipt_is_still_owed() {
     });
 }
 
+/// The sender would say that the earlier key is gone, and that alone removes the copy.
 #[test]
-fn an_archive_waits_for_a_node_that_is_up_and_refuses_to_serve_its_copy() {
+fn a_sealed_copy_whose_key_never_came_does_not_hide_its_rewrite_while_the_sender_is_down() {
     scenario(|sim| {
-        configure(sim, "globex-3");
-        sim.core(&["acme", "globex"]);
-        sim.grow_to_three("globex");
-        trade(sim, "acme", "globex", "orders");
-        archives(sim, "globex-3", &["\"first\""]);
-        // Every other node refuses the pulls of one whose clock is this far off.
-        sim.stop("globex-3");
-        sim.send("acme", "orders", "b=missed");
-        sim.has_signed("globex", "orders", 1, "received globex");
-        sim.set_clock("globex-3", 3_600_000);
-        sim.spawn("globex-3");
-        sim.sleep(SETTLED);
-        sim.stop("globex-3");
-        sim.set_clock("globex-3", 0);
-        sim.spawn("globex-3");
-        archives(sim, "globex-3", &["\"missed\""]);
-        assert_lacks(&format!("{:?}", sim.alerts("globex")), &["receipt-archive-incomplete"]);
-    });
-}
-
-#[test]
-fn an_archive_that_was_away_takes_a_compacted_record_from_the_node_that_has_delivered_it() {
-    scenario(|sim| {
-        configure(sim, "globex-3");
         sim.configure("*", "log.cleaner.backoff.ms", "200");
+        sim.make_corruptible(&["acme"]);
         sim.core(&["acme", "globex"]);
         sim.grow_to_three("globex");
-        sim.share("acme", "prices", &COMPACTED_AT_ONCE, &["globex"]);
-        sim.send("acme", "prices", "oats=first");
-        archives(sim, "globex-3", &["\"first\""]);
-        sim.cut_off(&["globex-3"]);
-        // By then no pull is open, whose answer would arrive after all.
-        sim.sleep(SETTLED);
+        sim.share("acme", "prices", &[SEALED, AT_ONCE], &["globex"]);
+        sim.misbehave("acme", "delay-keys");
         sim.send("acme", "prices", "tea=superseded rye=untouched");
-        sim.reads("globex", "prices", "0:oats=first 1:tea=superseded 2:rye=untouched");
+        let keyless = sim.eventually("a node has the batch without its key", |sim| {
+            let has_pulled = |name: &&str| sim.metric(name, "waybill_connector_kept_payloads_total") > 0.0;
+            ["globex", "globex-2", "globex-3"].into_iter().find(has_pulled).ok_or("none has".into())
+        });
+        sim.stop(keyless);
+
+        sim.misbehave("acme", "");
         sim.send("acme", "prices", "tea=2");
-        sim.reads("acme", "prices", "0:oats=first 2:rye=untouched 3:tea=2");
-        // The returning node reaches the sender first, and gets the compacted batch.
-        sim.heal();
-        sim.cut_link(["globex-3", "globex"]);
-        sim.cut_link(["globex-3", "globex-2"]);
-        sim.eventually("globex-3 has the batch", |sim| holds(sim.is_on_disk("globex-3", "untouched"), "it has not"));
-        assert!(!sim.is_on_disk("globex-3", "superseded"));
-        sim.heal();
-        archives(sim, "globex-3", &["\"superseded\"", "\"untouched\""]);
+        sim.alter("acme", "prices", &COMPACTED_AT_ONCE).expect("new settings");
+        sim.sleep(2 * SETTLED);
+        sim.stop("acme");
+        sim.start(&[keyless]);
+        sim.reads(keyless, "acme.prices", "1:rye=untouched 2:tea=2");
     });
 }
 

@@ -242,7 +242,8 @@ impl Replacing<'_> {
                     self.remove_former(vec![entry.clone()]).await?;
                     self.postponed.push(entry.base_offset);
                 }
-                // The rewrite has destroyed the earlier key before we got it, so nobody here has seen our copy.
+                // A copy without its key hides the new payload, and no consumer here has seen it. Only the sender could
+                // say that the key is gone, and it may be down.
                 Err(_) if self.lacks_only_earlier_key(entry).await? => {
                     self.remove_former(vec![entry.clone()]).await?;
                     self.postponed.push(entry.base_offset);
