@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::files::Folder;
 use crate::finding::{Finding, Kind};
 use crate::groups::Group;
-use crate::lapses::Lapse;
+use crate::lapses::{Cause, Lapse};
 use crate::topics::{Deletion, Topic};
 
 /// For grep. Every value is one marker.
@@ -119,8 +119,8 @@ pub struct Log {
     revocations: Vec<Revocation>,
     /// Retention or DeleteRecords may remove the records with lower numbers than this.
     expiring_before: usize,
-    /// How many records had been sent when each organisation last lost a disk.
-    sent_before_loss: BTreeMap<&'static str, usize>,
+    /// How many records had been sent at the end of each organisation's last lapse of each kind.
+    sent_before_lapse: BTreeMap<(&'static str, Cause), usize>,
 }
 
 /// All that a run has done to its network.
@@ -168,7 +168,7 @@ impl Log {
             declined_by: BTreeSet::new(),
             revocations: Vec::new(),
             expiring_before: if topic.deletion == Deletion::Never { 0 } else { usize::MAX },
-            sent_before_loss: BTreeMap::new(),
+            sent_before_lapse: BTreeMap::new(),
             topic,
         }
     }
@@ -197,14 +197,14 @@ impl Log {
         self.expiring_before = self.expiring_before.min(self.writes.len());
     }
 
-    /// Notes that an organisation has just lost a disk.
-    pub fn note_lost_disk(&mut self, organisation: &'static str) {
-        self.sent_before_loss.insert(organisation, self.writes.len());
+    /// Notes that a lapse of an organisation has just ended.
+    pub fn note_lapse(&mut self, organisation: &'static str, cause: Cause) {
+        self.sent_before_lapse.insert((organisation, cause), self.writes.len());
     }
 
-    /// Whether a record may have been on a disk that an organisation has lost.
-    pub(crate) fn may_be_lost_at(&self, organisation: &str, number: usize) -> bool {
-        self.sent_before_loss.get(organisation).is_some_and(|sent| number < *sent)
+    /// Whether a record was sent early enough for such a lapse of an organisation to concern it.
+    pub(crate) fn precedes_lapse(&self, number: usize, organisation: &str, cause: Cause) -> bool {
+        self.sent_before_lapse.iter().any(|(lapse, sent)| *lapse == (organisation, cause) && number < *sent)
     }
 
     /// Whether the log start may move past new records.
@@ -231,6 +231,11 @@ impl Log {
     /// Whether the owner has ever revoked a partner's access.
     pub(crate) fn has_revocations(&self) -> bool {
         !self.revocations.is_empty()
+    }
+
+    /// Whether a partner's group has got a record.
+    pub(crate) fn has_reached_a_partner(&self) -> bool {
+        self.groups.iter().any(|group| group.organisation != self.owner && !group.deliveries.is_empty())
     }
 
     /// Whether a partner has ever been without access, because it was revoked or has declined the topic.

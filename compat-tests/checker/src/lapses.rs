@@ -16,7 +16,7 @@ const OWED_MAX: Duration = Duration::from_secs(30);
 pub(crate) const NO_ROOM_ALERTS: [&str; 2] = ["not-stored", "over-budget"];
 
 /// What has happened to one of an organisation's nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
     /// Its process has ended without warning.
     Crash,

@@ -167,9 +167,7 @@ impl<'round> Workload<'round> {
         let accident = since.saturating_sub(SYNC_MAX)..=now();
         let organisation = self.plan.sites[site].name;
         lock(&self.lapses).push(Lapse::new(organisation, cause, accident));
-        if cause == Cause::LostDisk {
-            self.logs.iter().for_each(|log| lock(log).note_lost_disk(organisation));
-        }
+        self.logs.iter().for_each(|log| lock(log).note_lapse(organisation, cause));
     }
 
     /// The history of a topic of records.

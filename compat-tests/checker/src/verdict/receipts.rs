@@ -30,6 +30,9 @@ impl Verdict<'_> {
     /// At the owner and at one reader, the receipt of a whole topic verifies and says what the audit there says.
     pub(super) fn check_receipts(&mut self) -> Vec<Finding> {
         self.for_each_topic(is_shared, |verdict, log| {
+            if verdict.has_stayed_private(log) {
+                return Ok(Vec::new());
+            }
             let mut nodes = verdict.setup.parties_of(log);
             if nodes.len() > 2 {
                 nodes.drain(1..nodes.len() - 1);
@@ -41,6 +44,16 @@ impl Verdict<'_> {
             findings.extend(verdict.check_signed_content(nodes[0], log)?);
             Ok(findings)
         })
+    }
+
+    /// Whether a topic's only grants were revoked before its owner's nodes had published it.
+    fn has_stayed_private(&mut self, log: &Log) -> bool {
+        if !log.readers.is_empty() || log.has_reached_a_partner() {
+            return false;
+        }
+        let node = self.setup.first_node_of(log.owner);
+        let said = self.network.waybill(Some(node.name), &format!("receipt export {} -o {EXPORTED}", log.topic.name));
+        said.is_err_and(|said| said.contains("has never been shared"))
     }
 
     fn compare_with_audit(&mut self, node: Node, log: &Log) -> Result<Option<Finding>, Finding> {
@@ -77,7 +90,7 @@ impl Verdict<'_> {
             let has_signed = |reader: &&str| {
                 let signs = |event: &Event| event.organisation == *reader && event.details["signed_for"] == form;
                 story.events.iter().any(signs)
-                    || content.rewritten && self.may_miss_rewrite(log, reader, &stories, story)
+                    || content.rewritten && self.may_miss_rewrite(log, reader, &stories, story, record)
             };
             content.records.iter().any(|shown| shown.offset == record.offset) && log.readers.iter().all(has_signed)
         };
@@ -86,8 +99,8 @@ impl Verdict<'_> {
         Ok(Kind::Unproved.among(place, BTreeSet::from_iter(unproved)))
     }
 
-    /// Whether the manual excuses a reader from signing for the rewritten batch that one of these stories shows.
-    fn may_miss_rewrite(&self, log: &Log, reader: &str, stories: &[Story], story: &Story) -> bool {
+    /// Whether the manual excuses a reader from signing for the rewritten batch of a record's story.
+    fn may_miss_rewrite(&self, log: &Log, reader: &str, stories: &[Story], story: &Story, record: Seen) -> bool {
         let batch = Vec::from_iter(stories.iter().filter(|other| other.batch() == story.batch()));
         let is_in_batch = |record: &Seen| batch.iter().any(|other| other.covers(*record));
         let is_erased = |record: Seen| log.writes[record.number].erasure != Erasure::None;
@@ -98,14 +111,13 @@ impl Verdict<'_> {
         let mut got = groups.flat_map(|group| &group.deliveries).map(|delivery| delivery.record).filter(is_in_batch);
         let has_read_earlier_form = got.any(|record| shown.iter().all(|shown| shown.offset != record.offset));
 
-        let lapses = self.network.history().lapses;
-        let had_no_room = lapses.iter().any(|lapse| lapse.organisation == reader && lapse.cause == Cause::NoRoom);
+        let had_no_room = log.precedes_lapse(record.number, reader, Cause::NoRoom);
         // A restore or a full disk can cost the copy or the signature.
         had_no_room || self.was_restored(reader) || self.was_restored(log.owner)
             // An erasure takes the copy of a reader that has no access.
             || has_erasure && log.has_lost_access(reader)
-            // The rewrite destroys the earlier key, which the reader may not have fetched yet.
-            || log.topic.is_sealed() && !has_read_earlier_form
+            // The reader signs before it gets the key, and the rewrite destroys that.
+            || log.topic.sealing == "key-on-receipt" && !has_read_earlier_form
     }
 
     fn export(&mut self, node: Node, log: &Log, options: &str) -> Result<Vec<Story>, Finding> {

@@ -54,7 +54,8 @@ impl Verdict<'_> {
                     let lacking = records.into_iter().filter_map(|record| {
                         Some((record, lack_in_archive(&stories, log, record, party, needs_signature)?))
                     });
-                    let is_lost = |record: &Seen| has_lost_content && log.may_be_lost_at(party, record.number);
+                    let is_lost =
+                        |record: &Seen| has_lost_content && log.precedes_lapse(record.number, party, Cause::LostDisk);
                     let lacking = lacking.filter(|(record, lack)| !(*lack == NO_CONTENT && is_lost(record)));
                     let place = format!("records of {} in the archive of {party}", log.topic.name);
                     findings.extend(Kind::Unarchived.among(place, lacking));

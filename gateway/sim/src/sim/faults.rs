@@ -198,9 +198,7 @@ impl Sim {
         // What a node wrote in its last steps had not been synced yet.
         let accident = since.saturating_sub(2 * TICK)..=self.now();
         self.workload.lapses.lock().push(Lapse::new(organisation, cause, accident));
-        if cause == Cause::LostDisk {
-            self.workload.flows().iter().for_each(|flow| flow.log.lock().note_lost_disk(organisation));
-        }
+        self.workload.flows().iter().for_each(|flow| flow.log.lock().note_lapse(organisation, cause));
     }
 
     pub(super) fn switch_on(&mut self, name: &str) {

@@ -51,10 +51,10 @@ pub fn note(text: fmt::Arguments<'_>) {
 pub fn flush() {
     let trace = &mut *TRACE.lock();
     // Some alerts name an absolute path, and the run's directory differs each time.
-    let directory = DIRECTORY.get().map_or(".", String::as_str);
     for (_, line) in &trace.lines[trace.printed..] {
+        let line = DIRECTORY.get().map_or_else(|| line.clone(), |directory| line.replace(directory, "."));
         // The reader may have gone, as `head` does.
-        let _ = std::io::stdout().write_all(line.replace(directory, ".").as_bytes());
+        let _ = std::io::stdout().write_all(line.as_bytes());
     }
     trace.printed = trace.lines.len();
 }
