@@ -17,7 +17,7 @@ use waybill_types::access::PartnerOperation;
 use waybill_types::files::DropReason;
 use waybill_types::{Offset, OrgId, Outcome, Rejection};
 
-/// How long a search by name waits for a sender, or for a small file's manifest.
+/// How long a search by name waits for the replicas, for a sender, or for a small file's manifest.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the erasure of a name has found.
@@ -71,9 +71,10 @@ impl FileTopic {
         }
         check_reason(reason).map_err(|error| FileError::Invalid(error.to_string()))?;
         let sender = Some(org).filter(|org| **org != partition.topic.owner);
-        if !self.log.ledgers().consensus.catch_up_with_replicas(&partition.replica, Instant::now() + TIMEOUT).await {
-            let reason =
-                "this node cannot catch up with the topic's replicas, and may not know all versions of the file";
+        let node = &self.log.ledgers().consensus;
+        if !node.catch_up_with_replicas(&partition.replica, Instant::now() + SEARCH_TIMEOUT).await {
+            let reason = "nothing is erased yet, because this node cannot catch up with the topic's replicas, which \
+                          may know of further versions: repeat the command once they can be reached";
             return Err(FileError::Unavailable(reason.into()));
         }
         self.log.settle().await?;
