@@ -11,6 +11,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_ledger::partition::BatchEntry;
+use waybill_node::deletion::erasures_in_log;
 use waybill_node::received::Origin;
 use waybill_node::received::{self, Want, Wants};
 use waybill_types::{Commitment, LedgerId, Offset, OrgId};
@@ -92,7 +93,8 @@ fn is_gone(node: &Node, ledger: LedgerId, sender: &OrgId, batch: &Exported) -> R
         return Ok(!reader.is_live(&entry));
     }
     let replaced = entry.former().iter().find(|version| version.commitment == batch.commitment);
-    Ok(replaced.is_some_and(|version| version.erased_through < reader.erasures().newest_in(&entry))
+    let erasures = erasures_in_log(node, reader)?;
+    Ok(replaced.is_some_and(|version| version.erased_through < erasures.newest_in(&entry))
         || Wants::of(node, &replica, std::slice::from_ref(&entry))?.want(&entry) == Want::No)
 }
 

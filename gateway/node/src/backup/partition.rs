@@ -6,6 +6,7 @@
 use super::format::{Batches, Kept};
 use super::run::{Failure, Output};
 use super::selection::{Page, Selection};
+use crate::deletion::erasures_in_log;
 use crate::payloads::at_once;
 use crate::received::Origin;
 use crate::{hurrying, participation};
@@ -308,7 +309,8 @@ impl Copier<'_> {
             next = wanted.split_off(count).first().map_or(next, |(later, _)| later.base_offset);
             selection.complete(&wanted).await?;
             let exported = selection.connector.export(&wanted).await?;
-            let (erasures, now_ms) = (reader.erasures(), self.node.clock().now_ms());
+            let erasures = erasures_in_log(self.node, reader)?;
+            let now_ms = self.node.clock().now_ms();
             for ((entry, _), batch) in wanted.iter().zip(exported) {
                 // Its payload still holds the erased records.
                 let awaits_rewrite = erasures.await_rewrite(entry);
@@ -336,7 +338,8 @@ impl Copier<'_> {
 
     /// The fingerprint that a piece of these offsets should have now.
     async fn fingerprint(&self, selection: Selection<'_>, mut offsets: Range<Offset>) -> Result<Digest, Failure> {
-        let (mut fingerprint, erasures) = (Hasher::new(FINGERPRINT), self.replica.reader.erasures());
+        let erasures = erasures_in_log(self.node, &self.replica.reader)?;
+        let mut fingerprint = Hasher::new(FINGERPRINT);
         while !offsets.is_empty() {
             let Page { wanted, next, .. } = selection.page(offsets.clone()).await?;
             let clean = wanted.iter().filter(|(entry, _)| !erasures.await_rewrite(entry));

@@ -1,6 +1,7 @@
 //! Which of a partition's batches a backup should have, and which of their payloads.
 
 use super::run::Failure;
+use crate::deletion::erasures_in_log;
 use crate::received::{self, Origin, Want, Wants};
 use crate::{kept_files, siblings};
 use std::ops::Range;
@@ -9,7 +10,7 @@ use waybill_connector::{Connector, Holding};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::state_machine::authorise_sender;
+use waybill_ledger::state_machine::{Erasures, authorise_sender};
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, Offset};
 
@@ -145,9 +146,10 @@ impl Selection<'_> {
         entries.retain(|entry| wants.want(entry) > Want::No);
 
         let holdings = self.connector.holdings(&entries).await?;
+        let erasures = erasures_in_log(self.node, &self.replica.reader)?;
         let mut wanted = Vec::new();
         for (entry, holding) in entries.into_iter().zip(holdings) {
-            let earlier = self.earlier_payload(&entry, holding);
+            let earlier = earlier_payload(&entry, holding, &erasures);
             if earlier.is_some() || !holding.is_whole() || !self.replica.reader.is_live(&entry) {
                 unsettled(&entry);
             }
@@ -159,10 +161,10 @@ impl Selection<'_> {
         }
         Ok(Page { wanted, ..page })
     }
+}
 
-    /// The replaced payload that our consumers get until its rewrite has passed the check, unless it has erased records.
-    fn earlier_payload(self, entry: &BatchEntry, holding: Holding) -> Option<Commitment> {
-        let version = entry.former().get(holding.former.filter(|_| holding.can_read_former)?)?;
-        (version.erased_through >= self.replica.reader.erasures().newest_in(entry)).then_some(version.commitment)
-    }
+/// The replaced payload that our consumers get until its rewrite has passed the check, unless it has erased records.
+fn earlier_payload(entry: &BatchEntry, holding: Holding, erasures: &Erasures) -> Option<Commitment> {
+    let version = entry.former().get(holding.former.filter(|_| holding.can_read_former)?)?;
+    (version.erased_through >= erasures.newest_in(entry)).then_some(version.commitment)
 }

@@ -11,4 +11,7 @@ pub mod cleaner;
 pub mod cutting;
 pub mod erase;
 pub mod erase_own;
+mod in_log;
 pub mod retention;
+
+pub use in_log::erasures_in_log;

@@ -23,7 +23,9 @@ impl Work<'_> {
         held: &[(Arc<BatchEntry>, Holding)],
     ) -> Result<(), StepError> {
         let (reader, keeps_erased) = (&replica.reader, self.all.keeps_erased.is_some());
-        let (erasures, mut stale, mut partners) = (reader.erasures(), Vec::new(), Vec::new());
+        let erasures = self.log(replica).erasures()?;
+        let mut stale = Vec::new();
+        let mut partners = Vec::new();
         let removed_before = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
         let mut dropped = Vec::new();
         for (entry, holding) in held {

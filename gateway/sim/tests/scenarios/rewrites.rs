@@ -1,6 +1,7 @@
 //! A rewritten batch is on a second node before it is sequenced, and no copy of it outlives its purpose.
 
-use crate::common::{SEALED, forgets, holds};
+use crate::common::{BY_NETWORK, COMPACTED_AT_ONCE, SEALED, assert_lacks, forgets, holds};
+use crate::receipt_archive::configure;
 use std::time::Duration;
 use waybill_sim::{Sim, scenario};
 
@@ -156,6 +157,66 @@ fn a_late_copy_of_a_rewrite_does_not_outlast_the_erasure_of_its_record() {
         assert!(!sim.is_on_disk(late, SECRET));
         sim.sleep(Duration::from_secs(15));
         assert!(!sim.is_on_disk(late, SECRET), "a copy has arrived after the confirmation");
+    });
+}
+
+#[test]
+fn a_reader_erases_a_record_that_the_log_start_has_passed_while_its_batch_stays() {
+    scenario(|sim| {
+        // The reader keeps a replaced batch for this archive, which is away, unless the batch has an erased record.
+        configure(sim, "globex");
+        sim.configure("globex", "receipt.archive.mount", "../globex.share");
+        sim.two_companies();
+        sim.share("acme", "people", &[], &["globex"]);
+        sim.send("acme", "people", &format!("eve={SECRET} bob=kept"));
+        sim.has_signed("acme", "people", 0, "received globex");
+        sim.stop("globex");
+        sim.erase("acme", "people", 0);
+        sim.has_signed("acme", "people", 0, "destroyed acme");
+        sim.delete_records("acme", "people", 1);
+        sim.start(&["globex"]);
+        forgets(sim, "globex", SECRET);
+        sim.has_signed("acme", "people", 0, "destroyed globex");
+    });
+}
+
+#[test]
+#[ignore = "slow: takes several processor seconds"]
+fn a_replaced_batch_that_a_node_gets_from_its_sibling_is_not_held_against_the_sender() {
+    const COMPACTED: &str = "2:oats=kept 4:rye=kept 5:ale=last";
+    scenario(|sim| {
+        sim.configure("*", "log.cleaner.backoff.ms", "200");
+        sim.core_of_four();
+        sim.grow_to_three("globex");
+        // So globex's nodes follow the ledger during a revocation too.
+        sim.share("acme", "prices", &[BY_NETWORK], &["globex"]);
+        for records in ["eve=erased tea=stale oats=kept", "tea rye=kept", "ale=last"] {
+            sim.send("acme", "prices", records);
+        }
+        sim.erase("acme", "prices", 0);
+        sim.has_signed("acme", "prices", 0, "destroyed globex");
+        sim.sleep(Duration::from_secs(5));
+
+        // A node without access drops a rewritten batch that has an erasure, and keeps the one with the tombstone.
+        sim.stop("globex-2");
+        sim.revoke("acme", "globex", "prices");
+        sim.alter("acme", "prices", &COMPACTED_AT_ONCE).expect("new settings");
+        sim.reads("acme", "prices", COMPACTED);
+        sim.sleep(Duration::from_secs(15));
+        assert!(sim.metric("globex", "waybill_connector_removed_payloads_total") >= 2.0, "it has the value");
+
+        // After a start it copies that batch from the node that was down, since the sender does not serve it.
+        ["acme", "notary", "observer"].into_iter().for_each(|other| sim.cut_link(["globex-2", other]));
+        sim.stop("globex");
+        sim.stop("globex-3");
+        ["globex-2", "globex"].iter().for_each(|name| sim.spawn(name));
+        sim.counts("globex", "waybill_connector_copied_payloads_total");
+        sim.grant("acme", "globex", "prices");
+        sim.sleep(SEARCHED_WITHIN);
+        sim.heal();
+        sim.start(&["globex-3"]);
+        assert_lacks(&format!("{:?}", sim.alerts("globex")), &["bad-rewrite"]);
+        sim.machines_of("globex").iter().for_each(|name| sim.reads(name, "acme.prices", COMPACTED));
     });
 }
 

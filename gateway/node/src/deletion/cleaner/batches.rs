@@ -44,6 +44,8 @@ pub(super) struct Opened {
     pub batch: Option<Canonical>,
     /// Whether the payload that the ledger names is gone from all our nodes. `batch` is then an earlier one, if any.
     pub is_lost: bool,
+    /// Whether it is a partner's, and `batch` is from before its last rewrite.
+    pub is_earlier: bool,
 }
 
 impl Opened {
@@ -184,9 +186,9 @@ impl<Wanted: Fn(&BatchEntry) -> bool> Batches<'_, Wanted> {
         }
         let payloads = self.log.connector.payloads(&permits, Instant::now() + self.timeout).await;
         let mut opened: Vec<_> =
-            entries.into_iter().map(|entry| Opened { entry, batch: None, is_lost: false }).collect();
+            entries.into_iter().map(|entry| Opened { entry, batch: None, is_lost: false, is_earlier: false }).collect();
         for (place, payload) in places.into_iter().zip(payloads) {
-            let Opened { entry, batch, is_lost } = &mut opened[place];
+            let Opened { entry, batch, is_lost, is_earlier } = &mut opened[place];
             if matches!(payload, Err(DeliverError::Late { .. })) && !self.log.connector.holds(entry) {
                 self.away.insert(entry.send.connector);
             }
@@ -195,6 +197,8 @@ impl<Wanted: Fn(&BatchEntry) -> bool> Batches<'_, Wanted> {
                     |error| self.log.connector.is_lost(error),
                     |it| it.commitment() != entry.send.commitment,
                 );
+            *is_earlier = entry.sender != *self.log.node.org()
+                && payload.as_ref().is_ok_and(|payload| payload.commitment() != entry.send.commitment);
             *batch = payload.ok().and_then(|payload| canonical(&payload).ok());
         }
         opened

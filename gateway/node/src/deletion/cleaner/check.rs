@@ -37,6 +37,8 @@ pub(super) struct Check {
     pub erasures: Erasures,
     /// Erasures before this offset are dropped.
     pub log_start: Offset,
+    /// Partners' batches that were read in a payload that has been replaced, and that were not compared.
+    pub read_earlier: Vec<Arc<BatchEntry>>,
     /// Tombstones ordered by this time have expired. `None` if the topic is not compacted now.
     expired_ms: Option<u64>,
     batches: BTreeMap<Offset, (Arc<BatchEntry>, Verdict)>,
@@ -128,6 +130,9 @@ impl Check {
     /// Takes the next batch of the log, from our unreplaced copies. Returns false once every removal is justified.
     pub fn read(&mut self, opened: &Opened) -> bool {
         self.has_gaps |= opened.batch.is_none();
+        if opened.is_earlier && !self.batches.contains_key(&opened.entry.base_offset) {
+            self.read_earlier.push(opened.entry.clone());
+        }
         for (key, offset, record) in opened.keyed() {
             match self.open.get_mut(&key) {
                 Some(last) if offset > last.offset => _ = self.open.remove(&key),
@@ -225,6 +230,7 @@ mod tests {
             entry: Arc::new(entry),
             batch: (records != "?").then(|| produced(builder.build()).unwrap()),
             is_lost: false,
+            is_earlier: false,
         }
     }
 

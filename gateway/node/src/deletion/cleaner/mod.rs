@@ -25,6 +25,7 @@ mod replace;
 mod rewrite;
 mod schedule;
 
+use super::in_log::{deleted_of_first_batch, erasures_in_log};
 use crate::policy::settings::{Compaction, compaction};
 use crate::retry::Retry;
 use crate::{siblings, unarchived};
@@ -32,7 +33,6 @@ use parking_lot::Mutex;
 pub(crate) use replace::Replacements;
 use schedule::Compacted;
 use std::collections::{BTreeSet, HashMap};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -40,11 +40,11 @@ use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, KeepError};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
-use waybill_ledger::partition::{ReadError, Reader};
+use waybill_ledger::partition::ReadError;
 use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasures;
 use waybill_storage::hint::Hint;
-use waybill_types::{Height, LedgerId, NodeId, Offset, Outcome, Rules, codec_struct};
+use waybill_types::{Height, LedgerId, NodeId, Offset, Outcome, codec_struct};
 
 /// How often to check for erasures.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -112,13 +112,6 @@ fn may_need_cleaning(connector: &Connector, replica: &ReplicaHandle) -> bool {
         || deleted_of_first_batch(reader).or_log("the cleaner looks at the partition") != Some(None)
         // A pending rewrite blocks an erasure's confirmation, even after the log start has passed its batch.
         || connector.pending_rewrite(replica.ledger).is_some()
-}
-
-/// The offsets before the log start that are in the same batch as it.
-fn deleted_of_first_batch(reader: &Reader) -> Result<Option<RangeInclusive<Offset>>, ReadError> {
-    let log_start = reader.log_start_offset();
-    let first = if log_start > 0 { reader.entry_at(log_start)? } else { None };
-    Ok(first.map(|first| first.base_offset..=log_start - 1).filter(|deleted| !deleted.is_empty()))
 }
 
 /// One partition, and everything needed to clean it.
@@ -213,14 +206,8 @@ impl Log<'_> {
         Ok(())
     }
 
-    /// The erasures that concern batches of the log. The state machine drops those before the log start, even if their batch stays.
-    fn erasures(self) -> Result<Erasures, CleanError> {
-        let (reader, ledger) = (&self.replica.reader, self.replica.ledger);
-        let in_force = reader.erasures();
-        let deleted =
-            deleted_of_first_batch(reader)?.filter(|_| reader.rules().is_some_and(Rules::erasures_outlive_the_log));
-        let dropped = deleted.map(|offsets| self.node.global().erasures(ledger, offsets)).transpose()?;
-        Ok(in_force.with(dropped.into_iter().flatten().filter(|erasure| erasure.sender.is_some())))
+    pub(crate) fn erasures(self) -> Result<Erasures, CleanError> {
+        Ok(erasures_in_log(self.node, &self.replica.reader)?)
     }
 
     /// How the topic is compacted, once the partition's state machine allows it.

@@ -62,6 +62,8 @@ struct Replacing<'a> {
     away: HashSet<NodeId>,
     /// The salts of the new payloads that the check has got so far, by their batches' first offsets.
     salts: BTreeMap<Offset, Salt>,
+    /// The batches of this walk, as in [`Cursor::waiting`].
+    waiting: BTreeMap<Offset, u32>,
     postponed: Vec<Offset>,
     refused: Vec<Offset>,
 }
@@ -118,6 +120,7 @@ impl Log<'_> {
             check,
             away: HashSet::new(),
             salts: BTreeMap::new(),
+            waiting,
             postponed: Vec::new(),
             refused: Vec::new(),
         };
@@ -132,7 +135,7 @@ impl Log<'_> {
             }
         }
         replacing.decide().await?;
-        let Replacing { postponed, refused, .. } = replacing;
+        let Replacing { waiting, postponed, refused, .. } = replacing;
         let first_batch = reader.entry_at(reader.log_start_offset())?.map_or(Offset::MAX, |first| first.base_offset);
         cursor.refused.retain(|offset| *offset >= first_batch && !waiting.contains_key(offset));
         cursor.refused.extend(refused);
@@ -184,8 +187,11 @@ impl Replacing<'_> {
         let (mut own, mut missing, mut unreadable, mut partners) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let pulls_ahead = holds::pulls_ahead(log.node, log.replica);
         let is_lazy = holds::pulls_lazily(log.node, log.replica.ledger);
+        let erasures = log.erasures()?;
         for (entry, holding) in held {
-            if self.waits_for_archive(&entry)? {
+            // An erasure never waits.
+            let has_erasure = erasures.newest_in(&entry) > 0;
+            if self.waits_for_archive(&entry)? && !has_erasure {
                 self.postponed.push(entry.base_offset);
                 continue;
             }
@@ -198,9 +204,7 @@ impl Replacing<'_> {
                 Some(_) if self.away.contains(&entry.send.connector) => self.postponed.push(entry.base_offset),
                 Some(permit) => partners.push((permit, holding.former.unwrap_or(0))),
                 // We get no replacement, or do not pull one, but erased records must still be removed.
-                None if is_lazy || pulls_ahead && is_full || log.replica.reader.erasures().newest_in(&entry) > 0 => {
-                    unreadable.push(entry)
-                }
+                None if is_lazy || pulls_ahead && is_full || has_erasure => unreadable.push(entry),
                 None => self.postponed.push(entry.base_offset),
             }
         }
@@ -213,16 +217,16 @@ impl Replacing<'_> {
     }
 
     /// Whether a receipt archive may still need our copy of a partner's batch. All later ones then wait too, so that no tombstone goes
-    /// before its value. An erasure never waits.
+    /// before its value.
     fn waits_for_archive(&mut self, entry: &BatchEntry) -> Result<bool, CleanError> {
-        let Log { node, replica, .. } = self.log;
+        let node = self.log.node;
         let Some(archived) = self.archived.as_mut().filter(|_| entry.sender != *node.org()) else { return Ok(false) };
         let signed = node.global().stated(entry.ledger, Level::Received, node.org(), entry.last_offset())?;
         // The archive takes a batch when it reads our signature, which may still be owed.
         if signed.is_none_or(|signed| signed.leaf_index >= archived.tree_size) {
             archived.next_offset = archived.next_offset.min(entry.base_offset);
         }
-        Ok(entry.base_offset >= archived.next_offset && replica.reader.erasures().newest_in(entry) == 0)
+        Ok(entry.base_offset >= archived.next_offset)
     }
 
     /// Pulls the new payloads of partners' batches, and passes them to the check with our copies. Each comes with our copy's place.
@@ -282,6 +286,15 @@ impl Replacing<'_> {
         if let Some(from) = check.needs_log_from() {
             check = log.all_batches(from..log.replica.reader.high_watermark()).fold(check, Check::read).await?;
         }
+        // Another of our nodes may have supplied an earlier payload of a batch that was dealt with here. Its
+        // records are no evidence against the sender, and the next walk replaces it.
+        for entry in std::mem::take(&mut check.read_earlier) {
+            let offset = entry.base_offset;
+            if !self.waiting.contains_key(&offset) && !self.cursor.refused.contains(&offset) {
+                self.waiting.insert(offset, entry.former().len() as u32);
+                self.postponed.push(offset);
+            }
+        }
         let mut accepted = Vec::new();
         // What was erased or rewritten while the log was read may be missing from it.
         check.erasures = log.replica.reader.erasures();
@@ -340,7 +353,7 @@ impl Replacing<'_> {
 
     /// Removes the replaced payloads of these batches, but not those that the organisation has to keep.
     async fn remove_former(&self, batches: Vec<Arc<BatchEntry>>) -> Result<(), CleanError> {
-        let erasures = self.log.replica.reader.erasures();
+        let erasures = self.log.erasures()?;
         let batches = batches.iter().filter(|entry| !self.keeps_erased || erasures.newest_in(entry) == 0);
         let former: Vec<_> = batches.flat_map(|entry| Removal::former_of(entry)).collect();
         if !former.is_empty() {

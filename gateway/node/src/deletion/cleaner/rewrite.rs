@@ -66,7 +66,7 @@ impl Log<'_> {
             let is_compacted = self.replica.reader.config().is_some_and(|config| config.compacted);
             let latest = self.latest_of_outdated(&opened, &erasures).await?;
             let thinning = spawn_blocking("cleaner", move || {
-                let thin = |Opened { entry, batch, is_lost }| {
+                let thin = |Opened { entry, batch, is_lost, .. }| {
                     // A lost batch can be rewritten once none of its records is wanted.
                     let is_given_up = is_lost && erasures.cover_all(&entry, log_start);
                     let batch = batch.or_else(|| empty(entry.send.record_count).ok().filter(|_| is_given_up));
