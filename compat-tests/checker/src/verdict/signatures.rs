@@ -45,8 +45,11 @@ impl Verdict<'_> {
                 due.insert(log.owner, log.acknowledged().filter(|record| log.is_lasting(record.number)).collect());
                 due.retain(|party, _| verdict.setup.archives.contains_key(party));
                 let mut findings = Vec::new();
-                for (party, records) in due {
+                for (party, mut records) in due {
                     let needs_signature = party != log.owner && !verdict.has_lost_receipts(log, party)?;
+                    // Without a signature, an erased record leaves the reader nothing to archive.
+                    let is_erased = |number| log.committed(number).is_some_and(|write| write.erasure != Erasure::None);
+                    records.retain(|record| needs_signature || !is_erased(record.number));
                     let alerts = verdict.alerts(verdict.setup.first_node_of(party))?;
                     let has_lost_content =
                         verdict.was_restored(party) && alerts.iter().any(|alert| alert.kind == ARCHIVE_INCOMPLETE);
