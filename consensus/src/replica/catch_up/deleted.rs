@@ -9,8 +9,9 @@ use waybill_ledger::partition::Cut;
 use waybill_storage::hint::Hint;
 use waybill_types::{Codec, Height, LedgerId, NodeId};
 
-/// The answer of a node whose copy of the ledger ends before the requested height.
-const NO_MORE: Bytes = Bytes::new();
+/// The answer of a node whose copy of the ledger ends before the requested height. It must not be empty, because an
+/// empty answer refuses the call. It is no valid [`Answer`] either, so a replica that still asks for blocks ignores it.
+const NO_MORE: Bytes = Bytes::from_static(b"end");
 
 /// What another of our nodes has of a deleted topic's ledger, from some height on.
 pub(crate) enum Rest {

@@ -3,7 +3,7 @@
 
 use crate::common::{COMPACTED_AT_ONCE, assert_lacks, holds, trade};
 use crate::owed_receipts::{AT_ONCE, PARTIES_ONLY, SETTLED, VALUE};
-use crate::receipt_archive::{archives, configure};
+use crate::receipt_archive::{REMOVED, archives, configure};
 use std::time::Duration;
 use waybill_sim::{Joining, Sim, scenario};
 
@@ -18,6 +18,10 @@ fn a_members_archive_takes_what_its_other_nodes_got_of_a_topic_that_was_deleted_
         sim.has_signed("globex", "acme.orders", 1, "received globex");
         delete_the_topic_before_the_archive_returns(sim);
         archives(sim, "globex-3", &[VALUE]);
+        // The other nodes keep their copies until the archive has learned that they have no later blocks.
+        sim.eventually("the payloads go", |sim| {
+            holds(sim.metric("globex", REMOVED) + sim.metric("globex-2", REMOVED) > 0.0, "not yet")
+        });
     });
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use waybill_sim::{Sim, scenario};
 
 const AT_ONCE: (&str, &str) = ("file.delete.delay.ms", "0");
-const REMOVED: &str = "waybill_connector_removed_payloads_total";
+pub const REMOVED: &str = "waybill_connector_removed_payloads_total";
 const CUT: &str = "waybill_ledger_cut_blocks_total";
 /// Far longer than any removal takes that does not wait.
 const LONG: Duration = Duration::from_secs(20);
