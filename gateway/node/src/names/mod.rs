@@ -10,6 +10,7 @@
 //! | this one | topics as clients know them: their names and ids |
 //! | `changes` | binding, reserving and awaiting names |
 //! | `naming` | names on a running node, and the errors that clients get |
+//! | `pauses` | the names that are not bound for a while, after a failure |
 //! | [`upkeep`] | prefixes, the switch to rules 0.4, and what operators are told |
 //! | [`events_topic`] | the name of the organisation's events |
 
@@ -17,6 +18,7 @@ mod changes;
 pub mod events_topic;
 mod facts;
 mod naming;
+mod pauses;
 mod rules;
 pub mod upkeep;
 

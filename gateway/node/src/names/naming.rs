@@ -1,10 +1,10 @@
 //! The names of an organisation on a running node: snapshots of them, and their bindings on its ledger.
 
+use super::pauses::BindingPauses;
 use super::rules::{Sharing, Use};
 use super::{NamedTopic, Names, PlainNames, ShownIds, UnresolvedName, events_topic, partner_topic};
 use crate::ledgers::Ledgers;
 use crate::log_limiter::LogLimiter;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -17,8 +17,6 @@ use waybill_types::access::PartnerOperation;
 
 /// How long a Fetch waits for its names to be bound. After that it continues, and the next Fetch tries again.
 const BINDING_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long binding is suspended after a failure.
-const BINDING_PAUSE: Duration = Duration::from_secs(10);
 /// Errors quote at most this many characters of a name, since they may be repeated for each partition.
 pub const QUOTED_MAX: usize = 300;
 
@@ -28,8 +26,7 @@ pub struct Naming {
     /// The ledgers that record topics and names.
     pub ledgers: Ledgers,
     plain: Arc<PlainNames>,
-    /// After a failure, binding names of partners' topics is suspended until this time.
-    unbound_until: Arc<Mutex<Option<Instant>>>,
+    binding_pauses: Arc<BindingPauses>,
     /// Limits the reports of refused writes, by name.
     refused: Arc<LogLimiter<String>>,
     shown_ids: Arc<ShownIds>,
@@ -41,7 +38,7 @@ impl Naming {
         Naming {
             ledgers,
             plain: Arc::new(plain),
-            unbound_until: Arc::default(),
+            binding_pauses: Arc::default(),
             refused: Arc::default(),
             shown_ids: Arc::default(),
         }
@@ -77,16 +74,17 @@ impl Naming {
     /// Binds the names of partners' topics that clients read. A name that cannot be bound now still resolves, but a
     /// partner could change its meaning.
     pub async fn bind_names(&self, topics: impl Iterator<Item = &NamedTopic>) {
-        let unbound = topics.filter(|topic| topic.is_unbound());
-        let changes: Vec<_> = unbound.filter_map(|topic| self.names().bind_used(topic)).collect();
-        if changes.is_empty() || self.unbound_until.lock().is_some_and(|until| Instant::now() < until) {
+        let is_due = |topic: &&NamedTopic| topic.is_unbound() && !self.binding_pauses.has(&topic.name, Instant::now());
+        let due = Vec::from_iter(topics.filter(is_due));
+        let changes: Vec<_> = due.iter().filter_map(|topic| self.names().bind_used(topic)).collect();
+        if changes.is_empty() {
             return;
         }
         match tokio::time::timeout(BINDING_TIMEOUT, self.alter(changes)).await {
             Ok(Ok(())) => {}
             other => {
                 tracing::warn!(answer = ?other, "names of partners' topics are not bound yet");
-                *self.unbound_until.lock() = Some(Instant::now() + BINDING_PAUSE);
+                self.binding_pauses.begin(due.iter().map(|topic| topic.name.as_str()), Instant::now());
             }
         }
     }
