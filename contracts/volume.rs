@@ -12,7 +12,8 @@ const CLOSING_HOUR: u64 = 18;
 
 fn on_produce(batch: &Batch) -> Verdict {
     let hours = waybill::time_ms() / 3_600_000;
-    let (day, hour) = (hours / 24, hours % 24);
+    let day = hours / 24;
+    let hour = hours % 24;
     // Day 0 was a Thursday.
     let is_weekend = (day + 3) % 7 >= 5;
     if is_weekend || !(OPENING_HOUR..CLOSING_HOUR).contains(&hour) {

@@ -84,7 +84,8 @@ impl Hub {
 
     /// Measures one round, and returns its suppliers while they are still running.
     fn add_measured(&mut self) -> Vec<Machine> {
-        let (used_before, mut newest) = (seconds_used(&self.buyer), Vec::new());
+        let used_before = seconds_used(&self.buyer);
+        let mut newest = Vec::new();
         for _ in 0..MEASURED {
             let supplier = add_supplier(&self.buyer, self.suppliers);
             self.suppliers += 1;
@@ -149,9 +150,12 @@ fn idle(buyer: &Machine, suppliers: &[Machine], length: Duration) -> (f64, f64) 
         let of = |supplier: &Machine| connections.links(supplier.node().pid(), [&supplier.kafka(), &supplier.http()]);
         suppliers.iter().map(of).collect::<Vec<_>>()
     };
-    let (links_before, used_before, started) = (links(), seconds_used(buyer), Instant::now());
+    let links_before = links();
+    let used_before = seconds_used(buyer);
+    let started = Instant::now();
     thread::sleep(length);
-    let (used, seconds) = (seconds_used(buyer) - used_before, started.elapsed().as_secs_f64());
+    let used = seconds_used(buyer) - used_before;
+    let seconds = started.elapsed().as_secs_f64();
     let carried = links().into_iter().zip(links_before).map(|(now, before)| now.since(&before).wire_bytes() as f64);
     (100.0 * used / seconds, mean(carried) / seconds)
 }

@@ -79,7 +79,8 @@ pub fn produce_bulk(target: Target, production: &Production, timing: Timing) -> 
 /// The same while a consumer at `broker` follows partition 0. Only what it has read counts, and the producer waits
 /// when it is [`LEAD_BYTES_MAX`] ahead.
 pub fn produce_and_read(target: Target, broker: &str, production: &Production, timing: Timing) -> Rate {
-    let (read, (producing, ended)) = (&AtomicU64::new(0), mpsc::channel::<()>());
+    let read = &AtomicU64::new(0);
+    let (producing, ended) = mpsc::channel::<()>();
     let consumer = eager_reader(broker, target.topic);
     while next_record(&consumer, true).is_some() {}
     thread::scope(|scope| {
@@ -120,7 +121,9 @@ fn produce_counting(target: Target, production: &Production, timing: Timing, don
         send_batch();
     }
     let mut send_for = |time| {
-        let (before, started, window) = (done(acknowledged()), Instant::now(), Window::open(target.pids));
+        let before = done(acknowledged());
+        let started = Instant::now();
+        let window = Window::open(target.pids);
         while started.elapsed() < time {
             send_batch();
         }
@@ -195,7 +198,9 @@ pub fn consume(Target { broker, pids, topic, .. }: Target) -> Rate {
     let asking: BaseConsumer = config(broker, &[]).create().expect("a consumer's configuration");
     let (_, end) = eventually("the end of the partition", LIMIT, || asking.fetch_watermarks(topic, 0, LIMIT).ok());
     let consumer = eager_reader(broker, topic);
-    let (mut records, mut bytes, mut window) = (0, 0, None);
+    let mut records = 0;
+    let mut bytes = 0;
+    let mut window = None;
     let mut last = Instant::now();
     loop {
         match consumer.poll(Duration::from_millis(100)) {
@@ -277,9 +282,11 @@ pub fn produce_paced(target: Target, pace: Pace, timing: Timing, clock: Instant)
     // The thread that sends must not be the one that waits for acknowledgements: its pace would follow them.
     let producer: ThreadedProducer<Timed> =
         config.create_with_context(Timed::default()).expect("a producer's configuration");
-    let (timed, mut value) = (producer.context(), incompressible(1_024));
+    let timed = producer.context();
+    let mut value = incompressible(1_024);
     let mut send_for = |time| {
-        let (started, records) = (Instant::now(), pace.records_in(time));
+        let started = Instant::now();
+        let records = pace.records_in(time);
         let all = timed.acknowledged.count() + records as u64;
         for number in 0..records {
             let due = Duration::from_secs(number as u64) / pace.per_second;
@@ -300,7 +307,8 @@ pub fn produce_paced(target: Target, pace: Pace, timing: Timing, clock: Instant)
 
 /// Times of a thousand records a second: until acknowledged at `from`, and until read at a broker, which has them in this topic.
 pub fn latency(from: Target, (to, topic): (&str, &str), timing: Timing) -> (Times, Times) {
-    let (pace, clock) = (Pace { per_second: 1_000, unbatched: false }, Instant::now());
+    let pace = Pace { per_second: 1_000, unbatched: false };
+    let clock = Instant::now();
     let skipped = pace.records_in(timing.warm_up);
     let consumer = reader(to, topic, &[0]);
     // A reader that is not ready yet would add its start to the times.
@@ -318,10 +326,12 @@ pub fn one_by_one(from: Target, (to, topic): (&str, &str), timing: Timing) -> (V
     let config = config(from.broker, &[("linger.ms", "0"), ("acks", "all"), ("socket.nagle.disable", "true")]);
     let producer: ThreadedProducer<Timed> =
         config.create_with_context(Timed::default()).expect("a producer's configuration");
-    let (partitions, value): (Vec<_>, _) = ((0..from.partitions).collect(), incompressible(1_024));
+    let partitions: Vec<_> = (0..from.partitions).collect();
+    let value: _ = incompressible(1_024);
     let consumer = reader_with(to, topic, &partitions, &[("fetch.wait.max.ms", "500")]);
     let send = |&partition: &i32| {
-        let (sent, timed) = (Instant::now(), producer.context());
+        let sent = Instant::now();
+        let timed = producer.context();
         let record = BaseRecord::<(), [u8], _>::with_opaque_to(from.topic, Box::new(sent));
         producer.send(record.partition(partition).payload(&value)).map_err(|(error, _)| error).expect("sent");
         while next_record(&consumer, false) != Some(value.len()) {}
@@ -332,7 +342,8 @@ pub fn one_by_one(from: Target, (to, topic): (&str, &str), timing: Timing) -> (V
         (acknowledged, arrived)
     };
     let send_for = |time| {
-        let (started, mut times) = (Instant::now(), vec![(Times::new(), Times::new()); partitions.len()]);
+        let started = Instant::now();
+        let mut times = vec![(Times::new(), Times::new()); partitions.len()];
         while times[0].0.is_empty() || started.elapsed() < time {
             times.iter_mut().zip(&partitions).for_each(|(times, partition)| times.extend([send(partition)]));
         }
@@ -346,7 +357,8 @@ pub fn one_by_one(from: Target, (to, topic): (&str, &str), timing: Timing) -> (V
 /// the time since the first.
 pub fn read_for(broker: &str, topic: &str, records: usize, limit: Duration) -> (usize, Duration) {
     let consumer = eager_reader(broker, topic);
-    let (mut read, mut first) = (0, None::<Instant>);
+    let mut read = 0;
+    let mut first = None::<Instant>;
     while read < records && first.is_none_or(|first| first.elapsed() < limit) {
         if next_record(&consumer, false) != Some(0) {
             first.get_or_insert_with(Instant::now);

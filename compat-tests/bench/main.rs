@@ -140,10 +140,13 @@ fn fail(reason: &str) -> ! {
 }
 
 fn measure(options: &Options) -> Report {
-    let (wanted, timing) = (|name: &str| options.wants(name), options.timing());
+    let wanted = |name: &str| options.wants(name);
+    let timing = options.timing();
     let data = Data::new();
     let network = data.start();
-    let (acme, globex, pid) = (network.kafka("acme"), network.kafka("globex"), network.pid());
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
+    let pid = network.pid();
     let pids = &[pid];
     let target = |broker, topic| Target { broker, pids, topic, partitions: 1 };
     let mut report = Report::new(pid);
@@ -184,7 +187,9 @@ fn measure(options: &Options) -> Report {
 }
 
 fn measure_sealing(network: &Network, name: &str, sealing: &str, timing: Timing, report: &mut Report) {
-    let (acme, globex, pids) = (network.kafka("acme"), network.kafka("globex"), &[network.pid()]);
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
+    let pids = &[network.pid()];
     let create = |topic: &str| create_topic(acme, topic, 1, &[("waybill.sealing", sealing)]).expect("a topic");
     for batches in ["1MB", "16KiB"] {
         let topic = &format!("{name}-{batches}");

@@ -121,7 +121,9 @@ impl Network {
 
     /// The first member and the hub send each other single records.
     fn measure_trade(&self, timing: Timing) {
-        let (hub, member, name) = (self.hub(), &self.members[0], member_name(0));
+        let hub = self.hub();
+        let member = &self.members[0];
+        let name = member_name(0);
         let routes = [(hub, CORE[0], member, name.as_str()), (member, name.as_str(), hub, CORE[0])];
         let routes = routes.map(|(sender, from, reader, to)| {
             let topic = format!("busy-{from}-{}", self.size());
@@ -174,7 +176,9 @@ impl Network {
             };
             nodes.iter().map(of).collect::<Vec<_>>()
         };
-        let (before, started, mut sockets) = (sample(), Instant::now(), vec![0; nodes.len()]);
+        let before = sample();
+        let started = Instant::now();
+        let mut sockets = vec![0; nodes.len()];
         thread::scope(|scope| {
             let loading = scope.spawn(load);
             while !loading.is_finished() {
@@ -184,9 +188,11 @@ impl Network {
                 thread::sleep(SAMPLE_EVERY);
             }
         });
-        let (after, seconds) = (sample(), started.elapsed().as_secs_f64());
+        let after = sample();
+        let seconds = started.elapsed().as_secs_f64();
         let cost = |index: usize| {
-            let (before, after) = (&before[index], &after[index]);
+            let before = &before[index];
+            let after = &after[index];
             Cost {
                 sockets: sockets[index],
                 processor_percent: 100.0 * (after.processor - before.processor).as_secs_f64() / seconds,

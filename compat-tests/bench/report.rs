@@ -28,7 +28,8 @@ impl Window {
 
     /// The same where another process makes the load.
     pub fn open_with(pids: &[u32], load_pid: u32) -> Self {
-        let (network, load) = (processor_time_of(pids), processor_time(load_pid));
+        let network = processor_time_of(pids);
+        let load = processor_time(load_pid);
         Self {
             pids: pids.to_vec(),
             load_pid,
@@ -230,7 +231,8 @@ impl fmt::Display for Report {
             "", "MB/s", "records/s", "network CPU s/GB", "load CPU s/GB", "RSS MB"
         )?;
         for RateRow { name, rate, resident_mb } in &self.rates {
-            let (mb, records) = (rate.mb_per_second(), rate.records_per_second());
+            let mb = rate.mb_per_second();
+            let records = rate.records_per_second();
             let [network, load] = rate.cpu_seconds_per_gb();
             writeln!(f, "{name:<40} {mb:>8.0} {records:>11.0} {network:>16.1} {load:>13.1} {resident_mb:>8.0}")?;
         }

@@ -33,7 +33,8 @@ pub fn measure() {
     );
     run("idle for 10 s", |_| thread::sleep(IDLE - SETTLE));
     run("1,000 partitions with a record each", |nodes| {
-        let (acme, partitions) = (nodes[0].kafka("acme"), Vec::from_iter(0..PARTITIONS));
+        let acme = nodes[0].kafka("acme");
+        let partitions = Vec::from_iter(0..PARTITIONS);
         create_topic(acme, "wide", PARTITIONS, &[]).expect("a topic");
         let record = |partition: &i32| Record { partition: *partition, value: Some(vec![0]), ..Record::default() };
         produce(acme, "wide", &[], &Vec::from_iter(partitions.iter().map(record)));
@@ -65,7 +66,8 @@ fn run(name: &str, load: impl FnOnce(&[Network])) {
     let nodes = data.start_apart();
     thread::sleep(SETTLE);
     let links_of = |index: usize| {
-        let (node, organisation) = (&nodes[index], ORGANISATIONS[index]);
+        let node = &nodes[index];
+        let organisation = ORGANISATIONS[index];
         Connections::now().links(node.pid(), [node.kafka(organisation), node.http(organisation)])
     };
     let before = [0, 1, 2].map(links_of);

@@ -71,10 +71,12 @@ pub fn run(policy: Policy, gigabytes: usize) -> Soak {
         Policy::Compact => [("cleanup.policy", "compact"), ("segment.bytes", "60000000")],
     };
     create_shared_topic(&traders[0], TOPIC, 1, &settings);
-    let (count, began) = (gigabytes * 1_000_000_000 / VALUE_BYTES, Instant::now());
+    let count = gigabytes * 1_000_000_000 / VALUE_BYTES;
+    let began = Instant::now();
     let read = [0, 0].map(AtomicUsize::new);
     let slowest = || read.iter().map(|read| read.load(Ordering::Relaxed)).min().unwrap_or(0);
-    let (mut peaks_mb, mut kills) = ([0; 4], 0);
+    let mut peaks_mb = [0; 4];
+    let mut kills = 0;
     thread::scope(|scope| {
         for (broker, read) in traders.iter().zip(&read) {
             scope.spawn(move || consume(broker, count, read));
@@ -114,7 +116,8 @@ fn key_of(number: usize) -> Vec<u8> {
 /// Each value begins with its number, which is its offset.
 fn produce(broker: &str, count: usize, slowest: impl Fn() -> usize) {
     let producer = producer(broker, &[("enable.idempotence", "true"), ("linger.ms", "20")]);
-    let (mut value, mut due) = (incompressible(VALUE_BYTES), Instant::now());
+    let mut value = incompressible(VALUE_BYTES);
+    let mut due = Instant::now();
     for number in 0..count {
         if number > slowest() + LAG_MAX {
             eventually("the consumers go on", LIMIT, || (number <= slowest() + LAG_MAX).then_some(()));

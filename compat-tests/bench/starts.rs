@@ -57,7 +57,8 @@ pub fn measure(histories: &[History]) -> Starts {
     let mut nodes = organisations.start();
     let acme = organisations.kafka("acme");
     create_topic(&acme, TOPIC, 1, &[]).expect("a topic");
-    let (mut kept, mut starts) = (History { gigabytes: 0, batches: 0 }, Vec::new());
+    let mut kept = History { gigabytes: 0, batches: 0 };
+    let mut starts = Vec::new();
     for history in histories {
         let large = (history.gigabytes - kept.gigabytes) * 1_000_000_000 / LARGE_VALUE_BYTES;
         fill(&acme, TOPIC, large, LARGE_VALUE_BYTES, &[("batch.size", "1000000"), ("linger.ms", "50")]);

@@ -27,7 +27,9 @@ pub struct Timing {
 impl Timing {
     /// Runs a load in steps until its throughput is level. `step` runs it for a time.
     pub fn warm_until_level(self, mut step: impl FnMut(Duration) -> Rate) {
-        let (length, mut best, mut level) = (self.warm_up / (LEVEL_STEPS as u32 + 1), 0.0, 0);
+        let length = self.warm_up / (LEVEL_STEPS as u32 + 1);
+        let mut best = 0.0;
+        let mut level = 0;
         let started = Instant::now();
         while level < LEVEL_STEPS && !length.is_zero() {
             assert!(started.elapsed() < LEVEL_WITHIN, "the throughput is not level after {LEVEL_WITHIN:?}");

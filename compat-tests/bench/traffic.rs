@@ -37,7 +37,8 @@ impl Connections {
     pub fn links(&self, pid: u32, listeners: [&str; 2]) -> Links {
         let link = |line: &str| {
             let words: Vec<&str> = line.split_whitespace().collect();
-            let (local, peer) = (*words.get(2)?, *words.get(3)?);
+            let local = *words.get(2)?;
+            let peer = *words.get(3)?;
             let count = |name: &str| words.iter().find_map(|word| word.strip_prefix(name)?.parse().ok()).unwrap_or(0);
             let carried = Carried {
                 sent_bytes: count("bytes_acked:"),

@@ -69,8 +69,9 @@ pub fn run(command: &mut Command, stdin: &[u8], limit: Duration) -> Finished {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap_or_else(|error| panic!("{words}: {error}"));
-    let (mut input, mut output, mut errors) =
-        (child.stdin.take().expect("piped"), child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
+    let mut input = child.stdin.take().expect("piped");
+    let mut output = child.stdout.take().expect("piped");
+    let mut errors = child.stderr.take().expect("piped");
     let (ended, stdout, stderr) = thread::scope(|scope| {
         // A command may exit without reading all its input. Its exit code says whether that is a failure.
         scope.spawn(move || {

@@ -13,7 +13,8 @@ const INSTALL_LIMIT: Duration = Duration::from_secs(1_800);
 /// Installs these packages, one on each line, unless that has been done. Returns the folder of their programs.
 pub fn installed(name: &str, packages: &str) -> PathBuf {
     let place = compat_directory().join(name);
-    let (prefix, stamp) = (place.join("tools"), place.join("stamp"));
+    let prefix = place.join("tools");
+    let stamp = place.join("stamp");
     let lock = fs::create_dir_all(&place).and_then(|()| File::create(place.join("lock"))).expect("a file of ours");
     lock.lock().expect("a lock");
     if !fs::read_to_string(&stamp).is_ok_and(|found| found == packages) {

@@ -26,7 +26,8 @@ impl Detour {
     /// Opens a device that passes every packet at once.
     pub fn open(name: &str) -> Self {
         let entrance = Arc::new(Iface::without_packet_info(name, Mode::Tun).expect("a device, by /dev/net/tun"));
-        let (exit, detour) = (entrance.clone(), Detour(Arc::default()));
+        let exit = entrance.clone();
+        let detour = Detour(Arc::default());
         let (sender, waiting) = mpsc::channel::<(Instant, Vec<u8>)>();
         let conditions = detour.0.clone();
         thread::spawn(move || {

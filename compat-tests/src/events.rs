@@ -145,7 +145,8 @@ impl Receiver {
     /// this secret.
     pub fn taken(&self, secret: &str) -> Vec<Value> {
         let secret = BASE64.decode(secret.trim().trim_start_matches("whsec_")).expect("Base64");
-        let (key, mut taken) = (hmac::Key::new(hmac::HMAC_SHA256, &secret), Vec::new());
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
+        let mut taken = Vec::new();
         for Call { line, headers, body, status } in &self.state.lock().expect("no panic").calls {
             let signed = format!("{}.{}.{body}", headers["webhook-id"], headers["webhook-timestamp"]);
             assert_eq!(

@@ -22,7 +22,8 @@ const SQUID: &str = "/usr/sbin/squid";
 /// itself stands for the company's own clients and operators, and still gets in.
 pub fn enclose(_: &Internet, machine: &str, proxy_machine: &str) {
     command::require(&[NFT, "--version"], "nftables");
-    let (test, proxy) = (internet::router(machine), internet::address(proxy_machine));
+    let test = internet::router(machine);
+    let proxy = internet::address(proxy_machine);
     let rules = format!(
         "table inet firewall {{
             chain inbound {{
@@ -64,7 +65,8 @@ impl Squid {
     fn run(mut unshare: Command, host: &str, name: &str, ports: &[u16]) -> Self {
         command::require(&[SQUID, "-v"], "squid");
         let directory = Harness::new();
-        let (dir, address) = (directory.path().display(), format!("{host}:{PROXY_PORT}"));
+        let dir = directory.path().display();
+        let address = format!("{host}:{PROXY_PORT}");
         let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
         let config = format!(
             "http_port {address}

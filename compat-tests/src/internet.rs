@@ -94,7 +94,8 @@ impl Internet {
             fs::write(format!("/proc/sys/net/ipv4/{setting}"), value).expect("a setting of a network of ours");
         }
         for name in ORGANISATIONS {
-            let (router, machine) = (router(name), address(name));
+            let router = router(name);
+            let machine = address(name);
             let cable = [
                 format!("netns add {name}"),
                 format!("link add {name} type veth peer name eth0 netns {name}"),

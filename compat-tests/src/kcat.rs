@@ -31,7 +31,8 @@ pub fn read_all(broker: &str, topic: &str) -> Option<Vec<Read>> {
         vec!["-b", broker, "-C", "-t", topic, "-o", "beginning", "-e", "-q", "-f", "%p %o %T %K %S %k%s%h\n"];
     call.extend(settings.iter().flat_map(|setting| ["-X", setting]));
     let printed = Some(try_kcat(&call, b"")).filter(|read| read.status.success())?.stdout;
-    let (mut rest, mut read) = (&printed[..], Vec::new());
+    let mut rest = &printed[..];
+    let mut read = Vec::new();
     while !rest.is_empty() {
         read.push(parse(&mut rest));
     }
@@ -47,7 +48,10 @@ fn parse(rest: &mut &[u8]) -> Read {
         std::str::from_utf8(number).expect("digits").parse().expect("a number")
     };
     let partition = i32::try_from(number()).expect("a partition");
-    let (offset, timestamp_ms, key, value) = (number(), number(), number(), number());
+    let offset = number();
+    let timestamp_ms = number();
+    let key = number();
+    let value = number();
     // A length of -1 is null.
     let mut take = |length: i64| {
         let length = usize::try_from(length).ok()?;
@@ -55,7 +59,8 @@ fn parse(rest: &mut &[u8]) -> Read {
         *rest = behind;
         Some(taken.to_vec())
     };
-    let (key, value) = (take(key), take(value));
+    let key = take(key);
+    let value = take(value);
     let end = rest.iter().position(|&byte| byte == b'\n').expect("a line");
     let headers = String::from_utf8(rest[..end].to_vec()).expect("text");
     *rest = &rest[end + 1..];

@@ -53,11 +53,13 @@ impl ProducerContext for Deliveries {
         let before = self.ended.lock().expect("no panic under this lock").insert(number, ended);
         assert!(before.is_none(), "record {number} was reported twice");
         if let Ok(message) = result {
-            let (now, mut pace) = (Instant::now(), self.pace.lock().expect("no panic under this lock"));
+            let now = Instant::now();
+            let mut pace = self.pace.lock().expect("no panic under this lock");
             let new = Pace { acknowledged_count: 0, last: now, longest_gap: Duration::ZERO };
             let pace = pace.entry(message.partition()).or_insert(new);
             pace.longest_gap = pace.longest_gap.max(now - pace.last);
-            (pace.acknowledged_count, pace.last) = (pace.acknowledged_count + 1, now);
+            pace.acknowledged_count = pace.acknowledged_count + 1;
+            pace.last = now;
         }
     }
 }
@@ -244,7 +246,9 @@ pub fn reader_with(broker: &str, topic: &str, partitions: &[i32], settings: &[(&
 #[track_caller]
 pub fn read_all(broker: &str, topic: &str, partitions: &[i32], at_least: usize) -> Vec<Read> {
     let consumer = reader(broker, topic, partitions);
-    let (mut read, mut at_end, mut last_error) = (Vec::new(), BTreeSet::new(), None);
+    let mut read = Vec::new();
+    let mut at_end = BTreeSet::new();
+    let mut last_error = None;
     let started = Instant::now();
     while read.len() < at_least || at_end.len() < partitions.len() {
         assert!(
@@ -278,7 +282,9 @@ pub fn try_read_all(broker: &str, topic: &str, settings: &[(&str, &str)]) -> Kaf
     }
     let partitions: Vec<i32> = metadata.topics()[0].partitions().iter().map(|partition| partition.id()).collect();
     let consumer = reader_with(broker, topic, &partitions, settings);
-    let (mut read, mut at_end, started) = (Vec::new(), BTreeSet::new(), Instant::now());
+    let mut read = Vec::new();
+    let mut at_end = BTreeSet::new();
+    let started = Instant::now();
     while at_end.len() < partitions.len() {
         assert!(started.elapsed() < LIMIT, "of {topic} at {broker}, only partitions {at_end:?} have ended");
         match consumer.poll(Duration::from_millis(100)) {
@@ -459,7 +465,8 @@ pub fn try_delete_topics(broker: &str, topics: &[&str]) -> KafkaResult<Vec<Topic
 
 /// Deletes the records of partition 0 before an offset, if that can be done in this time.
 pub fn try_delete_records(broker: &str, topic: &str, before: i64, limit: Duration) -> KafkaResult<TopicPartitionList> {
-    let ((admin, runtime), mut offsets) = (admin(broker), TopicPartitionList::new());
+    let (admin, runtime) = admin(broker);
+    let mut offsets = TopicPartitionList::new();
     offsets.add_partition_offset(topic, 0, Offset::Offset(before))?;
     runtime.block_on(
         admin

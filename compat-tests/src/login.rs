@@ -79,12 +79,14 @@ impl Login<'_> {
         let first = format!("n={},r=a-nonce-of-the-tests", self.user);
         let challenge = send(&format!("n,,{first}"))?;
         let field = |name| challenge.split(',').find_map(|field| field.strip_prefix(name)).expect("a whole challenge");
-        let (salt, iterations) = (STANDARD.decode(field("s=")).expect("base64"), field("i=").parse().expect("a count"));
+        let salt = STANDARD.decode(field("s=")).expect("base64");
+        let iterations = field("i=").parse().expect("a count");
         let mut salted = vec![0; mac.digest_algorithm().output_len()];
         pbkdf2::derive(derivation, iterations, &salt, self.password.as_bytes(), &mut salted);
 
         let last = format!("c=biws,r={}", field("r="));
-        let (signed, client_key) = (format!("{first},{challenge},{last}"), sign(&salted, "Client Key"));
+        let signed = format!("{first},{challenge},{last}");
+        let client_key = sign(&salted, "Client Key");
         let signature = sign(digest::digest(mac.digest_algorithm(), client_key.as_ref()).as_ref(), &signed);
         let proof: Vec<u8> = client_key.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
         let answer = send(&format!("{last},p={}", STANDARD.encode(proof)))?;

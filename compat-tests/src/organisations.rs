@@ -245,7 +245,8 @@ impl Organisations {
 
     /// The same while the node runs: it has its next keys before the network knows it by them, and goes on.
     pub fn renew_running(&self, node: &Process<'_>) {
-        let (name, at) = (node.organisation, self.index_of(node.organisation));
+        let name = node.organisation;
+        let at = self.index_of(node.organisation);
         self.make_keys(&self.places[at], at + 1, &format!("{name}/keys/next"));
         node.reload();
         eventually("the next keys are ready", LIMIT, || {
@@ -257,10 +258,11 @@ impl Organisations {
 
     /// An organisation gets another root, with another CA. Its nodes must be told of their new certificates.
     pub fn replace_root(&self, organisation: &str) {
-        let (root, next) = (format!("{organisation}/root"), format!("{organisation}/root.next"));
+        let root = format!("{organisation}/root");
+        let next = format!("{organisation}/root.next");
         self.waybill(&["org", "init", organisation, "--root", &next]);
-        let (request, certificate) =
-            (format!("{organisation}/request.json"), format!("{organisation}/keys/tls.crt.der"));
+        let request = format!("{organisation}/request.json");
+        let certificate = format!("{organisation}/keys/tls.crt.der");
         self.waybill(&["org", "admit", &request, "--root", &next, "-o", &certificate]);
         self.waybill(&["network", "join", "genesis.json", &format!("{next}/organisation.json")]);
         self.waybill(&["network", "sign", "genesis.json", "--root", &root, "--hand-over"]);
@@ -345,8 +347,11 @@ impl Organisations {
     /// A node makes its keys in a directory, and its organisation's root admits it.
     fn make_keys(&self, place: &Place, id: usize, keys: &str) {
         let Place { name, organisation, is_connector, .. } = place;
-        let (root, request) = (format!("{organisation}/root"), format!("{name}/request.json"));
-        let (id, peers, connector) = (id.to_string(), place.address(1), place.address(2));
+        let root = format!("{organisation}/root");
+        let request = format!("{name}/request.json");
+        let id = id.to_string();
+        let peers = place.address(1);
+        let connector = place.address(2);
         let internal = format!("internal:{peers}");
         let mut init = vec!["node", "init", "--org", organisation, "--id", &id, "--keys", keys];
         let has_connector = place.trades() && (*is_connector || self.connector_of(place).is_none());
@@ -529,7 +534,9 @@ pub fn three_at_acme() -> Vec<(&'static str, &'static str)> {
 }
 
 fn on_its_machine(name: &'static str, organisation: &'static str) -> Place {
-    let (host, ports, addresses) = (internet::address(name), [9092, 9094, 9095, 9096], Addresses::Two);
+    let host = internet::address(name);
+    let ports = [9092, 9094, 9095, 9096];
+    let addresses = Addresses::Two;
     Place { name, organisation, host, is_connector: false, uses: None, addresses, ports, _held: Vec::new() }
 }
 

@@ -41,7 +41,8 @@ impl Release {
         let releases = binary::target_directory().join("compat").join("releases");
         let folder = releases.join(self.commit);
         let kept = env::var_os("WAYBILL_RELEASES").map_or(folder.clone(), |all| Path::new(&all).join(self.commit));
-        let (source, built) = (folder.join("source"), kept.join("waybill"));
+        let source = folder.join("source");
+        let built = kept.join("waybill");
         for folder in [&source, &kept] {
             fs::create_dir_all(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
         }

@@ -33,7 +33,8 @@ impl Key {
 
     /// The status of a presigned request for the buckets, over plain HTTP.
     pub fn status_at(&self, endpoint: &str) -> Option<u16> {
-        let (key, expires) = (hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.secret.as_bytes()), u32::MAX);
+        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.secret.as_bytes());
+        let expires = u32::MAX;
         let signature = BASE64_STANDARD.encode(hmac::sign(&key, format!("GET\n\n\n{expires}\n/").as_bytes()));
         let path =
             format!("/?AWSAccessKeyId={}&Expires={expires}&Signature={}", self.id, signature.replace('+', "%2B"));
@@ -55,7 +56,8 @@ pub fn installed() -> PathBuf {
 
 /// Runs the tests of one Python module. They get `given`, and none of this machine's settings or credentials.
 pub fn run(module: &str, given: &Value) {
-    let (programs, home) = (installed(), tempfile::tempdir().expect("a directory"));
+    let programs = installed();
+    let home = tempfile::tempdir().expect("a directory");
     let mut python = Command::new(programs.join("python"));
     python.args(["-B", "-m", "unittest", "--durations", "5", module]).current_dir(&home).env_clear();
     python.env("PATH", format!("{}:/usr/bin:/bin", programs.display())).env("HOME", home.path());

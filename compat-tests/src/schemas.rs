@@ -27,7 +27,8 @@ pub struct Apicurio {
 impl Apicurio {
     /// Starts it. Only [`Self::register`] and [`Self::wait_until_ready`] wait for it.
     pub fn spawn() -> Self {
-        let (port, files) = (free_port(), Harness::new());
+        let port = free_port();
+        let files = Harness::new();
         let (mut java, jar) = Self::java(port);
         java.arg(format!("-Djava.io.tmpdir={}", files.path().display())).arg("-jar").arg(jar);
         Apicurio { running: files.start("apicurio.log", &mut java), address: format!("127.0.0.1:{port}") }

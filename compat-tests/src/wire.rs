@@ -405,7 +405,10 @@ pub fn fetched_partition(response: &[u8]) -> Fetched {
     fields.string();
     assert_eq!(fields.i32(), 1, "one partition");
     fields.take(4);
-    let (error, high_watermark, _last_stable, log_start) = (fields.i16(), fields.i64(), fields.i64(), fields.i64());
+    let error = fields.i16();
+    let high_watermark = fields.i64();
+    let _last_stable = fields.i64();
+    let log_start = fields.i64();
     let aborted = (0..fields.i32()).map(|_| (fields.i64(), fields.i64())).collect();
     let bytes = fields.i32().max(0);
     let batches = fields.take(usize::try_from(bytes).expect("records")).to_vec();

@@ -77,7 +77,8 @@ fn journal(dir: &Path, load: &Load) -> Outcome<()> {
     let dir = fresh(dir)?;
     let journal =
         Journal::open(&dir, journal::Options { spare_segments: 0, ..journal::Options::new("bench") }, &mut |_| Ok(()))?;
-    let (payload, done) = (Bytes::from(vec![7; load.size_bytes]), Arc::new(AtomicU64::new(0)));
+    let payload = Bytes::from(vec![7; load.size_bytes]);
+    let done = Arc::new(AtomicU64::new(0));
     let meter = Meter::start();
     let mut appended = 0;
     while meter.started.elapsed() < load.duration {
@@ -101,10 +102,13 @@ fn journal(dir: &Path, load: &Load) -> Outcome<()> {
 async fn store(dir: &Path, name: &str, load: &Load, options: &DiskOptions) -> Outcome<()> {
     let dir = fresh(dir)?;
     let store = Arc::new(open_store(&dir, options)?);
-    let (payload, next) = (Bytes::from(vec![7; load.size_bytes]), Arc::new(AtomicU64::new(0)));
+    let payload = Bytes::from(vec![7; load.size_bytes]);
+    let next = Arc::new(AtomicU64::new(0));
     let keeper = store.clone();
     let kept = in_parallel(load, move || {
-        let (store, payload, next) = (keeper.clone(), payload.clone(), next.clone());
+        let store = keeper.clone();
+        let payload = payload.clone();
+        let next = next.clone();
         async move {
             let number = next.fetch_add(1, Ordering::Relaxed);
             let record = Record { commitment: unlike(number), parts: vec![payload], salt: Salt([1; 32]), label: None };
@@ -128,11 +132,14 @@ async fn store(dir: &Path, name: &str, load: &Load, options: &DiskOptions) -> Ou
 async fn outbox(dir: &Path, load: &Load) -> Outcome<()> {
     let dir = fresh(dir)?;
     let store = Arc::new(open_store(&dir, &DiskOptions::default())?);
-    let (keeper, next) = (store.clone(), Arc::new(AtomicU64::new(0)));
-    let (head, rest) = (Bytes::from(vec![7; 61]), Bytes::from(vec![7; load.size_bytes - 61]));
+    let keeper = store.clone();
+    let next = Arc::new(AtomicU64::new(0));
+    let head = Bytes::from(vec![7; 61]);
+    let rest = Bytes::from(vec![7; load.size_bytes - 61]);
     let meter = Meter::start();
     let kept = in_parallel(load, move || {
-        let (store, parts) = (keeper.clone(), vec![head.clone(), rest.clone()]);
+        let store = keeper.clone();
+        let parts = vec![head.clone(), rest.clone()];
         let salt = Salt(unlike(next.fetch_add(1, Ordering::Relaxed)).0.0);
         async move {
             let commitment = Commitment::new(&[&parts[0], &parts[1]], &salt);
@@ -155,7 +162,8 @@ where
     let over = Arc::new(AtomicBool::new(false));
     let mut tasks = Vec::new();
     for _ in 0..load.concurrency {
-        let (keep, over) = (keep.clone(), over.clone());
+        let keep = keep.clone();
+        let over = over.clone();
         tasks.push(tokio::spawn(async move {
             let mut kept = 0;
             while !over.load(Ordering::Relaxed) {

@@ -67,7 +67,8 @@ impl Connector {
         options: Options,
     ) -> BoxFuture<'_, Result<Arc<Self>, OpenError>> {
         Box::pin(async move {
-            let (node, network) = (context.identity.node, &context.network);
+            let node = context.identity.node;
+            let network = &context.network;
             let stores = Stores::of_network(dir, node, network, &options, &context.tasks).await?;
             Ok(Self::new(stores, context, ledgers, options))
         })
@@ -97,15 +98,16 @@ impl Connector {
             batch_limit,
         };
         let keyring = Keyring::new(&context.identity, stores.keys, ledgers.clone());
-        let (org, decided) = (context.identity.org.clone(), Some(stores.progress.decided.clone()));
+        let org = context.identity.org.clone();
+        let decided = Some(stores.progress.decided.clone());
         let mut storage = Storage::new(org, (outbox, inbox, keyring), ledgers.clone(), decided);
         storage.tally = Some(tally.clone());
         let delivery = Delivery::new(&context, storage, evidence, ledgers, &options);
         let intake = Arc::new(Intake::new(delivery.clone(), options.store.outlives_the_disk()));
         // Always 0. It is exported for dashboards that were written against release 0.2.
         metrics::counter!("waybill_connector_prefetch_skipped_total").increment(0);
-        let (port, reporting) =
-            (Port::new(&context, delivery.clone(), intake.clone(), options.serve), context.tasks.group());
+        let port = Port::new(&context, delivery.clone(), intake.clone(), options.serve);
+        let reporting = context.tasks.group();
         let stages = [port.tasks().clone(), delivery.tasks.clone()];
         // The queues of evidence close only when nothing adds to them any more, also if all tasks are stopped at once.
         let closing = || {
@@ -507,7 +509,8 @@ impl Connector {
         replayed: Option<SignedPullRequest>,
     ) -> Option<Result<Verified, crate::pull::PullError>> {
         use crate::{misbehave, model::BatchRef, pull::Pulled};
-        let (wanted, mut outcome) = ([BatchRef { connector: from, ..BatchRef::from(permit) }], None);
+        let wanted = [BatchRef { connector: from, ..BatchRef::from(permit) }];
+        let mut outcome = None;
         let take = |_, pulled: Result<Pulled, _>| outcome = Some(pulled.map(|pulled| pulled.payload));
         let deadline = Instant::now() + std::time::Duration::from_secs(20);
         misbehave::REPLAYED.scope(replayed, self.delivery.puller.pull(&wanted, deadline, take)).await;

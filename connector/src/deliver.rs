@@ -84,7 +84,8 @@ impl Delivery {
         ledgers: Arc<dyn NodeLedgers>,
         options: &Options,
     ) -> Arc<Self> {
-        let (identity, tasks) = (&context.identity, context.tasks.group());
+        let identity = &context.identity;
+        let tasks = context.tasks.group();
         let pulling = NetworkContext { tasks: tasks.clone(), ..context.clone() };
         Arc::new(Delivery {
             org: identity.org.clone(),
@@ -143,7 +144,9 @@ impl Delivery {
         let mut keyless: Vec<_> = (0..batches.len()).filter(|place| lacks_own_key(&payloads[*place])).collect();
         keyless.retain(|place| !self.has_absent_receiver(&batches[*place]));
         for back in 1..=keyless.iter().map(|place| batches[*place].revision()).max().unwrap_or(0) {
-            let (mut places, mut permitted, mut sealed) = (Vec::new(), Vec::new(), Vec::new());
+            let mut places = Vec::new();
+            let mut permitted = Vec::new();
+            let mut sealed = Vec::new();
             for &place in &keyless {
                 let batch = &batches[place];
                 if let Some(earlier) = batch.payloads().nth_back(back)
@@ -216,7 +219,8 @@ impl Delivery {
         batches: &[BatchRef],
         wanted: impl Fn(&BatchRef) -> bool,
     ) -> Vec<Result<Option<Verified>, DeliverError>> {
-        let (mut places, mut lookups) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut lookups = Vec::new();
         for (place, batch) in batches.iter().enumerate().filter(|(_, batch)| wanted(batch)) {
             lookups.extend(batch.former.iter().map(|version| self.lookup(batch, version.commitment)));
             places.resize(lookups.len(), place);
@@ -268,7 +272,9 @@ impl Delivery {
         batches: Vec<&BatchRef>,
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
-        let (mut payloads, mut places, mut missing) = (Vec::with_capacity(batches.len()), Vec::new(), Vec::new());
+        let mut payloads = Vec::with_capacity(batches.len());
+        let mut places = Vec::new();
+        let mut missing = Vec::new();
         for group in read_groups(batches, |batch| batch.size_bytes) {
             let read = self.read_here(group.iter().map(|batch| (*batch, batch.commitment)).collect()).await;
             for (batch, payload) in group.into_iter().zip(read) {

@@ -176,7 +176,9 @@ impl Reporter {
         deferred: &mut Deferred,
         mut closing: Pin<&mut impl Future<Output = ()>>,
     ) -> Option<(Vec<Event>, Vec<Due>)> {
-        let (mut arrived, mut gathered, mut due) = (Vec::new(), Vec::new(), Vec::<Due>::new());
+        let mut arrived = Vec::new();
+        let mut gathered = Vec::new();
+        let mut due = Vec::<Due>::new();
         let mut until = None;
         while gathered.len() < self.batch_limit && due.is_empty() {
             let room = self.batch_limit - gathered.len();
@@ -204,7 +206,8 @@ impl Reporter {
 
     async fn keep_request(&self, event: &Event) -> Option<(LedgerId, LedgerEntry)> {
         let Event::Retrieved { first, last, request } = event else { return None };
-        let (ledger, receiver) = (request.request.ledger, &request.request.receiver);
+        let ledger = request.request.ledger;
+        let receiver = &request.request.receiver;
         if !self.ledgers.records_requests(ledger) {
             let record = Record {
                 label: None,

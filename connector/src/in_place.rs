@@ -72,7 +72,8 @@ impl Rebuilder {
         let Some(Ok(Recipe { head, extent, tail })) = encoded.as_ref().map(Recipe::from_bytes) else {
             return Err(StoreError::Corrupt("it does not say where its original is".into()));
         };
-        let (mut candidates, mut differs) = (originals.read(extent.clone()), false);
+        let mut candidates = originals.read(extent.clone());
+        let mut differs = false;
         while let Some(bytes) = candidates.try_next().await.map_err(StoreError::Unavailable)? {
             let mut parts = vec![head.clone(), bytes, tail.clone()];
             if let Some(key) = key {
@@ -103,7 +104,8 @@ fn recipe_key(batch: DataKey) -> DataKey {
 }
 
 fn copy(parts: &[Bytes], range: Range<usize>) -> Bytes {
-    let (mut copied, mut start) = (Vec::new(), 0);
+    let mut copied = Vec::new();
+    let mut start = 0;
     for part in parts {
         let within = |position: usize| position.saturating_sub(start).min(part.len());
         copied.extend_from_slice(&part[within(range.start)..within(range.end)]);
@@ -132,7 +134,8 @@ mod tests {
 
     #[test]
     fn a_sealed_recipe_hides_the_name_and_does_not_use_the_key_of_its_batch() {
-        let (recipe, key) = (recipe(&["<<content>".into()]), DataKey { bytes: [7; 32] });
+        let recipe = recipe(&["<<content>".into()]);
+        let key = DataKey { bytes: [7; 32] };
         let stored = recipe.stored(Some(key)).unwrap();
         assert!(!stored.windows(4).any(|bytes| bytes == b"name"));
         assert_eq!(key.decrypt(stored.to_vec(), SEALED.len()), None);

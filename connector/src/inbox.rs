@@ -122,7 +122,8 @@ mod tests {
     async fn a_copy_is_found_and_removed_only_for_its_sender_and_one_of_the_first_release_only_for_an_old_batch() {
         let inbox = Inbox::new(Arc::new(MemoryStore::default()), 1 << 20);
         let payload = Payload::hash_here(vec!["a batch".into()], Salt([1; 32])).into_own();
-        let (commitment, [acme, liar]) = (payload.commitment(), ["acme", "liar"].map(|name| OrgId::new(name).unwrap()));
+        let commitment = payload.commitment();
+        let [acme, liar] = ["acme", "liar"].map(|name| OrgId::new(name).unwrap());
         let finds = async |sender: &OrgId, is_old| {
             matches!(inbox.read_all(vec![Lookup { sender, commitment, is_old }]).await[..], [Ok(Some(_))])
         };

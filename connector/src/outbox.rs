@@ -218,7 +218,9 @@ mod tests {
     async fn a_store_that_vouches_is_believed_until_one_payload_fails_its_examination() {
         let outbox = Outbox::new(NodeId(1), Arc::new(Lying(MemoryStore::default(), true)), 0, 1000);
         let store = async |batch| keep(&outbox, parts(&[batch])).await.unwrap().commitment();
-        let (whole, spoilt, other) = (store("whole").await, store("spoil me").await, store("spoil it").await);
+        let whole = store("whole").await;
+        let spoilt = store("spoil me").await;
+        let other = store("spoil it").await;
         let examine = |key| {
             outbox.verified_store.examine(vec![crate::verified_store::Expected { key, commitment: key, size_bytes: 8 }])
         };

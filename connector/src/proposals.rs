@@ -64,7 +64,8 @@ impl Proposals {
     /// Begins a proposal. `position` gives the last executed block and the log's end, and must not block.
     pub fn open(&self, ledger: LedgerId, position: impl FnOnce() -> (Height, Offset)) -> Proposal {
         let mut ledgers = self.ledgers.lock();
-        let (known, (after, from)) = (ledgers.entry(ledger).or_default(), position());
+        let known = ledgers.entry(ledger).or_default();
+        let (after, from) = position();
         *known.open.entry(after).or_default() += 1;
         Proposal {
             ledgers: self.ledgers.clone(),
@@ -162,7 +163,8 @@ mod tests {
     #[test]
     fn nothing_is_decided_until_a_later_entry_has_executed() {
         let proposals = Proposals::default();
-        let (open, decided) = (|after| proposals.open(LEDGER, || (after, 0)), || proposals.decided_below(LEDGER, || 9));
+        let open = |after| proposals.open(LEDGER, || (after, 0));
+        let decided = || proposals.decided_below(LEDGER, || 9);
         assert_eq!(decided(), None, "an earlier process may have submitted something");
         let slow = open(3);
         open(4).executed(true);

@@ -381,7 +381,8 @@ impl Puller {
     ) -> Result<hyper::http::request::Builder, Setback> {
         let range = batches.first().zip(batches.last());
         let signed = range.and_then(|(first, last)| {
-            let (ledger, identity) = (first.ledger, &self.context.identity);
+            let ledger = first.ledger;
+            let identity = &self.context.identity;
             let start = self.runs.extend(node, ledger, first.first, last.last);
             SignedPullRequest::sign(identity, self.context.network, node, ledger, start, last.last)
         });

@@ -96,7 +96,8 @@ impl HeaderEncoding for SignedPullRequest {
     ) -> Option<Self> {
         let mut nonce = [0; 16];
         SystemRandom::new().fill(&mut nonce).ok()?;
-        let (receiver, signer) = (identity.org.clone(), identity.node);
+        let receiver = identity.org.clone();
+        let signer = identity.node;
         let time_ms = now_ms();
         let request = PullRequest { network, ledger, receiver, signer, connector, first, last, time_ms, nonce };
         Some(request.sign(|preimage| identity.sign(preimage)))
@@ -216,7 +217,8 @@ mod tests {
 
     #[test]
     fn a_request_covers_earlier_ones_but_no_gap() {
-        let (runs, ledger) = (Runs::default(), sample().request.ledger);
+        let runs = Runs::default();
+        let ledger = sample().request.ledger;
         let asked = [(1, 3, 4), (1, 5, 9), (2, 10, 10), (1, 5, 6), (1, 10, 11), (1, 13, 13), (1, 0, 2)];
         let starts = asked.map(|(node, first, last)| runs.extend(NodeId(node), ledger, first, last));
         assert_eq!(starts, [3, 3, 10, 3, 3, 13, 0]);

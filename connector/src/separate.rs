@@ -142,7 +142,8 @@ impl SeparateConnector {
                 sends.iter().map(|_| oneshot::channel()).map(|(tell, told)| (Some(tell), Ordering(told))).unzip();
             // The batches still to submit, each with the error to report if we give up.
             let mut left: Vec<(usize, OrderError)> = (0..sends.len()).map(|at| (at, OrderError::Unsubmitted)).collect();
-            let (deadline, mut backoff) = (Instant::now() + self.wait_limit, Backoff::new(RETRY_FIRST, RETRY_MAX));
+            let deadline = Instant::now() + self.wait_limit;
+            let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
             while !left.is_empty() {
                 let asked: Vec<SendEntry> = left.iter().map(|(at, _)| sends[*at].clone()).collect();
                 // The permit covers only submission, so that a slow partition does not hold up others.

@@ -96,8 +96,11 @@ impl Port {
 
     fn server(&self, permissions: Arc<dyn Permissions>) -> Arc<Server> {
         let NetworkContext { identity, directory, network, tasks } = self.context.clone();
-        let (delivery, observer, options) = (self.delivery.clone(), self.observer.clone(), self.options.clone());
-        let (limits, intake) = (Limits::new(&options, &identity.org), self.intake.clone());
+        let delivery = self.delivery.clone();
+        let observer = self.observer.clone();
+        let options = self.options.clone();
+        let limits = Limits::new(&options, &identity.org);
+        let intake = self.intake.clone();
         Arc::new(Server {
             identity,
             directory,
@@ -130,7 +133,8 @@ struct Server {
 impl Server {
     /// Accepts connections until the stop, then drains the open ones.
     async fn drive(self: Arc<Self>, mut entrances: Entrances, mut dial_backs: mpsc::Receiver<Peer>) {
-        let (mut connections, open) = (FuturesUnordered::new(), gauge!("waybill_connector_connections"));
+        let mut connections = FuturesUnordered::new();
+        let open = gauge!("waybill_connector_connections");
         loop {
             tokio::select! {
                 opening = entrances.next(&mut dial_backs) => match opening {
@@ -185,7 +189,8 @@ impl Server {
     }
 
     async fn drive_connection(self: Arc<Self>, opening: Opening, place: Option<OwnedSemaphorePermit>) {
-        let (gate, address) = (Arc::<Gate>::default(), &opening.to_string());
+        let gate = Arc::<Gate>::default();
+        let address = &opening.to_string();
         let dials_back = matches!(opening, Opening::DialBack(_));
         let (tls, admitted) = match self.handshake(opening, gate.clone()).await {
             Ok(accepted) => accepted,

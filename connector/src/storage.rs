@@ -98,7 +98,8 @@ impl Storage {
         key: Option<DataKey>,
         label: Label,
     ) -> Result<(), KeepError> {
-        let (_write, commitment) = (self.writes.begin(), payload.commitment());
+        let _write = self.writes.begin();
+        let commitment = payload.commitment();
         if let Origin::Proposed { node, after, .. } = label.origin
             && (self.ledgers.is_deleted(label.ledger)
                 || self.closed(label.ledger)?.get(&node).is_some_and(|below| after < *below))
@@ -331,7 +332,8 @@ impl Storage {
 
     /// Those of the payloads of which any store has something, and how many payloads and keys are there without a label.
     pub async fn find(&self, payloads: &[Removal]) -> Result<(Vec<Removal>, u64), StoreError> {
-        let (mut places, mut unlabelled) = (BTreeSet::new(), 0);
+        let mut places = BTreeSet::new();
+        let mut unlabelled = 0;
         for (store, keys) in self.stores().into_iter().zip(self.keys(payloads)) {
             let found = store.find(keys.iter().map(|(key, _)| *key).collect()).await?;
             unlabelled += found.iter().filter(|found| **found == Presence::Unlabelled).count() as u64;

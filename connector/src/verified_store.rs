@@ -85,12 +85,14 @@ impl VerifiedStore {
 
     /// Like `keep`, but stores only the payload's recipe.
     pub async fn keep_recipe(&self, recipe: Bytes, payload: Verified, label: Label) -> Result<(), StoreError> {
-        let (commitment, salt) = (payload.commitment(), payload.salt());
+        let commitment = payload.commitment();
+        let salt = payload.salt();
         self.keep_as(Record { commitment, parts: vec![recipe], salt, label: Some(label) }, payload).await
     }
 
     async fn keep_as(&self, record: Record, payload: Verified) -> Result<(), StoreError> {
-        let (key, size_bytes) = (record.commitment, record.size_bytes());
+        let key = record.commitment;
+        let size_bytes = record.size_bytes();
         self.store.keep(record).await?;
         self.kept.increment(1);
         self.kept_bytes.increment(size_bytes as u64);
@@ -190,7 +192,9 @@ impl VerifiedStore {
         expected.retain(|payload| !self.cache.has(&payload.key));
         for group in read_groups(self.ahead.reserve(expected), |(payload, _)| payload.size_bytes) {
             self.store_reads.increment(group.len() as u64);
-            let (store, rebuilder, is_trusted) = (self.store.clone(), self.rebuilder.clone(), self.is_trusted());
+            let store = self.store.clone();
+            let rebuilder = self.rebuilder.clone();
+            let is_trusted = self.is_trusted();
             tasks.job("read-ahead", async move {
                 let bytes = group.iter().map(|(payload, _)| payload.size_bytes as usize).sum();
                 let readings = store.read_run(group.iter().map(|(payload, _)| payload.key).collect(), bytes).await;
@@ -264,7 +268,8 @@ async fn rebuild_or_verify(
     is_trusted: bool,
     mut readings: Vec<(Commitment, Reading)>,
 ) -> Vec<Read> {
-    let (mut places, mut rebuilding) = (Vec::new(), Vec::new());
+    let mut places = Vec::new();
+    let mut rebuilding = Vec::new();
     for (place, (commitment, reading)) in readings.iter_mut().enumerate() {
         if let (Some(rebuilder), Ok(kept)) = (rebuilder, reading)
             && let Some(recipe) = kept.take_if(|kept| Recipe::is_in(kept))
@@ -315,9 +320,11 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_read_ahead_is_served_unless_it_is_damaged_or_destroyed() {
-        let (store, tasks) = (Arc::new(MemoryStore::default()), Tasks::default());
+        let store = Arc::new(MemoryStore::default());
+        let tasks = Tasks::default();
         let verified_store = VerifiedStore::new("outbox", store.clone(), 1 << 20);
-        let (mut keys, salt) = (Vec::new(), Salt([1; 32]));
+        let mut keys = Vec::new();
+        let salt = Salt([1; 32]);
         for (sent, stored) in [("kept", "kept"), ("gone", "gone"), ("good", "evil")] {
             let commitment = Commitment::new(&[sent.as_bytes()], &salt);
             store.keep(Record { commitment, parts: vec![Bytes::from(stored)], salt, label: None }).await.unwrap();

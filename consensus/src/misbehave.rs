@@ -97,7 +97,8 @@ fn second_proposal(config: &pbft::Config, identity: &Identity, message: &Bytes) 
     let (epoch, Message::PrePrepare(first)) = Message::from_wire(message).ok()? else { return None };
     let mut body = Body::from_bytes(&first.body).ok()?;
     body.proposed_time_ms += 1;
-    let (body, PrePrepare { view, sequence, .. }) = (body.to_bytes(), first);
+    let body = body.to_bytes();
+    let PrePrepare { view, sequence, .. } = first;
     let digest = Body::digest(&body);
     SECOND_BODIES.lock().insert(digest);
     let scope = (config.network, config.cluster, epoch);

@@ -119,7 +119,8 @@ impl Node {
     ) -> BoxFuture<'static, Result<Self, BrokerError>> {
         Box::pin(async move {
             let broker = Broker::start(broker).await?;
-            let (serving, Listeners { http, http_access, web, clients }) = (broker.tasks(), listeners);
+            let serving = broker.tasks();
+            let Listeners { http, http_access, web, clients } = listeners;
             if let Some(trust) = trust {
                 broker.logins.replace_trust(Arc::new(trust));
             }
@@ -138,7 +139,8 @@ impl Node {
     pub async fn start(config: &NodeConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
         config.process.check_data_dir().map_err(NodeError::Unwritable)?;
         renew_if_expired(&config.process);
-        let (prepared, trust) = (config.prepare()?, config.trust()?);
+        let prepared = config.prepare()?;
+        let trust = config.trust()?;
         let listeners = bind_for_clients(config, prepared.tls.as_ref()).await?;
         let settings = config.settings(listeners.clients.kafka.iter().map(|bound| bound.listener().clone()).collect());
         let page = config.web.listener.as_ref().filter(|_| listeners.web.is_some());
@@ -197,7 +199,8 @@ impl Node {
         let is_connector = trust.is_none();
         let node = Self::assemble(Parts { broker, listeners, trust, metrics }).await?;
         let Node { broker, serving, .. } = &node;
-        let (file, consensus) = (config.genesis.clone(), broker.ledgers.consensus.clone());
+        let file = config.genesis.clone();
+        let consensus = broker.ledgers.consensus.clone();
         let certificates = Arc::new(Certificates::new(
             file,
             config.root.clone(),
@@ -280,7 +283,8 @@ impl Node {
 
 /// Binds all but the HTTP port, which connectors have too.
 async fn bind_for_clients(config: &NodeConfig, tls: Option<&Keystore>) -> Result<Listeners, NodeError> {
-    let (mut listeners, hosts) = (Listeners::default(), || config.process.web_hosts.clone());
+    let mut listeners = Listeners::default();
+    let hosts = || config.process.web_hosts.clone();
     for listener in &config.listeners {
         let socket = bind("listeners", &listener.bind).await?;
         let told = Arc::new(Listener::new(listener.protocol, listener.advertised.clone()));
@@ -292,13 +296,14 @@ async fn bind_for_clients(config: &NodeConfig, tls: Option<&Keystore>) -> Result
     }
     if let Some(address) = &config.s3.listener {
         let settings = waybill_s3::Settings { hosts: hosts(), ..config.s3.settings.clone() };
-        let (sockets, keystore) = (vec![bind("s3.listener", address).await?], tls.filter(|_| config.s3.uses_tls));
+        let sockets = vec![bind("s3.listener", address).await?];
+        let keystore = tls.filter(|_| config.s3.uses_tls);
         listeners.clients.s3 = Some(S3Listener { sockets, keystore: keystore.cloned(), settings });
     }
     if let Some(address) = &config.schemas.listener {
         let settings = waybill_schemas::Settings { hosts: hosts(), ..config.schemas.settings.clone() };
-        let (sockets, keystore) =
-            (vec![bind("schema.listener", address).await?], tls.filter(|_| config.schemas.uses_tls));
+        let sockets = vec![bind("schema.listener", address).await?];
+        let keystore = tls.filter(|_| config.schemas.uses_tls);
         listeners.clients.schemas = Some(SchemaListener { sockets, keystore: keystore.cloned(), settings });
     }
     Ok(listeners)

@@ -112,7 +112,8 @@ mod tests {
     #[test]
     fn a_change_counts_once_and_only_when_the_file_has_come_to_rest() {
         let dir = tempfile::tempdir().unwrap();
-        let (files, mut followed) = ([dir.path().join("ca.pem")], Followed::default());
+        let files = [dir.path().join("ca.pem")];
+        let mut followed = Followed::default();
         let mut looks = |count: usize| (0..count).map(|_| followed.has_changed(&files)).collect::<Vec<_>>();
         fs::write(&files[0], "old").unwrap();
         assert_eq!(looks(2), [false, false]);

@@ -195,7 +195,8 @@ impl Load {
     }
 
     fn send(&mut self) -> LedgerEntry {
-        let (producer, round) = (self.sent % self.producers.max(1), self.sent / self.producers.max(1));
+        let producer = self.sent % self.producers.max(1);
+        let round = self.sent / self.producers.max(1);
         self.sent += 1;
         let producer = Producer { id: producer as i64, epoch: 0, base_sequence: 10 * round as i32, txn_number: None };
         LedgerEntry::Send(SendEntry {
@@ -282,7 +283,8 @@ fn envelope(cluster: ClusterId, number: u64, entries: Vec<LedgerEntry>) -> Envel
 
 fn header(cluster: ClusterId, number: u64, entries: &[LedgerEntry]) -> EnvelopeHeader {
     let leaves: Vec<_> = entries.iter().map(|entry| merkle::leaf_hash(&entry.to_bytes())).collect();
-    let (count, root) = (entries.len() as u32, merkle::root(&leaves));
+    let count = entries.len() as u32;
+    let root = merkle::root(&leaves);
     EnvelopeHeader { cluster, origin: NodeId(0), incarnation: 0, number, count, root }
 }
 

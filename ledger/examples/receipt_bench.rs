@@ -16,8 +16,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         [file, genesis] => (file.clone(), genesis.clone()),
         _ => return Err("usage: receipt_bench [FILE GENESIS]".into()),
     };
-    let (file, genesis) = (std::fs::read(file)?, Genesis::load(&genesis)?);
-    let (end, mut times, mut stories) = (Instant::now() + DURATION, Vec::new(), 0);
+    let file = std::fs::read(file)?;
+    let genesis = Genesis::load(&genesis)?;
+    let end = Instant::now() + DURATION;
+    let mut times = Vec::new();
+    let mut stories = 0;
     while times.is_empty() || Instant::now() < end {
         let start = Instant::now();
         stories = receipt::stories(&file[..], &genesis)?.try_fold(0, |count, story| story.map(|_| count + 1))?;

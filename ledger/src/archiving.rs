@@ -242,7 +242,8 @@ impl Cursor {
     /// Makes one of them due again, since its rewrite is here.
     pub fn note_rewritten(&mut self, offset: Offset) {
         self.give_up_rewrite(offset);
-        let (first, last) = (offset, offset);
+        let first = offset;
+        let last = offset;
         self.again.push(Again { first, last, cause: Cause::Rewritten, leaf_index: 0, is_of_others: false });
     }
 
@@ -295,7 +296,8 @@ impl Cursor {
         let (level, org, covered) = match news {
             News::Report { level, org, covered } => (level, org, covered),
             News::TxnEnd(leaf_index) => {
-                let (first, last) = (self.undecided_from.take()?, self.next_offset - 1);
+                let first = self.undecided_from.take()?;
+                let last = self.next_offset - 1;
                 return Some(Again { first, last, cause: Cause::TxnEnded, leaf_index, is_of_others: false });
             }
         };

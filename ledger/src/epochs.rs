@@ -218,7 +218,8 @@ impl Codec for Term {
         self.left.encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (base, begins) = (Codec::decode(input)?, Reconfiguration::decode(input)?);
+        let base = Codec::decode(input)?;
+        let begins = Reconfiguration::decode(input)?;
         Ok(Term::new(base, &begins))
     }
 }

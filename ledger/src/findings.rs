@@ -122,7 +122,8 @@ codec_struct!(Finding { kind, subject, topic, unusual, summary, evidence });
 impl Finding {
     /// A check that has failed.
     pub fn failed(check: Check, subject: Subject) -> Self {
-        let (kind, summary) = (check.kind().to_owned(), check.summary().to_owned());
+        let kind = check.kind().to_owned();
+        let summary = check.summary().to_owned();
         Finding { kind, subject, topic: None, unusual: None, summary, evidence: Vec::new() }
     }
 
@@ -212,7 +213,8 @@ impl Findings {
     /// Adds a finding. Never blocks: at the limits it is counted and dropped.
     pub fn raise(&self, mut finding: Finding) {
         finding.truncate();
-        let (key, mut pending) = (finding.key(), self.0.pending.lock());
+        let key = finding.key();
+        let mut pending = self.0.pending.lock();
         let same_subject = pending.keys().filter(|other| other.0 == key.0);
         if !pending.contains_key(&key)
             && (pending.len() >= PENDING_MAX || same_subject.count() >= PENDING_PER_SUBJECT_MAX)

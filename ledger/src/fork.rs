@@ -60,18 +60,21 @@ impl Fork {
 
     /// Whether the two checkpoints are of one ledger and epoch, and contradict each other.
     pub fn conflicts(&self) -> bool {
-        let (earlier, later) = (&self.earlier.checkpoint, &self.later.checkpoint);
+        let earlier = &self.earlier.checkpoint;
+        let later = &self.later.checkpoint;
         let place =
             |checkpoint: &Checkpoint| (checkpoint.network, checkpoint.ledger, checkpoint.cluster, checkpoint.epoch);
         if place(earlier) != place(later) {
             return false;
         }
-        let (mut height, mut head) = (later.height, later.head);
+        let mut height = later.height;
+        let mut head = later.head;
         for header in self.headers.iter().rev() {
             if (header.height, header.hash()) != (height, head) || height == 0 {
                 return false;
             }
-            (height, head) = (height - 1, header.previous);
+            height = height - 1;
+            head = header.previous;
         }
         height == earlier.height && if self.headers.is_empty() { earlier != later } else { head != earlier.head }
     }

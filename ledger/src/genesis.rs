@@ -367,7 +367,8 @@ fn load(path: &Path) -> Result<(Genesis, Signatures, Vec<ChangeJson>), GenesisEr
 fn parse(text: &str, path: &str) -> Result<(Genesis, Signatures, Vec<ChangeJson>), GenesisError> {
     let shape = |reason: String| GenesisError::Shape { path: path.into(), reason };
     let mut json: GenesisJson = serde_json::from_str(text).map_err(|error| shape(error.to_string()))?;
-    let (signatures, changes) = (std::mem::take(&mut json.signatures), std::mem::take(&mut json.changes));
+    let signatures = std::mem::take(&mut json.signatures);
+    let changes = std::mem::take(&mut json.changes);
     let genesis = json.into_genesis().map_err(shape)?;
     genesis.check().map_err(GenesisError::Content)?;
     Ok((genesis, signatures, changes))

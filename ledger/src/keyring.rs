@@ -39,7 +39,8 @@ pub struct Keyring {
 impl Keyring {
     /// The keys of a network's founders.
     pub fn new(founding: &Founding) -> Self {
-        let (digest, approval_percent) = (Some(founding.digest()), founding.approval_percent);
+        let digest = Some(founding.digest());
+        let approval_percent = founding.approval_percent;
         let mut keyring = Keyring { founding: digest, approval_percent, ..Keyring::default() };
         for part in &founding.parts {
             keyring.place(part, Role::Core);
@@ -235,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_member_neither_approves_nor_makes_itself_part_of_the_core() {
-        let (mut roster, core) = (Roster::new(&founding()), ["a", "b", "c"]);
+        let mut roster = Roster::new(&founding());
+        let core = ["a", "b", "c"];
         let mut changes = Vec::new();
         for (name, node) in [("m", 5), ("n", 6), ("o", 7), ("p", 8), ("q", 9)] {
             changes.push(set(&mut roster, part(name, &[node]), Role::Member, &[&core[..], &[name]].concat()));

@@ -310,7 +310,8 @@ mod tests {
 
     #[test]
     fn every_kind_is_found_by_a_prefix_of_its_ledger_and_lies_below_the_global_ledger() {
-        let (org, sender) = (OrgId::new("acme").unwrap(), OrgId::new("globex").unwrap());
+        let org = OrgId::new("acme").unwrap();
+        let sender = OrgId::new("globex").unwrap();
         let track = Track { kind: DeliveryKind::Retrieved, by: Some(&sender), org: &org };
         let delivered = Delivered { track, level: 3, index: 9, half: Half::Right, reach: 77 };
         let keys = [

@@ -288,7 +288,8 @@ impl Roster {
 
     /// Whether the organisation can make this change without approval.
     fn is_own(&self, change: &NetworkChange) -> bool {
-        let (org, nodes) = (&change.part.org.id, change.part.nodes.len());
+        let org = &change.part.org.id;
+        let nodes = change.part.nodes.len();
         match (self.role(org), self.role_after(change)) {
             (Some(Role::Core), Role::Core) => (1..=self.nodes_of(org).len()).contains(&nodes),
             (Some(Role::Member | Role::Voter), Role::Member | Role::Voter) => nodes > 0,
@@ -395,7 +396,9 @@ impl Roster {
     /// Applies a change that has passed [`check`](Self::check).
     pub fn apply(&mut self, change: &NetworkChange) {
         self.revision += 1;
-        let (org, role, is_own) = (&change.part.org.id, self.role_after(change), self.is_own(change));
+        let org = &change.part.org.id;
+        let role = self.role_after(change);
+        let is_own = self.is_own(change);
         if change.role.is_some() {
             self.roles.begin(org, self.generations_of(org));
         }
@@ -434,7 +437,8 @@ impl Roster {
         if change.revision != next && !(change.revision > next && self.may_skip_to(change)) {
             return Err(ChangeError::Stale { found: change.revision, next });
         }
-        let (org, nodes) = (&change.part.org.id, &change.part.nodes);
+        let org = &change.part.org.id;
+        let nodes = &change.part.nodes;
         let invalid = |reason: String| Err(ChangeError::Invalid(reason));
         if self.part(org) == Some(&change.part) && self.role(org) == Some(self.role_after(change)) {
             return invalid(format!("nothing of {org} would change"));
@@ -473,7 +477,9 @@ impl Roster {
     }
 
     fn check_role(&self, change: &NetworkChange) -> Result<(), String> {
-        let (org, nodes, role) = (&change.part.org.id, &change.part.nodes, self.role_after(change));
+        let org = &change.part.org.id;
+        let nodes = &change.part.nodes;
+        let role = self.role_after(change);
         if nodes.is_empty() && change.role.is_some() {
             return Err(format!("{org} cannot both leave and get a role"));
         }
@@ -562,8 +568,8 @@ impl Roster {
         }
         roster.approved = Codec::decode(input)?;
         let own: Vec<(OrgId, u64)> = Codec::decode(input)?;
-        let (parts, owners): (Vec<OrganisationNodes>, Vec<(NodeId, OrgId)>) =
-            (Codec::decode(input)?, Codec::decode(input)?);
+        let parts: Vec<OrganisationNodes> = Codec::decode(input)?;
+        let owners: Vec<(NodeId, OrgId)> = Codec::decode(input)?;
         roster.generations = Codec::decode(input)?;
         if !parts.is_sorted_by(|left, right| left.org.id < right.org.id)
             || !owners.is_sorted_by(|left, right| left.0 < right.0)
@@ -574,7 +580,8 @@ impl Roster {
         roster.parts = parts.into_iter().map(|part| (part.org.id.clone(), Arc::new(part))).collect();
         roster.owners = owners.into_iter().collect();
         roster.own = own.into_iter().collect();
-        let (owned, generations) = (roster.owners.len(), roster.generations.len());
+        let owned = roster.owners.len();
+        let generations = roster.generations.len();
         roster.derive();
         if (owned, generations) != (roster.owners.len(), roster.generations.len()) {
             return Err(DecodeError::Invalid("the nodes of the network contradict its history"));
@@ -653,8 +660,11 @@ pub(crate) mod tests {
     fn organisations_that_have_left_make_room_under_rules_0_4() {
         let founding = founding();
         let like_a = |number: u32| {
-            let (mut part, id) = (founding.parts[0].clone(), org(&format!("left-{number:04}")));
-            (part.org.id, part.org.root_key.0[0], part.nodes) = (id, 0, Vec::new());
+            let mut part = founding.parts[0].clone();
+            let id = org(&format!("left-{number:04}"));
+            part.org.id = id;
+            part.org.root_key.0[0] = 0;
+            part.nodes = Vec::new();
             part
         };
         let left: Vec<_> = (0..organisations_max(Rules::THIRD) as u32).map(like_a).collect();

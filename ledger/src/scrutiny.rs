@@ -234,8 +234,8 @@ impl Scrutiny {
     }
 
     fn check_keys(&self, keyring: &Keyring, members: &[Member]) -> Result<(), Forgery> {
-        let (certified_at, last) =
-            (self.shared.certified_at.read(), self.as_of.map_or(Height::MAX, |(height, _)| height));
+        let certified_at = self.shared.certified_at.read();
+        let last = self.as_of.map_or(Height::MAX, |(height, _)| height);
         let is_later =
             |member: &Member| certified_at.get(&(member.node, member.key)).is_some_and(|height| *height > last);
         let unknown = members.iter().find(|member| !keyring.certifies(member) || is_later(member));

@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn a_remembered_signature_is_valid_only_with_its_key_and_message() {
-        let ((key, signature), (other_key, other_signature)) = (signed(1, b"sent"), signed(2, b"sent"));
+        let (key, signature) = signed(1, b"sent");
+        let (other_key, other_signature) = signed(2, b"sent");
         assert_eq!(sign(&pair(2), b"sent"), other_signature);
         for _ in 0..2 {
             assert!(verify(&key, b"sent", &signature));

@@ -33,7 +33,8 @@ impl TileId {
 pub fn tiles_between(before: u64, tree_size: u64) -> impl Iterator<Item = TileId> {
     let levels = (0u8..8).take_while(move |level| hashes_at(*level, tree_size) > 0);
     levels.flat_map(move |level| {
-        let (from, to) = (hashes_at(level, before), hashes_at(level, tree_size));
+        let from = hashes_at(level, before);
+        let to = hashes_at(level, tree_size);
         let indices = if from == to { 0..0 } else { from / TILE_WIDTH..to.div_ceil(TILE_WIDTH) };
         indices.map(move |index| TileId { level, index })
     })
@@ -74,7 +75,9 @@ pub fn inclusion_path<T: Tiles>(tiles: &T, leaf_index: u64, tree_size: u64) -> R
     if !(tiles.base().size()..tree_size).contains(&leaf_index) {
         return Ok(None);
     }
-    let (mut path, mut start, mut size) = (Vec::new(), 0, tree_size);
+    let mut path = Vec::new();
+    let mut start = 0;
+    let mut size = tree_size;
     while size > 1 {
         let split = split_point(size);
         if leaf_index - start < split {

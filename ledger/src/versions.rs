@@ -98,7 +98,8 @@ impl Claims {
         sender: &'c OrgId,
         sent: Commitment,
     ) -> impl Iterator<Item = &'c Claim> {
-        let ((first, last), mut current) = (offsets.into_inner(), sent);
+        let (first, last) = offsets.into_inner();
+        let mut current = sent;
         self.0.range((first, 0)..=(first, u64::MAX)).map(|(_, claim)| claim).filter(move |claim| {
             let counts = claim.org == *sender && claim.batch.last == last && claim.batch.before == current;
             if counts {

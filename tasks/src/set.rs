@@ -164,7 +164,8 @@ impl Tasks {
         may_end: bool,
         mut start: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>,
     ) -> Job<()> {
-        let (set, (done, result)) = (self.clone(), oneshot::channel());
+        let set = self.clone();
+        let (done, result) = oneshot::channel();
         let restarting = Box::pin(async move {
             let mut backoff = Backoff::new(RESTART_FIRST, RESTART_MAX);
             loop {

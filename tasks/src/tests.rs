@@ -8,8 +8,12 @@ use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_cancels_tasks_and_waits_for_graceful_ones_also_in_groups() {
-    let (tasks, held, finished) = (Tasks::default(), Arc::new(()), Arc::new(AtomicU32::new(0)));
-    let (group, copy, count) = (tasks.group(), held.clone(), finished.clone());
+    let tasks = Tasks::default();
+    let held = Arc::new(());
+    let finished = Arc::new(AtomicU32::new(0));
+    let group = tasks.group();
+    let copy = held.clone();
+    let count = finished.clone();
     tasks.essential("holder", async move {
         let _held = copy;
         pending().await
@@ -28,7 +32,8 @@ async fn a_shutdown_cancels_tasks_and_waits_for_graceful_ones_also_in_groups() {
 async fn a_group_stops_alone() {
     let tasks = Tasks::default();
     let group = tasks.group();
-    let (inner, outer) = (group.job("inner", pending::<()>()), tasks.job("outer", pending::<()>()));
+    let inner = group.job("inner", pending::<()>());
+    let outer = tasks.job("outer", pending::<()>());
     group.shutdown().await;
     assert_eq!(inner.await, Err(Failed::Cancelled));
     assert!(!outer.is_finished() && !tasks.is_stopping());
@@ -49,7 +54,8 @@ async fn a_panic_in_a_job_reaches_only_who_waits_for_it_and_shows_in_its_set() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarting_task_starts_again_after_a_panic_or_an_end_and_shows_for_a_minute() {
-    let (tasks, starts) = (Tasks::default(), Arc::new(AtomicU32::new(0)));
+    let tasks = Tasks::default();
+    let starts = Arc::new(AtomicU32::new(0));
     tasks.group().restarting("flaky", starts.clone(), |starts| async move {
         match starts.fetch_add(1, Ordering::Relaxed) {
             0 => panic!("on purpose"),
@@ -74,7 +80,8 @@ async fn a_restarting_job_starts_again_after_a_panic_and_may_end() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_only_worker_runs_other_tasks_while_one_blocks() {
-    let (tasks, (release, released)) = (Tasks::default(), std::sync::mpsc::channel());
+    let tasks = Tasks::default();
+    let (release, released) = std::sync::mpsc::channel();
     let inner = tasks.clone();
     let blocked = tasks.job("blocked", async move {
         inner.job("other", async move { release.send(()) });

@@ -16,7 +16,8 @@ pub fn tick(period: Duration) -> Sleep {
 
 /// The next multiple of `period` that is at least half a period away.
 pub fn next_tick(period: Duration) -> Instant {
-    let (start, now) = (Instant::from_std(*START), Instant::now());
+    let start = Instant::from_std(*START);
+    let now = Instant::now();
     now + pause(now.saturating_duration_since(start), period)
 }
 

@@ -68,7 +68,8 @@ impl Arrival {
         config: Arc<ServerConfig>,
         layer: impl FnOnce(TcpStream) -> S,
     ) -> io::Result<(TlsStream<S>, Place)> {
-        let (hello, mut place) = (self.hello?, self.place);
+        let hello = self.hello?;
+        let mut place = self.place;
         let accepting = async {
             match StartHandshake::from_parts(hello.accepted, layer(hello.io)).into_stream(config).into_fallible().await
             {

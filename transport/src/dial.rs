@@ -103,7 +103,8 @@ mod tests {
     async fn answered(credentials: &str, answer: &[u8]) -> (Result<TcpStream, DialError>, String) {
         let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let serving = async {
-            let (mut stream, mut request) = (proxy.accept().await.unwrap().0, Vec::new());
+            let mut stream = proxy.accept().await.unwrap().0;
+            let mut request = Vec::new();
             while !request.ends_with(b"\r\n\r\n") {
                 request.push(stream.read_u8().await.unwrap());
             }

@@ -66,7 +66,8 @@ impl<Listener: Into<TcpListener>> From<Listener> for Port {
 impl Port {
     /// Without a listener it is the port of a node that only dials: services may register, and get no connection.
     pub fn new(listener: Option<TcpListener>, route: Route) -> Self {
-        let (listens, services) = (listener.is_some(), Mutex::default());
+        let listens = listener.is_some();
+        let services = Mutex::default();
         Port(Arc::new(Shared { listener: Mutex::new(listener), listens, route, services }))
     }
 
@@ -105,11 +106,15 @@ impl Port {
         talk: impl Fn(TlsStream<TcpStream>) -> Talk + Send + Sync + 'static,
     ) {
         tls.alpn_protocols = vec![name.to_vec()];
-        let (tls, talk) = (Arc::new(tls), Arc::new(talk));
-        let (mut arrivals, jobs) = (self.arrivals(&[Asks::For(name)]), tasks.clone());
+        let tls = Arc::new(tls);
+        let talk = Arc::new(talk);
+        let mut arrivals = self.arrivals(&[Asks::For(name)]);
+        let jobs = tasks.clone();
         tasks.essential("strangers", async move {
             loop {
-                let (arrival, tls, talk) = (arrivals.next().await, tls.clone(), talk.clone());
+                let arrival = arrivals.next().await;
+                let tls = tls.clone();
+                let talk = talk.clone();
                 jobs.job("stranger", async move {
                     let address = arrival.address;
                     let served = async {
@@ -131,7 +136,8 @@ impl Port {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let (this, evicted) = (self.clone(), take_place(&mut places));
+            let this = self.clone();
+            let evicted = take_place(&mut places);
             tasks.job("client-hello", async move { this.hand_over(Arrival::read(socket, address, evicted).await) });
         }
     }
@@ -185,7 +191,9 @@ mod tests {
     impl World {
         async fn start() -> Self {
             let listener = TcpListener::bind("127.0.0.1", 0).await.unwrap();
-            let (address, port, tasks) = (listener.local_addr().unwrap(), Port::from(listener), Tasks::default());
+            let address = listener.local_addr().unwrap();
+            let port = Port::from(listener);
+            let tasks = Tasks::default();
             port.start(&tasks);
             let made = rcgen::generate_simple_self_signed(["node".to_owned()]).unwrap();
             let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();

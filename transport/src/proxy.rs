@@ -84,7 +84,8 @@ impl Proxy {
 /// Takes the head of an answer off the stream, and no byte of the tunnel behind it.
 async fn read_status(stream: &mut TcpStream) -> Result<u16, &'static str> {
     const CLOSED: &str = "it has closed the connection";
-    let (mut head, mut taken) = (vec![0; ANSWER_BYTES_MAX], 0);
+    let mut head = vec![0; ANSWER_BYTES_MAX];
+    let mut taken = 0;
     while taken < head.len() {
         let seen = taken + stream.peek(&mut head[taken..]).await.ok().filter(|bytes| *bytes > 0).ok_or(CLOSED)?;
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];

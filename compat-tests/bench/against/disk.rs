@@ -34,7 +34,8 @@ pub fn per_batch(binary: &Path, per_second: u32, length: Duration) -> Vec<Figure
     let kept = || used_bytes(&data.path().join(WITNESS).join("archive")) as f64;
     let appended = || metric(nodes[0].http(WITNESS), "waybill_journal_bytes_total").expect("the journal's counter");
     thread::sleep(GATHERING);
-    let (kept_before, appended_before) = (kept(), appended());
+    let kept_before = kept();
+    let appended_before = appended();
     let timing = Timing { warm_up: Duration::ZERO, length: length.max(Duration::from_secs(BATCHES_MIN) / per_second) };
     let batches = produce_paced(target, Pace { per_second, unbatched: true }, timing, Instant::now()).0.len() as f64;
     thread::sleep(2 * GATHERING);

@@ -74,7 +74,8 @@ pub fn producer_performance(target: Target, timing: Timing) -> Rate {
     let mut counted = records_at_next_report(&mut producer);
     // From report to report: a producer that stalls reports nothing meanwhile.
     let mut run_for = |time| {
-        let (before, window) = (counted, Window::open_with(target.pids, producer.pid()));
+        let before = counted;
+        let window = Window::open_with(target.pids, producer.pid());
         thread::sleep(time);
         counted = records_at_next_report(&mut producer);
         window.close(counted - before, (counted - before) * u64::from(RECORD_BYTES))

@@ -108,8 +108,11 @@ pub fn spawn(
 
 fn properties(id: usize, listener: &str, controllers: &[String], data: &Path) -> String {
     let voters: Vec<_> = controllers.iter().enumerate().map(|(id, address)| format!("{id}@{address}")).collect();
-    let (voters, controller, data) = (voters.join(","), &controllers[id], data.display());
-    let (replicas, in_sync) = (controllers.len(), controllers.len().min(2));
+    let voters = voters.join(",");
+    let controller = &controllers[id];
+    let data = data.display();
+    let replicas = controllers.len();
+    let in_sync = controllers.len().min(2);
     format!(
         "process.roles=broker,controller
 node.id={id}

@@ -40,7 +40,8 @@ impl<'a> Turn<'a> {
 
     /// Does the work. There is no figure if it does not apply to this system.
     pub fn measure(&mut self) -> Vec<Figure> {
-        let (system, timing) = (self.system, self.timing);
+        let system = self.system;
+        let timing = self.timing;
         match self.work {
             Work::Java => throughput(&java::producer_performance(self.topic(1), timing)),
             Work::Produce(production) => throughput(&produce_bulk(self.topic(1), production, timing)),
@@ -97,7 +98,8 @@ impl<'a> Turn<'a> {
 
     fn fill_backlog(&mut self, production: &Production) {
         if self.topics.is_empty() {
-            let (target, settings) = (self.topic(1), production.settings());
+            let target = self.topic(1);
+            let settings = production.settings();
             let settings: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
             fill(target.broker, target.topic, BACKLOG_RECORDS, production.record_bytes, &settings);
             self.system.settle(LIMIT);
@@ -106,7 +108,8 @@ impl<'a> Turn<'a> {
 
     fn consume(&mut self, production: &Production) -> Vec<Figure> {
         self.fill_backlog(production);
-        let (pids, topic) = (&self.pids, &self.topics[0]);
+        let pids = &self.pids;
+        let topic = &self.topics[0];
         let read = |broker| consume_repeatedly(Target { broker, pids, topic, partitions: 1 }, self.timing);
         let at_sender = read(self.system.sender());
         let mut figures = throughput(&at_sender);
@@ -130,7 +133,8 @@ impl<'a> Turn<'a> {
     /// A new topic of which each partition has acknowledged a record, so that its replicas are known to run.
     fn topic(&mut self, partitions: i32) -> Target<'_> {
         self.create(1, partitions);
-        let (broker, topic) = (self.system.sender(), self.topics.last().expect("just created"));
+        let broker = self.system.sender();
+        let topic = self.topics.last().expect("just created");
         let records: Vec<_> = (0..partitions).map(|partition| Record { partition, ..Record::default() }).collect();
         produce(broker, topic, &[], &records);
         Target { broker, pids: &self.pids, topic, partitions }
@@ -151,7 +155,8 @@ impl<'a> Turn<'a> {
 }
 
 fn throughput(rate: &Rate) -> Vec<Figure> {
-    let ([brokers, clients], speed) = (rate.cpu_seconds_per_gb(), rate.mb_per_second());
+    let [brokers, clients] = rate.cpu_seconds_per_gb();
+    let speed = rate.mb_per_second();
     assert!(speed > 0.0, "no record has come through");
     vec![
         Figure::speed("MB/s", speed),

@@ -96,7 +96,9 @@ impl TwoKafkas {
     }
 
     fn properties(&self, source: &str, names: &[&str]) -> String {
-        let (acme, globex, names) = (&self.acme, &self.globex, names.join(","));
+        let acme = &self.acme;
+        let globex = &self.globex;
+        let names = names.join(",");
         let mut settings = format!(
             "clusters={source},globex
 {source}.bootstrap.servers={acme}

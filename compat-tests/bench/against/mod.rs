@@ -94,7 +94,9 @@ fn names(others: &[Other], setup: Setup) -> Vec<String> {
 
 /// Runs the comparison. Every process has ended when it returns.
 pub fn compare(options: &Options) -> Result<Results, String> {
-    let (mut workloads, file, others) = (workloads::chosen(options)?, options.json.as_deref(), &options.against);
+    let mut workloads = workloads::chosen(options)?;
+    let file = options.json.as_deref();
+    let others = &options.against;
     let conditions = Conditions {
         build: fingerprint(binary::waybill())?,
         against: others.iter().map(Other::saved).collect::<Result<_, _>>()?,
@@ -212,7 +214,8 @@ impl Run<'_> {
                 self.results
                     .note("Java is still compiling Kafka after so short a warm-up: that favours Waybill.".into());
             }
-            let (warm_up, mut topics) = (self.options.timing().warm_up * FIRST_WARM_UP_FACTOR, Vec::new());
+            let warm_up = self.options.timing().warm_up * FIRST_WARM_UP_FACTOR;
+            let mut topics = Vec::new();
             let timing = Timing { warm_up, length: Duration::from_secs(1) };
             let mut turn = Turn::new(system, workloads::warm_up(), timing, &mut topics);
             turn.measure();

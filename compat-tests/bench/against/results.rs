@@ -64,7 +64,8 @@ impl Spread {
     pub fn of(values: &[f64]) -> Option<Self> {
         let mut values = values.to_vec();
         values.sort_by(f64::total_cmp);
-        let (min, max) = (*values.first()?, *values.last()?);
+        let min = *values.first()?;
+        let max = *values.last()?;
         Some(Self { min, median: values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]), max })
     }
 
@@ -178,7 +179,8 @@ impl Results {
     /// Replaces the file in one step, so that an interrupted run loses no earlier row.
     pub fn save(&self, file: Option<&Path>) -> Result<(), String> {
         let Some(file) = file else { return Ok(()) };
-        let (json, next) = (serde_json::to_string_pretty(self).expect("plain data"), file.with_added_extension("next"));
+        let json = serde_json::to_string_pretty(self).expect("plain data");
+        let next = file.with_added_extension("next");
         let saved = fs::write(&next, json + "\n").and_then(|()| fs::rename(&next, file));
         saved.map_err(|error| format!("cannot write {}: {error}", file.display()))
     }
@@ -192,7 +194,8 @@ impl Results {
     pub fn add(&mut self, setup: Setup, workload: &str, ours: &[Figure], theirs: &[&[Figure]]) {
         for &Figure { unit, kind, .. } in &ours[..ours.len() / self.conditions.rounds] {
             let values = |all: &[Figure]| all.iter().filter(|it| it.unit == unit).map(|it| it.value).collect();
-            let (ours, theirs) = (values(ours), theirs.iter().copied().map(values).collect());
+            let ours = values(ours);
+            let theirs = theirs.iter().copied().map(values).collect();
             self.rows.push(Row { setup, workload: workload.into(), unit: unit.into(), kind, ours, theirs });
         }
         let order = workloads::all();

@@ -84,7 +84,9 @@ pub fn all() -> Vec<Workload> {
     let [five, deep, large, tiny, idempotent] =
         [FIVE_REQUESTS, DEEP_QUEUE, "produce-1KiB-1MB", "produce-100B-1MB", "produce-1KiB-1MB-idempotent"]
             .map(Production::named);
-    let (each, replicated, network) = (&Setup::ALL[..], &Setup::ALL[1..], &[Setup::Network][..]);
+    let each = &Setup::ALL[..];
+    let replicated = &Setup::ALL[1..];
+    let network = &[Setup::Network][..];
     let table = [
         ("16KiB-five-requests", Work::Produce(five), each),
         ("java-defaults", Work::Java, each),

@@ -47,16 +47,19 @@ struct Shared {
 impl Clients {
     /// Starts the clients of both organisations, given their brokers.
     pub fn start(brokers: [String; 2], pause: Duration) -> Self {
-        let (stop, total) = (AtomicBool::new(false), AtomicUsize::new(usize::MAX));
+        let stop = AtomicBool::new(false);
+        let total = AtomicUsize::new(usize::MAX);
         let shared = Arc::new(Shared { clock: Instant::now(), pause, stop, total });
-        let (mut senders, mut readers) = (Vec::new(), Vec::new());
+        let mut senders = Vec::new();
+        let mut readers = Vec::new();
         for (organisation, brokers) in (0..).zip(brokers) {
             brokers.split(',').for_each(wait_until_writable);
             let settings = [("enable.idempotence", "true"), ("linger.ms", "0")];
             let producer: ThreadedProducer<Reports> =
                 config(&brokers, &settings).create_with_context(Reports).expect("a producer's configuration");
             for partition in 0..PARTITIONS {
-                let (shared, producer) = (shared.clone(), producer.clone());
+                let shared = shared.clone();
+                let producer = producer.clone();
                 senders.push(thread::spawn(move || shared.send(&producer, organisation, partition)));
             }
             let shared = shared.clone();
@@ -94,7 +97,8 @@ impl Shared {
         let place = (i32::from(organisation) * PARTITIONS + partition).unsigned_abs();
         thread::sleep(self.pause * place / (2 * PARTITIONS).unsigned_abs());
         while !self.stop.load(Ordering::Relaxed) {
-            let (sent, key) = (Instant::now(), [organisation]);
+            let sent = Instant::now();
+            let key = [organisation];
             value[..8].copy_from_slice(&((sent - self.clock).as_nanos() as u64).to_le_bytes());
             let record = BaseRecord::with_opaque_to(TOPIC, Box::new((sent, report.clone())));
             let record = record.partition(partition).key(&key[..]).payload(&value[..]);
@@ -108,7 +112,9 @@ impl Shared {
 
     fn read(&self, brokers: &str, organisation: u8) -> Vec<Sample> {
         let consumer = reader(brokers, TOPIC, &Vec::from_iter(0..PARTITIONS));
-        let (mut samples, mut next, mut last) = (Vec::new(), [0; PARTITIONS as usize], Instant::now());
+        let mut samples = Vec::new();
+        let mut next = [0; PARTITIONS as usize];
+        let mut last = Instant::now();
         while (next.iter().sum::<i64>() as usize) < self.total.load(Ordering::Relaxed) {
             let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) else {
                 assert!(last.elapsed() < LIMIT, "nothing comes after the offsets {next:?}");
@@ -116,7 +122,8 @@ impl Shared {
             };
             let expected = &mut next[message.partition() as usize];
             assert_eq!(message.offset(), *expected, "each record once");
-            (*expected, last) = (*expected + 1, Instant::now());
+            *expected = *expected + 1;
+            last = Instant::now();
             if message.key() != Some(&[organisation]) {
                 let time = message.payload().and_then(|value| value.first_chunk()).expect("a time in each record");
                 let sent = self.clock + Duration::from_nanos(u64::from_le_bytes(*time));

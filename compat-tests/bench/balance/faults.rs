@@ -47,11 +47,13 @@ pub struct Distance {
 impl Distance {
     /// Takes the ports of a node that has not been started yet.
     pub fn before(organisations: &Organisations, name: &str) -> Self {
-        let (is_far, [_, peers, connectors, _]) = (Arc::new(AtomicBool::new(false)), organisations.addresses(name));
+        let is_far = Arc::new(AtomicBool::new(false));
+        let [_, peers, connectors, _] = organisations.addresses(name);
         let behind = [peers, connectors].map(|address| {
             let behind = format!("127.0.0.1:{}", free_port());
-            let (listener, target, is_far) =
-                (TcpListener::bind(address).expect("its port"), behind.clone(), is_far.clone());
+            let listener = TcpListener::bind(address).expect("its port");
+            let target = behind.clone();
+            let is_far = is_far.clone();
             // A connection that cannot be forwarded is closed, as the node's own port would refuse it.
             thread::spawn(move || {
                 listener.incoming().flatten().for_each(|caller| drop(forward(caller, &target, &is_far)))
@@ -80,7 +82,9 @@ fn forward(mut caller: TcpStream, target: &str, is_far: &Arc<AtomicBool>) -> io:
     let mut node = TcpStream::connect(target)?;
     caller.set_nodelay(true)?;
     node.set_nodelay(true)?;
-    let (mut from_node, mut to_caller, is_far) = (node.try_clone()?, caller.try_clone()?, is_far.clone());
+    let mut from_node = node.try_clone()?;
+    let mut to_caller = caller.try_clone()?;
+    let is_far = is_far.clone();
     let (delayed, due) = mpsc::channel();
     thread::spawn(move || {
         let mut buffer = vec![0; 64 << 10];

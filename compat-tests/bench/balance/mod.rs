@@ -90,9 +90,12 @@ fn run(policy: &str, length: Duration, pause: Duration) -> Measured {
     let clients = Clients::start(["acme", "globex"].map(|name| organisations.brokers(name)), pause);
     thread::sleep(length / 3);
 
-    let (slowed, overloaded) = (take(&mut nodes, SLOWED), take(&mut nodes, OVERLOADED));
+    let slowed = take(&mut nodes, SLOWED);
+    let overloaded = take(&mut nodes, OVERLOADED);
     let measure = |name, length, fault: &mut (dyn FnMut(&AtomicBool) + Send)| {
-        let (before, from, stop) = (counts(&organisations), Instant::now(), AtomicBool::new(false));
+        let before = counts(&organisations);
+        let from = Instant::now();
+        let stop = AtomicBool::new(false);
         thread::scope(|scope| {
             scope.spawn(|| fault(&stop));
             thread::sleep(length);

@@ -61,7 +61,9 @@ impl Load {
 impl Clients {
     /// Returns how long each record has taken to the consumer.
     pub fn exchange(&mut self, load: &Load) -> Times {
-        let (began, mut value, mut times) = (Instant::now(), incompressible(1_024), Times::new());
+        let began = Instant::now();
+        let mut value = incompressible(1_024);
+        let mut times = Times::new();
         for (number, topic) in (1..=load.records as u64).zip(load.topics.iter().cycle()) {
             value[..8].copy_from_slice(&(self.clock.elapsed().as_nanos() as u64).to_le_bytes());
             let record = BaseRecord::<(), [u8]>::to(topic).payload(&value);

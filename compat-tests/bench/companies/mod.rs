@@ -84,7 +84,8 @@ fn of_waybill(name: &str, binary: &Path, topics: usize, length: Duration) -> Cos
 /// MirrorMaker counts as the reader's.
 fn of_kafka(length: Duration) -> Result<Cost, String> {
     java::install()?;
-    let (kafkas, load) = (TwoKafkas::start(Site::Near), Load::new(100, PER_SECOND, length));
+    let kafkas = TwoKafkas::start(Site::Near);
+    let load = Load::new(100, PER_SECOND, length);
     create(&kafkas.acme, &load.topics());
     let mirror_maker = kafkas.mirror("acme", &load.topics());
     let mut clients = load.connect(&kafkas.acme, &kafkas.globex);

@@ -41,7 +41,9 @@ impl Meter {
 
     /// Ends the measurement of the records that have taken these times.
     pub fn stop(self, mut times: Times) -> Cost {
-        let (before, now, records) = (self.before, Counts::now(&self.pids), times.len() as f64);
+        let before = self.before;
+        let now = Counts::now(&self.pids);
+        let records = times.len() as f64;
         let each = |now: [f64; 2], before: [f64; 2]| [0, 1].map(|end| (now[end] - before[end]) / records);
         let counts = Counts {
             processor_ms: each(now.processor_ms, before.processor_ms),

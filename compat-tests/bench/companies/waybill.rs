@@ -53,7 +53,8 @@ impl Companies {
         let mut clients = load.connect(&self.0[0].kafka(), &self.0[1].kafka());
         let meter = Meter::start(vec![self.0[0].node().pid()], vec![self.0[1].node().pid()]);
         let times = clients.exchange(load);
-        let (records, cost) = (times.len() as f64, meter.stop(times));
+        let records = times.len() as f64;
+        let cost = meter.stop(times);
         drop(clients);
         let after = self.stop();
         (cost, [0, 1].map(|end| (after[end] - before[end]) / 1e3 / records))

@@ -20,13 +20,15 @@ impl Mirror {
 
     /// The times of single records until globex's consumer has them.
     pub fn one_by_one(&self, timing: Timing) -> Vec<Times> {
-        let (target, (copy, _running)) = (self.topic("single"), self.copy("single"));
+        let target = self.topic("single");
+        let (copy, _running) = self.copy("single");
         one_by_one(target, (&self.0.globex, &copy), warmed_up(timing)).1
     }
 
     /// The same at a thousand records a second.
     pub fn stream(&self, timing: Timing) -> Times {
-        let (target, (copy, _running)) = (self.topic("stream"), self.copy("stream"));
+        let target = self.topic("stream");
+        let (copy, _running) = self.copy("stream");
         latency(target, (&self.0.globex, &copy), warmed_up(timing)).1
     }
 

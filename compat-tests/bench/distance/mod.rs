@@ -75,7 +75,9 @@ type Figures = Vec<(String, f64)>;
 
 impl Run<'_> {
     fn waybill(&mut self, ordering: Ordering) {
-        let (timing, far, internet) = (self.options.timing(), self.far, self.internet);
+        let timing = self.options.timing();
+        let far = self.far;
+        let internet = self.internet;
         let near = Conditions::default();
         self.on_new_network(ordering, "latency", |network| {
             let partitions = if ordering == Ordering::Owner { 1 } else { PARTITIONS };
@@ -110,7 +112,8 @@ impl Run<'_> {
             round_trips.dedup();
             let count = |round_trip: Duration| {
                 internet.slow_down(Conditions { delay: round_trip / 2, ..far });
-                let (ms, seconds) = (round_trip.as_millis(), length.as_secs());
+                let ms = round_trip.as_millis();
+                let seconds = length.as_secs();
                 let (changes, rate) = network.view_changes(&format!("load-{ms}"), 2 * PARTITIONS, length);
                 [(format!("view changes in {seconds} s at {ms} ms"), changes), (format!("MB/s at {ms} ms"), rate)]
             };
@@ -119,7 +122,8 @@ impl Run<'_> {
     }
 
     fn mirror(&mut self) {
-        let (timing, internet) = (self.options.timing(), self.internet);
+        let timing = self.options.timing();
+        let internet = self.internet;
         let mirror = Mirror::start();
         self.row("mirror-latency", || medians("at the partner", mirror.one_by_one(timing)));
         self.row("mirror-stream", || percentiles("at the partner", mirror.stream(timing)));
@@ -132,8 +136,8 @@ impl Run<'_> {
     }
 
     fn backlogs(&self) -> [(&'static str, usize, Conditions); 2] {
-        let (megabytes, lossy) =
-            (self.options.backlog_megabytes(), Conditions { loss: self.far.loss.max(LOSS), ..self.far });
+        let megabytes = self.options.backlog_megabytes();
+        let lossy = Conditions { loss: self.far.loss.max(LOSS), ..self.far };
         [("backlog", megabytes, self.far), ("lossy", megabytes.div_ceil(10), lossy)]
     }
 

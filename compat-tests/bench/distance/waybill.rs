@@ -84,7 +84,8 @@ impl<'a> Waybill<'a> {
         // The counter appears with the first view change.
         let of = |name| metric(&self.organisations.http(name), "waybill_pbft_view_changes_total").unwrap_or(0.0);
         let count = || ORGANISATIONS.into_iter().map(of).sum::<f64>();
-        let (before, timing) = (count(), Timing { warm_up: Duration::ZERO, length });
+        let before = count();
+        let timing = Timing { warm_up: Duration::ZERO, length };
         // Retention keeps ten minutes of load from filling the disk.
         let target = self.topic_with(topic, partitions, &[("retention.bytes", "50000000")]);
         let rate = produce_bulk(target, Production::named("produce-1KiB-16KiB"), timing);

@@ -24,12 +24,14 @@ pub fn measure(count: usize) {
         ),
     )
     .expect("a file of ours");
-    let (mut nodes, folder) = (organisations.start(), organisations.path().join("invoices"));
+    let mut nodes = organisations.start();
+    let folder = organisations.path().join("invoices");
     fs::create_dir(&folder).expect("a directory of ours");
     for number in 0..count / FOLDERS {
         File::create(folder.join(format!("invoice-{number:08}.xml"))).expect("a file of ours");
     }
-    let (broker, started) = (organisations.kafka("acme"), Instant::now());
+    let broker = organisations.kafka("acme");
+    let started = Instant::now();
     for number in 0..FOLDERS {
         let mut send = binary::command(&["file", "send", "many", "--config", "waybill.ordering=owner"]);
         run(send.args(["--bootstrap-server", &broker, "--prefix", &format!("{number:02}/")]).arg(&folder));
@@ -39,7 +41,8 @@ pub fn measure(count: usize) {
     for (what, element, expected) in [("1,000 files", "<Key>", 1000), ("100 folders", "<CommonPrefixes>", FOLDERS)] {
         let page = |number| {
             let query = if expected == FOLDERS { "delimiter=/".into() } else { format!("start-after={number:02}/") };
-            let (started, page) = (Instant::now(), list(&query));
+            let started = Instant::now();
+            let page = list(&query);
             let took = started.elapsed();
             assert_eq!(page.expect("a page").1.matches(element).count(), expected);
             took
@@ -49,7 +52,8 @@ pub fn measure(count: usize) {
         println!("a page of {what}: {:.1?} in the median, at most {:.1?}", times[FOLDERS / 2], times[FOLDERS - 1]);
     }
     take(&mut nodes, "acme").terminate();
-    let (started, acme) = (Instant::now(), organisations.spawn("acme"));
+    let started = Instant::now();
+    let acme = organisations.spawn("acme");
     eventually("acme lists again", LIMIT, || list("max-keys=1"));
     println!(
         "after a start the first page takes {:.0?}, and the node has {} MB",

@@ -31,7 +31,8 @@ const LIMIT: Duration = Duration::from_secs(3600);
 const HASHES: usize = 5;
 
 pub fn measure(options: &Options) {
-    let (internet, divisor) = (internet::enter(), if options.short { 10 } else { 1 });
+    let internet = internet::enter();
+    let divisor = if options.short { 10 } else { 1 };
     if let Some(round_trip) = options.distance {
         internet.slow_down(Conditions { delay: round_trip / 2, loss: options.loss });
     }
@@ -52,8 +53,10 @@ pub fn measure(options: &Options) {
 /// The systems take turns. At a distance one round has to do, since `sftp` then takes minutes.
 fn compare(internet: &Internet, options: &Options, count: usize, size_bytes: u64) {
     let organisations = Organisations::on(internet);
-    let (waybill, server) = (Waybill::start(&organisations), Server::start(organisations.path()));
-    let (folder, mut random) = (organisations.path().join("files"), File::open("/dev/urandom").expect("Linux"));
+    let waybill = Waybill::start(&organisations);
+    let server = Server::start(organisations.path());
+    let folder = organisations.path().join("files");
+    let mut random = File::open("/dev/urandom").expect("Linux");
     fs::create_dir(&folder).expect("a directory of ours");
     for number in 0..count {
         let mut file = File::create(folder.join(number.to_string())).expect("a file of ours");
@@ -87,7 +90,9 @@ fn compare(internet: &Internet, options: &Options, count: usize, size_bytes: u64
     println!("| | seconds | fastest to slowest | times as fast as sftp |\n|---|---|---|---|");
     let median = |seconds: &[f64]| seconds[seconds.len() / 2];
     for (system, seconds) in rows.iter().filter(|(_, seconds)| !seconds.is_empty()) {
-        let (middle, fastest, slowest) = (median(seconds), seconds[0], seconds[seconds.len() - 1]);
+        let middle = median(seconds);
+        let fastest = seconds[0];
+        let slowest = seconds[seconds.len() - 1];
         println!("| {system} | {middle:.1} | {fastest:.1} to {slowest:.1} | {:.2} |", median(&rows[0].1) / middle);
     }
 }
@@ -95,7 +100,8 @@ fn compare(internet: &Internet, options: &Options, count: usize, size_bytes: u64
 /// The floor on this machine: the seconds that a file's hashes take side by side, without any other work.
 fn hashing(path: &Path) -> f64 {
     let hash = || {
-        let (mut file, mut chunk) = (File::open(path).expect("a file of ours"), vec![0; 1 << 20]);
+        let mut file = File::open(path).expect("a file of ours");
+        let mut chunk = vec![0; 1 << 20];
         let mut context = digest::Context::new(&digest::SHA256);
         while let size @ 1.. = file.read(&mut chunk).expect("a file of ours") {
             context.update(&chunk[..size]);
@@ -109,7 +115,8 @@ fn hashing(path: &Path) -> f64 {
 
 fn memory(internet: &Internet, size_bytes: u64) {
     let organisations = Organisations::on(internet);
-    let (waybill, folder) = (Waybill::start(&organisations), organisations.path().join("files"));
+    let waybill = Waybill::start(&organisations);
+    let folder = organisations.path().join("files");
     fs::create_dir(&folder).expect("a directory of ours");
     // Nothing is compressed, so a sparse file does.
     File::create(folder.join("0")).and_then(|file| file.set_len(size_bytes)).expect("a file of ours");

@@ -24,7 +24,8 @@ impl Server {
             &["sh", "-c", "test -x /usr/sbin/sshd && rclone version"],
             "Debian's openssh-server and rclone",
         );
-        let (key, config) = (dir.join("ssh-key"), dir.join("sshd_config"));
+        let key = dir.join("ssh-key");
+        let config = dir.join("sshd_config");
         run(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key));
         let lines = format!(
             "Port {PORT}\nHostKey {0}\nAuthorizedKeysFile {0}.pub\nStrictModes no\nPidFile none\nSubsystem sftp internal-sftp\n",

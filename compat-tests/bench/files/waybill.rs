@@ -43,8 +43,8 @@ impl<'a> Waybill<'a> {
 
     /// The seconds from a folder's appearance in the source until the sink has all its files.
     pub fn carry(&self, ordering: &str, folder: &Path, round: usize) -> f64 {
-        let ([sent, copy], staged) =
-            (self.folders(ordering).map(|it| it.join(round.to_string())), folder.with_extension("new"));
+        let [sent, copy] = self.folders(ordering).map(|it| it.join(round.to_string()));
+        let staged = folder.with_extension("new");
         run(Command::new("cp").arg("-r").args([folder, &staged]));
         let names: Vec<_> = fs::read_dir(folder).expect("a folder").flatten().map(|file| file.file_name()).collect();
         timed(folder, &copy, || {
@@ -55,13 +55,14 @@ impl<'a> Waybill<'a> {
 
     /// The floor for small files: the seconds in which as many batches of their sizes get from a producer to a consumer.
     pub fn carry_batches(&self, files: usize, size_bytes: usize, round: usize) -> f64 {
-        let ([acme, globex], topic) =
-            (["acme", "globex"].map(|it| self.organisations.kafka(it)), format!("records-{round}"));
+        let [acme, globex] = ["acme", "globex"].map(|it| self.organisations.kafka(it));
+        let topic = format!("records-{round}");
         create_topic(&acme, &topic, 1, &[("waybill.ordering", "owner")]).expect("a new topic");
         produce(&acme, &topic, &[], &[text("first")]);
         read_all(&globex, &topic, &[0], 1);
         let sizes = std::iter::repeat_n([size_bytes, MANIFEST_BYTES], files).flatten();
-        let (records, started) = (Vec::from_iter(sizes.map(|size| text(&"x".repeat(size)))), Instant::now());
+        let records = Vec::from_iter(sizes.map(|size| text(&"x".repeat(size))));
+        let started = Instant::now();
         std::thread::scope(|scope| {
             scope.spawn(|| produce(&acme, &topic, &[("batch.num.messages", "1")], &records));
             read_all(&globex, &topic, &[0], 1 + records.len());

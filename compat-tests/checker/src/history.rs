@@ -298,7 +298,9 @@ impl Log {
     fn judge(&self, contents: &Contents) -> BTreeMap<Kind, BTreeSet<usize>> {
         let mut broken = BTreeMap::<Kind, BTreeSet<usize>>::new();
         let mut blame = |kind, number| _ = broken.entry(kind).or_default().insert(number);
-        let (mut numbers, mut last_kept, mut last_of_key) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+        let mut numbers = BTreeSet::new();
+        let mut last_kept = BTreeMap::new();
+        let mut last_of_key = BTreeMap::new();
         for &seen @ Seen { partition, number, .. } in &contents.records {
             let Some(write) = self.committed(number) else {
                 blame(Kind::Uncommitted, number);

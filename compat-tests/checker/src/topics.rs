@@ -57,7 +57,8 @@ pub struct Topic {
 impl Topic {
     /// A topic that keeps all its records in the clear.
     pub fn plain(name: &'static str, site: usize, writer: Writer) -> Self {
-        let (deletion, sealing) = (Deletion::Never, "none");
+        let deletion = Deletion::Never;
+        let sealing = "none";
         Topic { name, site, writer, is_compacted: false, deletion, sealing, is_ordered_by_owner: false }
     }
 

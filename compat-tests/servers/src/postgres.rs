@@ -110,7 +110,8 @@ pub struct Bouncer {
 impl Bouncer {
     /// Starts one in front of a server.
     pub fn start(server: &Postgres) -> Self {
-        let (dir, port) = (tempfile::tempdir().expect("a temporary directory"), free_port());
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let port = free_port();
         let settings = format!(
             "[databases]\npostgres = host=127.0.0.1 port={} user={USER}\n\
              [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n\
@@ -176,7 +177,8 @@ fn output(command: &mut Command) -> String {
 }
 
 fn run_until_ready(mut server: Command, dir: &Path, port: u16) -> Child {
-    let (log, started) = (fs::File::create(dir.join("log")).expect("a file of ours"), Instant::now());
+    let log = fs::File::create(dir.join("log")).expect("a file of ours");
+    let started = Instant::now();
     let mut server = server.stdout(log.try_clone().expect("a file")).stderr(log).spawn().expect("the server starts");
     let mut probe = program("pg_isready");
     probe.args(["--quiet", "--dbname", &address(port)]);

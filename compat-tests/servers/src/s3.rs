@@ -120,7 +120,8 @@ impl S3 {
     }
 
     fn serve(&self, listener: TcpListener) {
-        let (shared, (stop, stopped)) = (self.shared.clone(), oneshot::channel());
+        let shared = self.shared.clone();
+        let (stop, stopped) = oneshot::channel();
         listener.set_nonblocking(true).expect("a socket of ours");
         let serving = thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -150,7 +151,8 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
 async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("a socket of ours");
     loop {
-        let ((socket, _), shared) = (listener.accept().await.expect("a connection"), shared.clone());
+        let (socket, _) = listener.accept().await.expect("a connection");
+        let shared = shared.clone();
         // A task of its own outlives the connection.
         let service = service_fn(move |request| tokio::spawn(answer(shared.clone(), request)));
         tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(socket), service));

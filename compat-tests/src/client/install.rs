@@ -177,7 +177,8 @@ fn finished(command: &mut Command) -> Result<(), String> {
 
 /// The files of a client's folder, without what a developer's own build may have left there.
 fn files_below(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let (mut files, mut folders) = (Vec::new(), vec![folder.to_path_buf()]);
+    let mut files = Vec::new();
+    let mut folders = vec![folder.to_path_buf()];
     while let Some(next) = folders.pop() {
         for entry in fs::read_dir(&next)? {
             let entry = entry?;

@@ -103,8 +103,8 @@ impl<'round> Cluster<'round> {
 
     /// Copies what the manual says to back up of a node that is stopped.
     pub fn back_up(&self, site: usize, slot: usize) -> PathBuf {
-        let (node, backup) =
-            (self.organisations.path().join(self.nodes[site][slot]), self.organisations.path().join("backup"));
+        let node = self.organisations.path().join(self.nodes[site][slot]);
+        let backup = self.organisations.path().join("backup");
         let outbox = (self.plan.sites[site].store == Store::Disk).then_some("data/outbox");
         fs::create_dir(&backup).expect("a directory of ours");
         for part in
@@ -151,8 +151,10 @@ impl<'round> Cluster<'round> {
 
     /// That node loses its disk and its payloads, and `waybill restore` makes its successor.
     pub fn restore(&mut self, site: usize) {
-        let (organisations, lost) = (self.organisations, self.nodes[site][0]);
-        let (successor, number) = (self.lose(site, 0), organisations.number(lost));
+        let organisations = self.organisations;
+        let lost = self.nodes[site][0];
+        let successor = self.lose(site, 0);
+        let number = organisations.number(lost);
         match &self.servers[site] {
             Server::None => {}
             Server::Bucket(s3) => {
@@ -166,7 +168,8 @@ impl<'round> Cluster<'round> {
         }
         fs::create_dir(organisations.path().join(successor)).expect("a directory of ours");
         fs::copy(organisations.config(lost), organisations.config(successor)).expect("its configuration");
-        let (root, id) = (self.plan.sites[site].name, organisations.number(successor));
+        let root = self.plan.sites[site].name;
+        let id = organisations.number(successor);
         self.waybill(site, &format!("restore {lost}.backup --root {root}/root --dir {successor} --id {id}"));
         self.nodes[site][0] = successor;
         self.spawn(site, 0);
@@ -174,7 +177,8 @@ impl<'round> Cluster<'round> {
 
     /// Copies the data directory of a running node. A bucket or a database is no part of that.
     pub fn snapshot(&self, site: usize, slot: usize) -> PathBuf {
-        let (node, snapshot) = (self.process(site, slot), self.organisations.path().join("snapshot"));
+        let node = self.process(site, slot);
+        let snapshot = self.organisations.path().join("snapshot");
         node.hang();
         disk::copy(&self.organisations.data(self.nodes[site][slot]), &snapshot);
         node.wake();
@@ -183,7 +187,8 @@ impl<'round> Cluster<'round> {
 
     /// A node is killed and reset to that copy, and `waybill recover` makes its successor. An only node needs a backup.
     pub fn reset_and_recover(&mut self, site: usize, slot: usize, snapshot: &Path) {
-        let (node, root) = (self.nodes[site][slot], self.plan.sites[site].name);
+        let node = self.nodes[site][slot];
+        let root = self.plan.sites[site].name;
         self.take(site, slot).kill();
         let data = self.organisations.data(node);
         fs::remove_dir_all(&data).and_then(|()| fs::rename(snapshot, &data)).expect("its disk");
@@ -194,7 +199,8 @@ impl<'round> Cluster<'round> {
 
     /// A node loses its disk, and is replaced as the manual says. Returns when its successor is ready.
     pub fn replace(&mut self, site: usize, slot: usize, backup: Option<PathBuf>) {
-        let (organisations, lost) = (self.organisations, self.nodes[site][slot]);
+        let organisations = self.organisations;
+        let lost = self.nodes[site][slot];
         let successor = self.lose(site, slot);
         organisations.dismiss(lost);
         organisations.join(successor, &[]);
@@ -227,8 +233,8 @@ impl<'round> Cluster<'round> {
 
     /// The successor of a site's only node continues the partitions that this one has ordered.
     pub fn take_over(&self, site: usize) {
-        let (root, node) =
-            (format!("{}/root", self.plan.sites[site].name), self.organisations.http(self.nodes[site][0]));
+        let root = format!("{}/root", self.plan.sites[site].name);
+        let node = self.organisations.http(self.nodes[site][0]);
         eventually("the partitions are taken over", LIMIT, || {
             let ended = self.organisations.try_waybill(&["network", "take-over", "--root", &root, "--node", &node]);
             print!("{}", ended.text());

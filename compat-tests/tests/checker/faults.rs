@@ -174,8 +174,10 @@ fn respond(cluster: &Cluster<'_>, verb: &str, topics: &[&str]) {
 }
 
 fn reorder(cluster: &Cluster<'_>, topic: &Topic, is_ordered_by_owner: bool) {
-    let (organisations, ordering) = (cluster.organisations, if is_ordered_by_owner { "owner" } else { "network" });
-    let (acme, at_globex) = (organisations.kafka(cluster.nodes[ACME][0]), organisations.http(cluster.nodes[GLOBEX][0]));
+    let organisations = cluster.organisations;
+    let ordering = if is_ordered_by_owner { "owner" } else { "network" };
+    let acme = organisations.kafka(cluster.nodes[ACME][0]);
+    let at_globex = organisations.http(cluster.nodes[GLOBEX][0]);
     let settings = Topic { is_ordered_by_owner: false, ..topic.clone() }.settings();
     let settings = [&settings[..], &[("waybill.ordering", ordering)]].concat();
     eventually("the ordering is changed", LIMIT, || {

@@ -56,9 +56,11 @@ impl Report {
             "round {seed}: {:?}, globex a member: {}, hidden: {}",
             plan.sites, plan.has_member, plan.hides_members
         );
-        let (organisations, mut findings) = (cluster::found(&plan), Vec::new());
+        let organisations = cluster::found(&plan);
+        let mut findings = Vec::new();
         let round = catch_unwind(AssertUnwindSafe(|| {
-            let (mut cluster, started) = (Cluster::start(&plan, &organisations), Instant::now());
+            let mut cluster = Cluster::start(&plan, &organisations);
+            let started = Instant::now();
             let workload = Workload::prepare(&plan, &organisations);
             thread::scope(|scope| {
                 let _reading = workload.start_groups(scope);
@@ -110,7 +112,8 @@ impl Report {
 #[test]
 #[ignore = "slow: takes about ten minutes"]
 fn acknowledged_means_kept_and_erased_means_gone() {
-    let (_turn, mut report) = (turn::take(), Report::default());
+    let _turn = turn::take();
+    let mut report = Report::default();
     report.run(0, Orderings::Mixed);
     report.expect_no_findings();
 }
@@ -123,14 +126,16 @@ mod full_run {
     #[ignore = "takes an hour, and needs a PostgreSQL server's programs (Debian: postgresql): `just torture`"]
     fn rounds_follow_each_other() {
         let number = |name, default| env::var(name).map_or(default, |text| text.parse().expect("a whole number"));
-        let (minutes, first) = (number("WAYBILL_TORTURE_MINUTES", 60), number("WAYBILL_TORTURE_SEED", 100));
+        let minutes = number("WAYBILL_TORTURE_MINUTES", 60);
+        let first = number("WAYBILL_TORTURE_SEED", 100);
         let orderings = match env::var("WAYBILL_COMPAT_ORDERING").as_deref() {
             Err(_) => Orderings::Mixed,
             Ok("network") => Orderings::Network,
             Ok("owner") => Orderings::Owner,
             Ok(other) => panic!("WAYBILL_COMPAT_ORDERING is '{other}': the checker knows network and owner"),
         };
-        let (mut report, started) = (Report::default(), Instant::now());
+        let mut report = Report::default();
+        let started = Instant::now();
         for seed in (first..).take_while(|seed| *seed == first || started.elapsed().as_secs() < 60 * minutes) {
             report.run(seed, orderings);
         }

@@ -124,7 +124,8 @@ impl Plan {
         let sites =
             [site(&["acme", "acme-2", "acme-3"], seed), site(&["globex", "globex-2", "globex-3"], seed + 2 + seed / 8)];
         let mut random = Random(seed);
-        let (mut topics, mut faults) = (topics::all(seed, &mut random), faults(&sites, seed, &mut random));
+        let mut topics = topics::all(seed, &mut random);
+        let mut faults = faults(&sites, seed, &mut random);
         random.shuffle(&mut faults);
         let replaced = faults.iter().flat_map(|fault| match fault {
             Fault::LostDisks(Nodes { site, slots }) => slots.iter().map(|slot| (*site, *slot)).collect(),

@@ -24,7 +24,9 @@ pub fn read(
     end: i64,
     deadline: Instant,
 ) -> Result<(Vec<Seen>, i64), String> {
-    let (mut wire, mut seen, mut next) = (Wire::connect(broker), Vec::new(), 0);
+    let mut wire = Wire::connect(broker);
+    let mut seen = Vec::new();
+    let mut next = 0;
     loop {
         wire.send(&committed_fetch_request(1, (topic, partition, next), 200));
         let answer = fetched_partition(&wire.receive().ok_or("the connection was closed")?);
@@ -52,21 +54,27 @@ pub fn read(
 
 /// ListOffsets, version 1, for the earliest offset.
 fn list_start(broker: &str, topic: &str, partition: i32) -> Option<i64> {
-    let (one, name) = (1_i32.to_be_bytes(), [&(topic.len() as i16).to_be_bytes(), topic.as_bytes()].concat());
+    let one = 1_i32.to_be_bytes();
+    let name = [&(topic.len() as i16).to_be_bytes(), topic.as_bytes()].concat();
     let body =
         [&(-1_i32).to_be_bytes(), &one, &name[..], &one, &partition.to_be_bytes(), &(-2_i64).to_be_bytes()].concat();
     let response = Wire::ask(broker, &request(api::LIST_OFFSETS, 1, 1, &body));
     let mut fields = Fields(&response[4 + 4 + name.len() + 4 + 4..]);
-    let (error, _timestamp, offset) = (fields.i16(), fields.i64(), fields.i64());
+    let error = fields.i16();
+    let _timestamp = fields.i64();
+    let offset = fields.i64();
     (error == 0).then_some(offset)
 }
 
 /// Adds the committed records from offset `from` on, and returns the offset after the last batch.
 fn take(answer: &Fetched, partition: i32, from: i64, seen: &mut Vec<Seen>) -> i64 {
-    let (mut next, mut waiting, mut aborting) = (from, answer.aborted.clone(), BTreeSet::new());
+    let mut next = from;
+    let mut waiting = answer.aborted.clone();
+    let mut aborting = BTreeSet::new();
     for batch in split(&answer.batches) {
-        let (base, attributes, producer) =
-            (Fields(batch).i64(), Fields(&batch[21..]).i16(), Fields(&batch[43..]).i64());
+        let base = Fields(batch).i64();
+        let attributes = Fields(&batch[21..]).i16();
+        let producer = Fields(&batch[43..]).i64();
         next = base + i64::from(Fields(&batch[23..]).i32()) + 1;
         aborting.extend(waiting.extract_if(.., |(_, first)| *first < next).map(|(producer, _)| producer));
         if attributes & CONTROL != 0 {
@@ -80,7 +88,9 @@ fn take(answer: &Fetched, partition: i32, from: i64, seen: &mut Vec<Seen>) -> i6
 
 /// The records of one batch.
 pub fn records(batch: &[u8], partition: i32) -> Vec<Seen> {
-    let (base, codec, mut plain) = (Fields(batch).i64(), Fields(&batch[21..]).i16() & CODEC, Vec::new());
+    let base = Fields(batch).i64();
+    let codec = Fields(&batch[21..]).i16() & CODEC;
+    let mut plain = Vec::new();
     if codec == LZ4 {
         FrameDecoder::new(&batch[61..]).read_to_end(&mut plain).expect("an LZ4 frame");
     }
@@ -91,13 +101,19 @@ pub fn records(batch: &[u8], partition: i32) -> Vec<Seen> {
 
 /// The offset delta, and the number in the only header.
 fn record(fields: &mut Fields<'_>) -> (i64, usize) {
-    let (_length, _attributes, _time, delta) = (fields.varint(), fields.take(1), fields.varint(), fields.varint());
+    let _length = fields.varint();
+    let _attributes = fields.take(1);
+    let _time = fields.varint();
+    let delta = fields.varint();
     let bytes = |fields: &mut Fields<'_>| {
         let length = fields.varint().max(0);
         String::from_utf8_lossy(fields.take(length as usize)).into_owned()
     };
-    let (_key, value, _headers, _name, number) =
-        (bytes(fields), bytes(fields), fields.varint(), bytes(fields), bytes(fields));
+    let _key = bytes(fields);
+    let value = bytes(fields);
+    let _headers = fields.varint();
+    let _name = bytes(fields);
+    let number = bytes(fields);
     assert!(value.is_empty() || value.ends_with(&format!("-{number}-end")), "record {number} has the value {value}");
     (delta, number.parse().expect("a number"))
 }

@@ -240,7 +240,8 @@ impl<'round> Workload<'round> {
             let newest = writes.iter_mut().enumerate().rev().filter(|(_, it)| is_open(it) && it.offset.is_some());
             let Some((number, write)) = newest.take(1 + random.below(12)).last() else { return false };
             write.erasure = Erasure::Tried;
-            let (nodes, Write { partition, offset, .. }) = (self.plan.sites[topic.site].nodes, write);
+            let nodes = self.plan.sites[topic.site].nodes;
+            let Write { partition, offset, .. } = write;
             let order = json!({"topic": topic.name, "partition": partition, "first": offset, "last": offset, "reason": "asked for"});
             (nodes[random.below(nodes.len())], number, order)
         };
@@ -303,7 +304,8 @@ impl Sender<'_> {
 
     fn write_during_faults(mut self) {
         while self.all.goes_on() && !lock(self.log).is_stuck {
-            let (producer, faults) = (self.producer(&[]), self.all.faults.load(Ordering::Relaxed));
+            let producer = self.producer(&[]);
+            let faults = self.all.faults.load(Ordering::Relaxed);
             // So that it connects, and gets its producer id.
             let _ = producer.client().fetch_metadata(Some(self.topic.name), Duration::from_secs(2));
             while self.all.goes_on() && self.all.faults.load(Ordering::Relaxed) == faults {
@@ -341,7 +343,8 @@ impl Sender<'_> {
     /// False if the producer cannot go on.
     fn transact(&mut self, producer: &BaseProducer<Deliveries>) -> bool {
         producer.begin_transaction().expect("no open transaction");
-        let (numbers, commits) = (self.send(producer, 3, true), self.random.below(4) > 0);
+        let numbers = self.send(producer, 3, true);
+        let commits = self.random.below(4) > 0;
         let _ = producer.flush(PATIENCE);
         let ended =
             retrying(
@@ -370,11 +373,13 @@ impl Sender<'_> {
                     erasure: Erasure::None,
                 };
                 let writes = &mut lock(self.log).writes;
-                let (number, value) = (writes.len(), marker(self.topic.name, writes.len()));
+                let number = writes.len();
+                let value = marker(self.topic.name, writes.len());
                 let headers = OwnedHeaders::new().insert(Header { key: "number", value: Some(&number.to_string()) });
                 let mut record =
                     BaseRecord::with_opaque_to(self.topic.name, number).partition(write.partition).headers(headers);
-                (record.key, record.payload) = (Some(&write.key), (!write.is_tombstone).then_some(&value));
+                record.key = Some(&write.key);
+                record.payload = (!write.is_tombstone).then_some(&value);
                 // A producer that has failed takes none. It stays without an acknowledgement.
                 let _: Result<(), (KafkaError, _)> = producer.send(record);
                 writes.push(write);
@@ -391,7 +396,8 @@ impl Sender<'_> {
     fn note(&self, producer: &BaseProducer<Deliveries>, numbers: Range<usize>, outcome: Outcome) {
         let writes = &mut lock(self.log).writes;
         for number in numbers {
-            let (write, offset) = (&mut writes[number], producer.context().offset(number));
+            let write = &mut writes[number];
+            let offset = producer.context().offset(number);
             write.offset = offset.filter(|offset| *offset >= 0);
             write.outcome = if offset.is_some() || write.transaction.is_some() { outcome } else { Outcome::Unknown };
         }

@@ -28,7 +28,8 @@ fn a_port_in_use_is_one_sentence() {
 #[test]
 fn ctrl_c_ends_cleanly_and_an_ephemeral_network_leaves_nothing() {
     let place = Harness::new();
-    let (here, temporary) = (place.path().join("here"), place.path().join("temporary"));
+    let here = place.path().join("here");
+    let temporary = place.path().join("temporary");
     fs::create_dir(&here).expect("a folder");
     fs::create_dir(&temporary).expect("a folder");
     let mut dev = binary::command(&["dev", "--port", "0", "--ephemeral"]);
@@ -160,7 +161,8 @@ fn json_logs_are_json_line_by_line() {
 fn the_first_mistakes_with_a_running_network_are_explained() {
     let data = Data::new();
     let network = data.start_secured(&[("acme", "alice", "open-sesame")]);
-    let (kafka, secured) = (network.kafka("acme"), network.secured("acme"));
+    let kafka = network.kafka("acme");
+    let secured = network.secured("acme");
     let logs = |parts: &[&str]| {
         eventually(&format!("a line of the log has {parts:?}"), LIMIT, || {
             network.log().lines().any(|line| parts.iter().all(|part| line.contains(part))).then_some(())

@@ -23,7 +23,8 @@ fn only_the_others_are_read(network: &Network) {
         eventually("nobody gets what is erased", LIMIT, || {
             (texts(&read_all(broker, "orders", &[0], 2)) == ["one", "four"]).then_some(())
         });
-        let (consumer, mut erased) = (librdkafka::reader(broker, "orders", &[]), TopicPartitionList::new());
+        let consumer = librdkafka::reader(broker, "orders", &[]);
+        let mut erased = TopicPartitionList::new();
         erased.add_partition_offset("orders", 0, Offset::Offset(2)).expect("an offset");
         consumer.assign(&erased).expect("an assignment");
         let next = eventually("a consumer goes on from an erased offset", LIMIT, || {
@@ -105,7 +106,8 @@ fn a_partner_that_may_read_only_after_an_erasure_confirms_it_too() {
     let data = Data::new();
     let network = data.start();
     // `default.readers` leaves such names out.
-    let (acme, topic) = (network.kafka("acme"), "_orders");
+    let acme = network.kafka("acme");
+    let topic = "_orders";
     librdkafka::produce_together(acme, topic, &[], &["one", "two", "three", "four"].map(librdkafka::text));
     let order = erase("1-2", "asked for").map(|word| if word == "orders" { topic } else { word });
     network.ask(&order).expect_success("payload erase");

@@ -14,7 +14,8 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 #[test]
 fn all_outlets_tell_the_same_events_and_lose_none_in_a_kill() {
-    let (data, receiver) = (Data::new(), Receiver::start(200));
+    let data = Data::new();
+    let receiver = Receiver::start(200);
     let options = ["--webhook", &format!("acme={}", receiver.url)];
     let network = data.start_with(&options);
     let mut stream = Stream::open(network.http("acme"), "topic=orders", None);

@@ -318,7 +318,8 @@ fn quarantines_holds_quotas_and_a_separate_connector_apply_to_a_search() {
         [("acme", "acme"), ("globex", "globex"), ("notary", "notary"), ("observer", "observer"), (STORAGE, "acme")];
     let organisations = Organisations::with_connectors(&all, &[STORAGE]);
     let mut nodes = organisations.start();
-    let (acme, globex) = (&organisations.kafka("acme"), &organisations.kafka("globex"));
+    let acme = &organisations.kafka("acme");
+    let globex = &organisations.kafka("globex");
     let operate = |words: &str| {
         let words = format!("{words} --node {}", organisations.http("globex"));
         organisations.waybill(&Vec::from_iter(words.split(' ')));

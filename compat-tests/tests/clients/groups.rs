@@ -27,7 +27,8 @@ fn assigned(consumer: &BaseConsumer) -> BTreeSet<i32> {
 
 /// Polls all members by turns until `done`, collecting what they read.
 fn poll_until(members: &[&BaseConsumer], what: &str, mut done: impl FnMut(&[Read]) -> bool) -> Vec<Read> {
-    let (mut read, started) = (Vec::new(), Instant::now());
+    let mut read = Vec::new();
+    let started = Instant::now();
     while !done(&read) {
         assert!(started.elapsed() < LIMIT, "waited in vain: {what}; read {} records", read.len());
         for member in members {
@@ -50,7 +51,8 @@ fn numbers(read: &[Read]) -> Vec<usize> {
 fn two_members_share_a_topic_and_the_one_that_stays_takes_over() {
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     assert!(create_topic(acme, "parcels", 3, &[]).is_ok());
     produce(acme, "parcels", &[], &numbered(0..30));
     assert_eq!(read_all(globex, "parcels", &PARTITIONS, 30).len(), 30);
@@ -65,7 +67,8 @@ fn two_members_share_a_topic_and_the_one_that_stays_takes_over() {
     let second = group_consumer(globex, "couriers", "parcels");
     let both = [&first, &second];
     let early = poll_until(&both, "two members share three partitions", |_| {
-        let (one, other) = (assigned(&first), assigned(&second));
+        let one = assigned(&first);
+        let other = assigned(&second);
         !one.is_empty() && !other.is_empty() && one.union(&other).count() == 3 && one.is_disjoint(&other)
     });
     assert_eq!(numbers(&early), Vec::<usize>::new(), "nothing committed is read twice");
@@ -101,7 +104,8 @@ fn two_members_share_a_topic_and_the_one_that_stays_takes_over() {
 fn offsets_and_their_notes_are_kept_for_a_group_without_members_and_through_a_restart() {
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     assert!(create_topic(acme, "parcels", 3, &[]).is_ok());
     produce(acme, "parcels", &[], &numbered(0..30));
     read_all(globex, "parcels", &PARTITIONS, 30);

@@ -43,7 +43,8 @@ struct Story<'story>(&'story Network);
 impl Story<'_> {
     /// A deadline, a contract's `check`, an erasure and the cleaner each make an eager partner pull.
     fn nothing_is_pulled_ahead(&self, data: &Data) {
-        let (acme, globex) = (self.0.kafka("acme"), self.0.kafka("globex"));
+        let acme = self.0.kafka("acme");
+        let globex = self.0.kafka("globex");
         let deadline = ("waybill.delivery.deadline.ms", "1");
         for (topic, settings) in [
             ("unread", vec![LAZY, deadline]),
@@ -111,7 +112,8 @@ impl Story<'_> {
     }
 
     fn held_clients_retry_and_lose_nothing(&self) {
-        let (acme, globex) = (self.0.kafka("acme"), self.0.kafka("globex"));
+        let acme = self.0.kafka("acme");
+        let globex = self.0.kafka("globex");
         self.send("acme", "orders", "before");
         let consumer = librdkafka::reader(globex, "orders", &[0]);
         let poll = || match consumer.poll(Duration::from_millis(20))? {

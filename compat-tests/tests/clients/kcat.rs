@@ -16,7 +16,8 @@ fn read_all(broker: &str, topic: &str) -> String {
 fn kcat_reads_at_globex_what_kcat_wrote_at_acme() {
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
 
     // The topic does not exist: Metadata creates it.
     let lines = b"1:one book\n2:two lamps\n1:a second book\n";
@@ -53,7 +54,8 @@ fn kcat_reads_at_globex_what_kcat_wrote_at_acme() {
 fn every_codec_passes_untouched_and_none_is_silently_dropped() {
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     // Kafka's numbers for the codecs, as they stand in a batch's attributes.
     for (codec, number) in [("none", 0), ("gzip", 1), ("snappy", 2), ("lz4", 3), ("zstd", 4)] {
         let topic = format!("packed-{codec}");
@@ -81,7 +83,8 @@ fn every_codec_passes_untouched_and_none_is_silently_dropped() {
 fn a_group_goes_on_where_it_has_committed() {
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     let audit = |count: &str| {
         let settings = ["-X", "auto.offset.reset=earliest", "-X", "session.timeout.ms=6000"];
         kcat(&[&["-b", globex, "-q", "-c", count], &settings[..], &["-G", "audit", "orders"]].concat(), b"").text()

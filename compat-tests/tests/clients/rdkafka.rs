@@ -55,7 +55,8 @@ fn of_partition(read: &[Read], partition: i32) -> Vec<Record> {
 fn five_thousand_records_of_every_shape_arrive_in_order_of_their_partition() {
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     assert_eq!(create_topic(acme, "shapes", 3, &[("max.message.bytes", "8000000")]), Ok("shapes".into()));
     let again = create_topic(acme, "shapes", 3, &[]);
     assert_eq!(again, Err(("shapes".into(), RDKafkaErrorCode::TopicAlreadyExists)));
@@ -97,7 +98,8 @@ fn partitions(client: &BaseConsumer, topic: &str) -> usize {
 fn topics_are_created_described_and_deleted_through_the_admin_api() {
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     assert_eq!(create_topic(acme, "short-lived", 2, &[]), Ok("short-lived".into()));
 
     let client: BaseConsumer = config(globex, &[("allow.auto.create.topics", "false")]).create().expect("a client");
@@ -142,7 +144,8 @@ fn only_the_owner_writes() {
 fn acks_0_1_and_all_arrive_and_offsets_are_found_by_time() {
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     assert!(create_topic(acme, "acks", 1, &[]).is_ok());
     let mut expected = Vec::new();
     for (batch, acks) in ["0", "1", "all"].into_iter().enumerate() {

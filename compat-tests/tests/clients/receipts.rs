@@ -108,8 +108,9 @@ fn check_vectors(verify: Verify) {
 fn export_across_epochs(verify: Verify) {
     let organisations = Organisations::new();
     let nodes = organisations.start();
-    let (acme, globex, node) =
-        (organisations.kafka("acme"), organisations.kafka("globex"), organisations.http("globex"));
+    let acme = organisations.kafka("acme");
+    let globex = organisations.kafka("globex");
+    let node = organisations.http("globex");
     let waybill = |line: &str| organisations.try_waybill(&line.split_whitespace().collect::<Vec<_>>());
     let export = |what: &str| waybill(&format!("receipt export --topic {what} -o r.receipt --node {node}"));
     let words =

@@ -240,7 +240,8 @@ fn a_fetch_gives_whole_batches_within_its_limits() {
     let started = Instant::now();
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     produce_texts(acme, "orders", &["zero"]);
     let mut wire = Wire::connect(acme);
     for values in [&["a", "b", "c"][..], &["d", "e"], &["f"]] {

@@ -22,7 +22,8 @@ const MANY: usize = 40;
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn events_wait_for_a_webhook_outlive_a_node_and_announce_gaps() {
-    let (organisations, receiver) = (Organisations::with_connectors(&NODES, &[STORE]), Receiver::start(200));
+    let organisations = Organisations::with_connectors(&NODES, &[STORE]);
+    let receiver = Receiver::start(200);
     let secret = format!("whsec_{}", "test".repeat(8));
     std::fs::write(organisations.path().join("secret"), &secret).expect("a file");
     for name in ["acme", "acme-2", STORE] {

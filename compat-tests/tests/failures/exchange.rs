@@ -70,7 +70,8 @@ pub fn over(
     partitions: i32,
     happens: impl FnOnce(&Exchange),
 ) {
-    let (sending, receiving) = (organisations.kafka(sender), organisations.kafka(receiver));
+    let sending = organisations.kafka(sender);
+    let receiving = organisations.kafka(receiver);
     let producer = librdkafka::producer(&sending, &[("enable.idempotence", "true"), ("message.timeout.ms", "300000")]);
     let exchange = Exchange { partitions, producer, read: AtomicUsize::new(0) };
     let halted_before = halted(organisations);
@@ -201,7 +202,8 @@ impl Group {
                 return;
             }
         };
-        let (partition, offset) = (message.partition(), message.offset());
+        let partition = message.partition();
+        let offset = message.offset();
         let committed = self.committed.get(&partition).copied();
         assert!(committed <= Some(offset), "{committed:?} was committed, and {offset} comes again");
         let text = message.payload().and_then(|value| std::str::from_utf8(value).ok()).unwrap_or_default();
@@ -297,7 +299,8 @@ fn records_in(line: &str) -> usize {
 fn expect_receipts(organisations: &Organisations, (sender, receiver): (&str, &str), topic: &str, ends: &[i64]) {
     let receiver = organisations.http(receiver);
     for (partition, end) in ends.iter().enumerate() {
-        let (partition, last) = (partition.to_string(), (end - 1).to_string());
+        let partition = partition.to_string();
+        let last = (end - 1).to_string();
         let export = ["receipt", "export", "--topic", topic, "--partition", &partition, "--offset", &last];
         organisations.waybill(&[&export[..], &["-o", "r.receipt", "--node", &receiver]].concat());
         let told = organisations.waybill(&["receipt", "verify", "r.receipt", "--genesis", "genesis.json"]).text();

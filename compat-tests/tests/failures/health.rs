@@ -118,7 +118,8 @@ pub fn readyz(organisations: &Organisations, name: &str, status: u16, words: &st
 }
 
 fn a_marker_and_a_partners_own_batch_are_no_backlog(organisations: &Organisations, prometheus: &Prometheus) {
-    let (acme, globex) = (organisations.kafka("acme"), organisations.kafka("globex"));
+    let acme = organisations.kafka("acme");
+    let globex = organisations.kafka("globex");
     create_topic(&acme, "quotes", 1, &[]).expect("a new topic");
     wire::set_write_acl(&acme, "Org:globex", "quotes", true);
     let producer = transactions::producer(&acme, "quoting");

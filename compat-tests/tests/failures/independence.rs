@@ -32,8 +32,9 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
     let mut nodes = Vec::from(start_others());
     nodes.push(organisations.spawn("acme"));
     nodes.iter().for_each(Process::wait_until_open);
-    let (acme, globex, at_acme) =
-        (organisations.kafka("acme"), organisations.kafka("globex"), organisations.http("acme"));
+    let acme = organisations.kafka("acme");
+    let globex = organisations.kafka("globex");
+    let at_acme = organisations.http("acme");
     let [salaries, plans, dismissals] = PRIVATE;
 
     for topic in ["orders", "invoices", salaries] {
@@ -115,8 +116,9 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
 
 /// What acme does while all others are off.
 fn works_alone(organisations: &Organisations) {
-    let (acme, at_acme, [salaries, plans, dismissals]) =
-        (organisations.kafka("acme"), organisations.http("acme"), PRIVATE);
+    let acme = organisations.kafka("acme");
+    let at_acme = organisations.http("acme");
+    let [salaries, plans, dismissals] = PRIVATE;
     create_topic(&acme, plans, 1, &COMPACTED_AT_ONCE).expect("a new topic");
     create_partitions(&acme, plans, 3).expect("more partitions");
     for value in ["old", "new", "newest"] {
@@ -145,7 +147,8 @@ fn works_alone(organisations: &Organisations) {
 
 /// Waits until a node exports the receipt of an offset, and verifies it.
 fn expect_receipt(organisations: &Organisations, name: &str, topic: &str, offset: i64) {
-    let (node, offset) = (organisations.http(name), offset.to_string());
+    let node = organisations.http(name);
+    let offset = offset.to_string();
     let export = [
         "receipt",
         "export",

@@ -94,11 +94,13 @@ fn a_group_reads_on_through_a_kill_and_nothing_committed_comes_again() {
     let _turn = turn::take();
     let data = Data::new();
     let mut network = data.start();
-    let (acme, globex) = (network.kafka("acme").to_owned(), network.kafka("globex").to_owned());
+    let acme = network.kafka("acme").to_owned();
+    let globex = network.kafka("globex").to_owned();
     assert!(librdkafka::create_topic(&acme, "orders", 1, &[]).is_ok());
     let record = |number: usize| Record { value: Some(number.to_string().into_bytes()), ..Record::default() };
     let consumer = group_consumer(&globex, "audit", "orders");
-    let (mut read, mut committed_at_kill) = (Vec::new(), 0);
+    let mut read = Vec::new();
+    let mut committed_at_kill = 0;
     for round in 0..3 {
         let records: Vec<Record> = (round * 100..(round + 1) * 100).map(record).collect();
         produce(&acme, "orders", &[("enable.idempotence", "true")], &records);

@@ -29,7 +29,8 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
     let further = [("acme-2", "acme"), ("acme-3", "acme"), ("globex-2", "globex")];
     let organisations = Organisations::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &further].concat());
     let mut nodes = organisations.start();
-    let (slow, brokers) = (take(&mut nodes, "acme"), organisations.brokers("acme"));
+    let slow = take(&mut nodes, "acme");
+    let brokers = organisations.brokers("acme");
     let lazy = [("waybill.pull", "lazy")];
     for (topic, partitions, settings) in [("orders", 3, &[][..]), ("payments", 1, &[]), ("archive", 1, &lazy)] {
         let members = [&[SLOW, 2, 3, 4][..]; 3];
@@ -51,9 +52,11 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
     produce(&brokers, "archive", &[], &[Record { value: Some(b"old".to_vec()), ..Record::default() }]);
 
     let producer = librdkafka::producer(&brokers, &[("enable.idempotence", "true"), ("linger.ms", "100")]);
-    let (stop, recovered) = (&AtomicBool::new(false), &AtomicBool::new(false));
+    let stop = &AtomicBool::new(false);
+    let recovered = &AtomicBool::new(false);
     let (sent, committed) = thread::scope(|scope| {
-        let (stopping, recovering) = (StopOnDrop(stop), StopOnDrop(recovered));
+        let stopping = StopOnDrop(stop);
+        let recovering = StopOnDrop(recovered);
         let sending = scope.spawn(|| send_until(stop, &producer, 0));
         let committing = scope.spawn(|| commit_until(stop, &brokers));
         acknowledges_more(&producer, 100, "at first");
@@ -111,7 +114,8 @@ fn write_while_the_primary_is_slow(organisations: &Organisations, slow: &Process
     let members = [[SLOW, 2, 3, 4], [SLOW, 3, 4, 2], [SLOW, 4, 2, 3]];
     let topics = members.map(|members| led_by_acme(organisations, &format!("views-{round}-{}", members[1]), members));
     let topics = topics.each_ref().map(String::as_str);
-    let (broker, stop) = (&organisations.kafka("globex"), &AtomicBool::new(false));
+    let broker = &organisations.kafka("globex");
+    let stop = &AtomicBool::new(false);
     let idempotent = librdkafka::producer(broker, &[("enable.idempotence", "true")]);
     let transactional = transactions::producer(broker, "payer");
     let write = |number: usize| {
@@ -160,7 +164,8 @@ fn write_while_the_primary_is_slow(organisations: &Organisations, slow: &Process
 
 /// A new topic of globex whose primary is acme's first node. The first primary follows from the topic's random id.
 fn led_by_acme(organisations: &Organisations, prefix: &str, members: [i32; 4]) -> String {
-    let (broker, mut names) = (organisations.kafka("globex"), (0..).map(|number| format!("{prefix}-{number}")));
+    let broker = organisations.kafka("globex");
+    let mut names = (0..).map(|number| format!("{prefix}-{number}"));
     let mut created = Vec::new();
     eventually("acme is the primary of a new topic", LIMIT, || {
         let topic = names.next()?;
@@ -179,7 +184,8 @@ fn is_primary(metrics: &str, topic: &str) -> bool {
 
 /// Commits one value in each transaction, and returns the values.
 fn commit_until(stop: &AtomicBool, brokers: &str) -> Vec<String> {
-    let (producer, mut values) = (transactions::producer(brokers, "payer"), Vec::new());
+    let producer = transactions::producer(brokers, "payer");
+    let mut values = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         values.push(values.len().to_string());
         transactions::begin_with(&producer, &["payments"], &values[values.len() - 1]);
@@ -221,7 +227,9 @@ fn partitions(broker: &str, topic: &str) -> Vec<(i32, BTreeSet<i32>)> {
     // Controller, number of topics, error, name, and whether the topic is internal.
     let _ = (fields.i32(), fields.i32(), fields.i16(), fields.string(), fields.take(1));
     let partitions = (0..fields.i32()).map(|_| {
-        let (_error, _index, leader) = (fields.i16(), fields.i32(), fields.i32());
+        let _error = fields.i16();
+        let _index = fields.i32();
+        let leader = fields.i32();
         let [replicas, _in_sync] = [(); 2].map(|()| (0..fields.i32()).map(|_| fields.i32()).collect::<BTreeSet<_>>());
         (leader, replicas)
     });

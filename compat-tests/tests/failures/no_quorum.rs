@@ -16,7 +16,8 @@ const REQUEST_TIMED_OUT: i16 = 7;
 fn producers_are_answered_and_go_on_with_healthy_partitions() {
     let names = ["acme", "globex", "notary", "observer", "initech"];
     let organisations = Organisations::with_nodes(&names.map(|name| (name, name)));
-    let (mut nodes, acme) = (organisations.start(), organisations.kafka("acme"));
+    let mut nodes = organisations.start();
+    let acme = organisations.kafka("acme");
     let number = |name| organisations.number(name) as i32;
     // Two nodes will go: both are replicas of one topic, and one of the other.
     for (topic, replicas) in

@@ -55,8 +55,8 @@ fn config_check_finds_what_would_go_wrong() {
 
 #[test]
 fn a_data_directory_serves_one_process_of_one_network() {
-    let (ours, theirs) =
-        (Organisations::with_nodes(&[("acme", "acme")]), Organisations::with_nodes(&[("acme", "acme")]));
+    let ours = Organisations::with_nodes(&[("acme", "acme")]);
+    let theirs = Organisations::with_nodes(&[("acme", "acme")]);
     ours.configure("acme", "payload.bucket.max.backlog.bytes = 1000000000");
     let node = ours.spawn("acme");
     node.wait_until_open();

@@ -18,7 +18,8 @@ fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed(
         organisations.configure(name, "default.ordering = \"auto\"");
     }
     let mut nodes = organisations.start();
-    let (acme, at_globex) = (organisations.brokers("acme"), organisations.http("globex"));
+    let acme = organisations.brokers("acme");
+    let at_globex = organisations.http("globex");
     let own = ACME_NODES.map(|name| i32::try_from(organisations.number(name)).expect("a small number"));
     // Metadata also lists a leader that only learns, so acme's nodes can be counted only if they are all there is.
     let expect = |topic, by_owner: bool| {

@@ -50,7 +50,8 @@ fn separate_organisations_lose_and_repeat_nothing_whatever_happens_to_the_node_o
             let names: Vec<String> = (0..10).map(|number| format!("new-{number}")).collect();
             thread::scope(|scope| {
                 let (created, killing) = mpsc::channel();
-                let (names, kafka) = (&names, organisations.kafka(creating));
+                let names = &names;
+                let kafka = organisations.kafka(creating);
                 scope.spawn(move || {
                     for name in names {
                         create_topic(&kafka, name, 1, &[]).unwrap_or_else(|error| panic!("{name}: {error:?}"));

@@ -26,7 +26,8 @@ fn a_panic_closes_one_connection_restarts_its_task_or_ends_the_node() {
         connection.send(&metadata_request(correlation, "orders"));
         connection.receive_correlation()
     };
-    let (mut bystander, mut victim) = (Wire::connect(&acme), Wire::connect(&acme));
+    let mut bystander = Wire::connect(&acme);
+    let mut victim = Wire::connect(&acme);
     assert_eq!(ask(&mut bystander, 1), Some(1));
     organisations.misbehave("acme", "panic-in-requests");
     eventually("the connection is closed", LIMIT, || ask(&mut victim, 666).is_none().then_some(()));

@@ -136,7 +136,9 @@ fn an_organisations_clients_go_on_when_any_one_of_its_three_nodes_is_gone() {
     let first_leader = metadata.topics()[0].partitions().iter().find(|partition| partition.id() == 0);
     let away = if first_leader.is_some_and(|partition| partition.leader() == 6) { "acme-2" } else { "acme-3" };
 
-    let (stop, goal, read) = (&AtomicBool::new(false), &AtomicUsize::new(usize::MAX), &AtomicUsize::new(0));
+    let stop = &AtomicBool::new(false);
+    let goal = &AtomicUsize::new(usize::MAX);
+    let read = &AtomicUsize::new(0);
     let sent = thread::scope(|scope| {
         let stopping = StopOnDrop(stop);
         let reading = scope.spawn(|| read_in_group(&brokers, goal, read));
@@ -178,7 +180,8 @@ fn answers_for_all_nodes<'o>(organisations: &'o Organisations, nodes: &mut Vec<P
     nodes.push(organisations.spawn_with("initech", &[("WAYBILL_PAYLOAD_KEEP_ERASED", "a court wants them")]));
     nodes[NODES.len() - 1].wait_until_open();
     take(nodes, away).terminate();
-    let (acme, globex) = (organisations.http("acme"), organisations.http("globex"));
+    let acme = organisations.http("acme");
+    let globex = organisations.http("globex");
     operator::erase(&acme, "orders", 0, "0");
     let status = |wanted: &str| {
         eventually(wanted, LIMIT, || {

@@ -35,7 +35,8 @@ const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 #[ignore = "needs Chromium"]
 fn a_partner_that_copies_a_topic_at_night_is_noticed_held_and_revoked() {
     let _turn = turn::take();
-    let (organisations, webhook) = (Organisations::with_nodes(&NODES), Receiver::start(200));
+    let organisations = Organisations::with_nodes(&NODES);
+    let webhook = Receiver::start(200);
     let web = configure_acme(&organisations, &webhook);
     let nodes = organisations.start();
     let story = Story { organisations: &organisations, webhook, browser: Browser::start(), read: AtomicUsize::new(0) };
@@ -48,7 +49,9 @@ fn a_partner_that_copies_a_topic_at_night_is_noticed_held_and_revoked() {
 
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
-        let (organisations, read, is_over) = (&organisations, &story.read, &is_over);
+        let organisations = &organisations;
+        let read = &story.read;
+        let is_over = &is_over;
         scope.spawn(move || initech_reads_along(organisations, read, is_over));
         let _ends = StopOnDrop(is_over);
         for step in [Story::globex_copies_and_is_noticed, Story::the_operator_holds_it, Story::the_operator_revokes] {
@@ -85,7 +88,8 @@ fn configure_acme(organisations: &Organisations, webhook: &Receiver) -> String {
 /// Whether initech is slowed down is counted, not timed: each new record must come with the first fetch that asks for it. Anything that
 /// made it wait for globex would show as an error, an empty answer, a throttle time or a repeated pull.
 fn initech_reads_along(organisations: &Organisations, read: &AtomicUsize, is_over: &AtomicBool) {
-    let (acme, initech) = (organisations.kafka("acme"), organisations.kafka("initech"));
+    let acme = organisations.kafka("acme");
+    let initech = organisations.kafka("initech");
     while !is_over.load(Ordering::Relaxed) {
         let (error, offset) =
             wire::produce_batch(&acme, "orders", 0, &wire::record_batch(Producer::NONE, &["an order"]));

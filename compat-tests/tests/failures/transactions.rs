@@ -34,7 +34,8 @@ fn a_consume_transform_produce_loop_stays_exact_while_gateways_are_killed() {
     let numbers: Vec<_> = (0..10_000).map(|number| Record { partition: 0, ..numbered(number) }).collect();
     produce(&acme, "numbers", &[("enable.idempotence", "true")], &numbers);
 
-    let (stop, commits) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let commits = AtomicUsize::new(0);
     thread::scope(|scope| {
         let _stopping = StopOnDrop(&stop);
         let running = scope.spawn(|| double_until(&stop, &acme, &commits));
@@ -67,7 +68,8 @@ fn double_until(stop: &AtomicBool, brokers: &str, commits: &AtomicUsize) {
     let settings = [("transactional.id", ID), ("transaction.timeout.ms", "600000")];
     let producer: BaseProducer = config(brokers, &settings).create().expect("a producer");
     retrying(|limit| producer.init_transactions(limit)).expect("a producer id");
-    let (mut consumer, mut attempts) = (subscribe(brokers), 0_usize);
+    let mut consumer = subscribe(brokers);
+    let mut attempts = 0_usize;
     while !stop.load(Ordering::Relaxed) {
         let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) else { continue };
         attempts += 1;

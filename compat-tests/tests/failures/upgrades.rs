@@ -113,7 +113,9 @@ fn operators_go_ahead_without_a_node_that_is_away_from_0_4() {
 #[test]
 #[ignore = "needs git and the repository's history; slow: builds earlier releases"]
 fn three_releases_side_by_side_follow_the_newest_rules_that_all_know() {
-    let (first, second, this) = (release::FIRST.binary(), release::SECOND.binary(), binary::waybill());
+    let first = release::FIRST.binary();
+    let second = release::SECOND.binary();
+    let this = binary::waybill();
     let _turn = turn::take();
     let organisations = Organisations::made_by(&first);
     let programs = [("acme", this), ("globex", &second), ("notary", this), ("observer", &first)];

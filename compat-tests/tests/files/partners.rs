@@ -60,7 +60,8 @@ fn a_name_stays_its_senders_and_an_erasure_reaches_every_version_at_every_partne
     let nodes = [&ORGANISATIONS.map(|name| (name, name))[..], &[(STORAGE, "acme")]].concat();
     let trade = Trade(Organisations::with_connectors(&nodes, &[STORAGE]));
     trade.0.configure("acme", "super.users = 'User:ANONYMOUS'");
-    let (mut nodes, acme) = (trade.0.start(), trade.0.kafka("acme"));
+    let mut nodes = trade.0.start();
+    let acme = trade.0.kafka("acme");
     let settings = [("waybill.content", "files"), ("file.delete.delay.ms", "0")];
     for topic in ["plans", "_inbox"] {
         create_topic(&acme, topic, 1, &settings).unwrap();

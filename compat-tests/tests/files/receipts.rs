@@ -59,7 +59,8 @@ struct Story {
 
 impl Story {
     fn records_are_shown_in_every_codec_until_they_are_erased(&self) {
-        let (acme, topics) = (self.organisations.kafka("acme"), [("plain", &[][..]), ("sealed", &[SEALED])]);
+        let acme = self.organisations.kafka("acme");
+        let topics = [("plain", &[][..]), ("sealed", &[SEALED])];
         // Long enough for several blocks, and to be worth compressing.
         let value = |offset: usize| (0..2500).map(|n| format!("order {offset}: {};", n * n % 997)).collect::<String>();
         let record =
@@ -118,7 +119,8 @@ impl Story {
         self.write("altered", &bytes);
         self.write("empty", b"");
         let sealed = format!("--config {}={}", SEALED.0, SEALED.1);
-        let (longest, metadata) = ("n".repeat(1024), format!("--metadata note={}", "m".repeat(4000)));
+        let longest = "n".repeat(1024);
+        let metadata = format!("--metadata note={}", "m".repeat(4000));
         for (topic, file, name, options) in [
             ("open", "empty", "plan.pdf", "--config waybill.ordering=owner"),
             ("secret", "large", "plan.pdf", &sealed),
@@ -127,7 +129,8 @@ impl Story {
             self.as_user("acme", &format!("file send {topic} {file} --name {name} --wait {options}"))
                 .expect_success("send");
             self.as_user("acme", &format!("file receipt {topic} {name} -o r")).expect_success("receipt");
-            let (size, verdict) = (self.receipt().len(), self.verdict(&format!("--file {file}")));
+            let size = self.receipt().len();
+            let verdict = self.verdict(&format!("--file {file}"));
             println!("{topic}, {file}, a name of {} bytes: {size} bytes", name.len());
             assert!(size < 10_000, "{size} bytes");
             let shown = &verdict["stories"][0]["file"];

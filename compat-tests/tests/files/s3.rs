@@ -44,7 +44,8 @@ fn an_organisations_nodes_are_one_s3_over_tls() {
     fs::write(&keystore, made.signing_key.serialize_pem() + &made.cert.pem()).expect("a file of ours");
     let lines = format!("ssl.keystore.location = {keystore:?}\ndefault.ordering = 'owner'");
     let urls = ACME_NODES.map(|name| format!("https://{}", s3::configure(&organisations, name, &lines)));
-    let (_nodes, kafka) = (organisations.start(), organisations.kafka("acme"));
+    let _nodes = organisations.start();
+    let kafka = organisations.kafka("acme");
     create_topic(&kafka, "guarded", 1, &[("waybill.content", "files")]).expect("a new topic");
     wire::set_write_acl(&kafka, "User:alice", "guarded", true);
     wire::set_read_acl(&kafka, "User:bob", "guarded", true);
@@ -65,7 +66,8 @@ fn an_access_key_works_at_every_node_until_it_or_its_user_goes() {
     let limits =
         "s3.tls.enable = false\ns3.anonymous.enable = true\ns3.max.connections = 4\ns3.connections.max.idle.ms = 1000";
     let limited = s3::configure(&organisations, "globex", limits);
-    let (kafka, sasl) = (organisations.kafka("acme"), format!("127.0.0.1:{}", free_port()));
+    let kafka = organisations.kafka("acme");
+    let sasl = format!("127.0.0.1:{}", free_port());
     let config = fs::read_to_string(organisations.config("acme")).expect("a configuration");
     let config = config.replace(&format!("//{kafka}"), &format!("//{kafka},SASL_PLAINTEXT://{sasl}"));
     fs::write(organisations.config("acme"), config).expect("a file of ours");
@@ -138,7 +140,9 @@ fn an_access_key_works_at_every_node_until_it_or_its_user_goes() {
 fn connections_are_limited_in_number_and_idle_time(endpoint: &str, operators: &str) {
     let connect =
         || TcpStream::connect(endpoint).and_then(|it| it.set_read_timeout(Some(LIMIT)).map(|()| it)).expect("a port");
-    let (mut stalled, mut silent, mut answer) = (connect(), connect(), String::new());
+    let mut stalled = connect();
+    let mut silent = connect();
+    let mut answer = String::new();
     stalled
         .write_all(b"POST /b?delete HTTP/1.1\r\nHost: localhost\r\nContent-Length: 99\r\n\r\n<Del")
         .expect("a request");
@@ -158,7 +162,8 @@ fn dev_starts_without_an_endpoint_whose_port_is_taken() {
     assert_eq!(http::get(&endpoint, "/").expect("an answer").0, 200);
     network.terminate();
 
-    let (taken, file) = (TcpListener::bind("127.0.0.1:0").expect("a port"), data.path().join("ports.json"));
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let file = data.path().join("ports.json");
     let mut ports: Value = serde_json::from_slice(&fs::read(&file).expect("its ports")).expect("JSON");
     for node in ports.as_array_mut().expect("nodes") {
         // Another test may get the old ones meanwhile.

@@ -112,7 +112,8 @@ fn roles_change_and_one_leaves(acme: &Machine, globex: &Machine, initech: &Machi
 fn the_page_asks_for_an_approval() {
     let acme = Machine::founder("acme");
     take_root_offline(&acme);
-    let (invited, browser) = (acme.says("invite globex"), Browser::start());
+    let invited = acme.says("invite globex");
+    let browser = Browser::start();
     browser.open(&format!("http://{}/ui/network", acme.http()));
     browser.wait_for("open until");
     browser.wait_for(&words_after(&invited, "the same words"));

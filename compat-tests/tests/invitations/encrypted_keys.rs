@@ -23,7 +23,8 @@ const WEBHOOK_SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n";
 #[ignore = "needs age"]
 fn every_command_works_with_encrypted_keys_and_leaves_none_in_the_clear() {
     // Acme has run with plain keys of every kind.
-    let (mut acme, s3) = (Machine::default(), format!("127.0.0.1:{}", free_port()));
+    let mut acme = Machine::default();
+    let s3 = format!("127.0.0.1:{}", free_port());
     acme.says(&format!("init acme {}", acme.flags(true)));
     let made = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
     fs::write(acme.path("node/keystore.pem"), made.signing_key.serialize_pem() + &made.cert.pem()).unwrap();

@@ -24,9 +24,12 @@ struct Story {
 impl Story {
     /// olga is a super user, bob may describe the cluster and read `orders`, and eve may do nothing.
     fn begin() -> Self {
-        let (mut acme, laptop, sasl) = (Machine::default(), Machine::default(), format!("127.0.0.1:{}", free_port()));
+        let mut acme = Machine::default();
+        let laptop = Machine::default();
+        let sasl = format!("127.0.0.1:{}", free_port());
         acme.says(&format!("init acme {}", acme.flags(true)));
-        let (file, kafka) = (acme.path("node/node.toml"), acme.kafka());
+        let file = acme.path("node/node.toml");
+        let kafka = acme.kafka();
         let config = fs::read_to_string(&file).expect("a configuration");
         let config = config.replace(&format!("//{kafka}"), &format!("//{kafka},SASL_PLAINTEXT://{sasl}"));
         let config = config.replace("User:ANONYMOUS", "User:ANONYMOUS;User:olga");

@@ -16,7 +16,9 @@ const ALPN: &str = "waybill-join/1";
 #[ignore = "needs openssl"]
 fn whoever_sits_between_learns_no_name_and_the_code_stays_good() {
     command::require(&["openssl", "version"], "openssl");
-    let (mut acme, globex, proxy) = (Machine::default(), Machine::default(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut acme = Machine::default();
+    let globex = Machine::default();
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let public = proxy.local_addr().unwrap().to_string();
     acme.says(&format!("init acme {} --address {public} --listen {}", acme.flags(false), acme.address()));
     acme.start();

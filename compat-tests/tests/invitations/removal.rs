@@ -23,9 +23,11 @@ fn proves(machine: &Machine, topic: &str) -> String {
 fn a_removed_node_runs_on_with_its_topics_users_and_receipts_and_erases_its_own_copies() {
     let _turn = turn::take();
     let mut acme = Machine::founder("acme");
-    let (mut globex, sasl) = (Machine::default(), format!("127.0.0.1:{}", free_port()));
+    let mut globex = Machine::default();
+    let sasl = format!("127.0.0.1:{}", free_port());
     globex.says(&format!("join {} {}", acme.invite("globex"), globex.flags(false)));
-    let (file, kafka) = (globex.path("node/node.toml"), globex.kafka());
+    let file = globex.path("node/node.toml");
+    let kafka = globex.kafka();
     let config = fs::read_to_string(&file).expect("a configuration");
     fs::write(file, config.replace(&format!("//{kafka}"), &format!("//{kafka},SASL_PLAINTEXT://{sasl}")))
         .expect("a file of ours");

@@ -55,7 +55,8 @@ fn append(machine: &Machine, lines: &str) {
 #[test]
 fn a_secured_node_keeps_its_exchange_and_lets_nobody_in_without_a_login() {
     let _turn = turn::take();
-    let (mut acme, ports) = (Machine::founder("acme"), SecurePorts::default());
+    let mut acme = Machine::founder("acme");
+    let ports = SecurePorts::default();
     let globex = Machine::guest(&acme.invite("globex"), false);
     acme.trade(("globex", &globex), "orders");
     let at_first =
@@ -65,7 +66,8 @@ fn a_secured_node_keeps_its_exchange_and_lets_nobody_in_without_a_login() {
     acme.shows("Unsafe for production");
 
     let secured = json(&acme, &format!("secure {}", ports.flags()));
-    let (password, ca) = (secured["password"].as_str().unwrap(), acme.path("node/tls/ca.pem"));
+    let password = secured["password"].as_str().unwrap();
+    let ca = acme.path("node/tls/ca.pem");
     assert_eq!(secured["properties"], fs::read_to_string(acme.path("node/admin.properties")).unwrap());
     restart(&mut acme);
     eventually("the administrator exists", LIMIT, || (!acme.path("node/admin.pending").exists()).then_some(()));
@@ -136,7 +138,8 @@ fn a_secured_node_keeps_its_exchange_and_lets_nobody_in_without_a_login() {
 #[test]
 fn a_further_node_inherits_the_settings_and_a_partner_does_not() {
     let _turn = turn::take();
-    let (mut first, ports) = (Machine::default(), SecurePorts::default());
+    let mut first = Machine::default();
+    let ports = SecurePorts::default();
     first.says(&format!("init acme {}", first.flags(true)));
     fs::write(first.path("password"), "open sesame\r\n").unwrap();
     let said = first.says(&format!("secure --admin olga --password-file password {}", ports.flags()));
@@ -177,7 +180,8 @@ fn a_further_node_inherits_the_settings_and_a_partner_does_not() {
 #[test]
 fn a_certificate_of_the_companys_own_ca_is_reloaded_when_its_files_change() {
     let _turn = turn::take();
-    let (mut acme, ports) = (Machine::default(), SecurePorts::default());
+    let mut acme = Machine::default();
+    let ports = SecurePorts::default();
     acme.says(&format!("init acme {}", acme.flags(true)));
     // As in Kubernetes, the files are links into a folder that is replaced as a whole.
     let issue = |machine: &Machine, version: &str| {

@@ -12,12 +12,14 @@ use waybill_compat_tests::{clock, command, turn};
 #[test]
 fn two_companies_get_from_nothing_to_a_receipt_and_each_mistake_is_named() {
     let _turn = turn::take();
-    let (mut acme, mut globex) = (Machine::default(), Machine::default());
+    let mut acme = Machine::default();
+    let mut globex = Machine::default();
     found(&mut acme);
     codes_that_do_not_count(&acme, &globex);
 
     let invited = acme.says("invite globex");
-    let (code, words) = (invited.lines().next().unwrap(), words_after(&invited, "the same words"));
+    let code = invited.lines().next().unwrap();
+    let words = words_after(&invited, "the same words");
     assert!(acme.shows("globex: open until").contains(&words));
     failures_that_leave_the_code_good(&mut acme, &globex, code);
     // As a mail program may leave it.
@@ -68,7 +70,8 @@ fn codes_that_do_not_count(acme: &Machine, globex: &Machine) {
     let join = |code: &str| format!("join {code} {}", globex.flags(false));
     let soon = command::run(Command::new("date").args(["-u", "-d", "+20 seconds", "+%FT%TZ"]), b"", LIMIT).text();
     let expiring = acme.invite(&format!("initech --until {soon}"));
-    let (replaced, withdrawn) = (acme.invite("globex"), acme.invite("globex"));
+    let replaced = acme.invite("globex");
+    let withdrawn = acme.invite("globex");
     globex.refuses(&join(&replaced), "acme has withdrawn this code, or replaced it");
     acme.says("invite globex --withdraw");
     globex.refuses(&join(&withdrawn), "acme has withdrawn this code");
@@ -102,7 +105,8 @@ fn failures_that_leave_the_code_good(acme: &mut Machine, globex: &Machine, code:
     let late = command::run(globex.command(&join).envs(clock.environment()), b"", LIMIT);
     assert!(late.stderr.contains(" s behind the inviter's"), "{late:?}");
     // A firewall that does not forward the port, and one that forwards it to something else.
-    let (closed, silent) = (Machine::default(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let closed = Machine::default();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let forwarded = |address: String| format!("{join} --address {address} --listen {}", globex.address());
     globex.refuses(&forwarded(closed.address()), "the inviter cannot reach this node");
     let joining = globex.spawn(&forwarded(silent.local_addr().unwrap().to_string()));
@@ -135,7 +139,8 @@ fn exchange(acme: &Machine, globex: &Machine) {
 
 #[test]
 fn two_nodes_on_one_machine_are_told_apart() {
-    let (machine, second) = (Machine::default(), Machine::default());
+    let machine = Machine::default();
+    let second = Machine::default();
     machine.says(&format!("init acme {}", machine.flags(true)));
     machine.says(&format!("init globex {}", second.flags(true).replace("--dir node", "--dir it's")));
     machine.refuses("status", "this machine has several nodes");

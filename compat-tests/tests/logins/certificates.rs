@@ -35,7 +35,8 @@ fn certificates_name_users_until_they_are_withdrawn() {
     let connect = |file| Peer::secure(&ssl, &tls(&company, file, &TLS13));
     let principal = |file| connect(file).principal();
 
-    let (mut alice, mut anonymous) = (connect(Some("Alice")), connect(None));
+    let mut alice = connect(Some("Alice"));
+    let mut anonymous = connect(None);
     assert_eq!(alice.principal().unwrap(), r"User:CN=Alice,O=Acme\, Inc.");
     assert_eq!(anonymous.principal().unwrap(), "User:ANONYMOUS");
     assert_eq!(principal(Some("admin")).unwrap(), "allowed");

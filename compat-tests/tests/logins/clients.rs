@@ -22,9 +22,12 @@ fn clients_log_in_with_a_certificate_and_with_one_token_after_another() {
          super.users = 'User:ANONYMOUS;User:writer;User:oidc:brief'\nallow.everyone.if.no.acl.found = false",
     );
     company.issue("writer.pem", subject("Writer", 2));
-    let (provider, _nodes) = (company.start_provider("first"), company.organisations.start());
-    let (plain, ca, input, out) =
-        (company.listener("PLAINTEXT"), company.file("ca.pem"), company.file("in"), company.file("out"));
+    let provider = company.start_provider("first");
+    let _nodes = company.organisations.start();
+    let plain = company.listener("PLAINTEXT");
+    let ca = company.file("ca.pem");
+    let input = company.file("in");
+    let out = company.file("out");
     records::write(&input, &[text("first")]);
 
     for name in ["java-4", "confluent-kafka", "franz-go", "aiokafka"] {

@@ -21,7 +21,9 @@ fn people_sign_in_through_the_provider() {
          super.users = 'User:ANONYMOUS;User:root'\nallow.everyone.if.no.acl.found = false",
         company.listener("web")
     ));
-    let (_nodes, browser, plain) = (company.organisations.start(), Browser::start(), company.listener("PLAINTEXT"));
+    let _nodes = company.organisations.start();
+    let browser = Browser::start();
+    let plain = company.listener("PLAINTEXT");
     for topic in ["orders", "salaries"] {
         create_topic(&plain, topic, 1, &[]).unwrap();
     }

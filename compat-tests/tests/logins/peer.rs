@@ -26,8 +26,8 @@ pub fn tls(company: &Company, file: Option<&str>, version: &'static SupportedPro
     let builder = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let builder = builder.with_protocol_versions(&[version]).unwrap().with_root_certificates(roots);
     let Some(file) = file.map(|file| company.file(file)) else { return Arc::new(builder.with_no_client_auth()) };
-    let (certificate, key) =
-        (CertificateDer::from_pem_file(&file).unwrap(), PrivateKeyDer::from_pem_file(&file).unwrap());
+    let certificate = CertificateDer::from_pem_file(&file).unwrap();
+    let key = PrivateKeyDer::from_pem_file(&file).unwrap();
     Arc::new(builder.with_client_auth_cert(vec![certificate], key).unwrap())
 }
 
@@ -48,7 +48,8 @@ impl Peer {
             let body = [&(message.len() as u32).to_be_bytes(), message.as_bytes()].concat();
             let response = self.ask(36, 1, &body).unwrap();
             let mut fields = Fields(&response);
-            let (code, message_bytes) = (fields.i16(), fields.i16().max(0));
+            let code = fields.i16();
+            let message_bytes = fields.i16().max(0);
             fields.take(message_bytes as usize);
             let reply_bytes = fields.i32();
             (code, fields.take(reply_bytes as usize).to_vec(), fields.i64())

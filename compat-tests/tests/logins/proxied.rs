@@ -30,12 +30,14 @@ const HOSTED: &str = "hosted.example";
 #[ignore = "needs root or user namespaces, iproute2 and squid"]
 fn every_service_is_reached_through_the_proxy() {
     internet::story("logins::proxied::every_service_is_reached_through_the_proxy", |internet| {
-        let (company, s3) = (Company::alone(), S3::start());
+        let company = Company::alone();
+        let s3 = S3::start();
         let (port, asked) = serve(&company);
         let kafka = company.listener("SASL_PLAINTEXT").replace("127.0.0.1", HOSTED);
         let kafka_port = kafka.rsplit_once(':').unwrap().1.parse().unwrap();
         let squid = Squid::on_loopback(internet, HOSTED, &[port, kafka_port]);
-        let (url, proxy) = (format!("https://{HOSTED}:{port}"), squid.url());
+        let url = format!("https://{HOSTED}:{port}");
+        let proxy = squid.url();
         company.write("token", "of-the-node");
         company.write("hook.secret", "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw");
         company.configure(&format!(
@@ -97,8 +99,8 @@ fn every_service_is_reached_through_the_proxy() {
 fn serve(company: &Company) -> (u16, Arc<Mutex<Vec<String>>>) {
     company.issue("hosted.pem", CertificateParams::new([HOSTED.to_owned()]).unwrap());
     let file = company.file("hosted.pem");
-    let (chain, key) =
-        (vec![CertificateDer::from_pem_file(&file).unwrap()], PrivateKeyDer::from_pem_file(&file).unwrap());
+    let chain = vec![CertificateDer::from_pem_file(&file).unwrap()];
+    let key = PrivateKeyDer::from_pem_file(&file).unwrap();
     #[allow(deprecated, reason = "rustls prefers a provider with post-quantum algorithms, and nodes use ring")]
     let builder = ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let tls = Arc::new(
@@ -109,12 +111,14 @@ fn serve(company: &Company) -> (u16, Arc<Mutex<Vec<String>>>) {
             .with_single_cert(chain, key)
             .unwrap(),
     );
-    let (listener, asked) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Vec<String>>>::default());
-    let (port, noted) = (listener.local_addr().unwrap().port(), asked.clone());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let asked = Arc::<Mutex<Vec<String>>>::default();
+    let port = listener.local_addr().unwrap().port();
+    let noted = asked.clone();
     thread::spawn(move || {
         for caller in listener.incoming().flatten() {
-            let (stream, noted) =
-                (StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), caller), noted.clone());
+            let stream = StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), caller);
+            let noted = noted.clone();
             thread::spawn(move || answer(stream, &noted));
         }
     });

@@ -44,7 +44,8 @@ fn tokens_let_in_whom_they_name_for_as_long_as_they_last() {
     a_token_gives_no_lasting_login(&company, &provider);
 
     // The provider goes down, and the node starts again without it.
-    let (old, before) = (provider.token("billing"), provider.requests("/jwks"));
+    let old = provider.token("billing");
+    let before = provider.requests("/jwks");
     assert_eq!(before, 1, "known keys are not fetched again");
     drop(provider);
     company.organisations.kill_and_restart(&mut nodes, &["acme"]);
@@ -55,7 +56,8 @@ fn tokens_let_in_whom_they_name_for_as_long_as_they_last() {
     let provider = company.start_provider("second");
     assert!(principal(&company, &provider.token("billing")).is_some());
     drop(provider);
-    let (provider, began) = (company.start_provider("third"), Instant::now());
+    let provider = company.start_provider("third");
+    let began = Instant::now();
     assert!(principal(&company, &provider.token("billing")).is_some());
     thread::scope(|scope| (0..20).for_each(|_| _ = scope.spawn(|| assert_eq!(principal(&company, &old), None))));
     assert!(provider.requests("/jwks") as u64 <= 1 + began.elapsed().as_secs() / 5, "one fetch in five seconds");
@@ -88,8 +90,10 @@ fn keys(provider: &Provider) -> Value {
 }
 
 fn forged_tokens_are_refused(company: &Company, provider: &Provider) {
-    let (token, other) = (provider.token("root"), provider.token("billing"));
-    let (claims, key) = (token.split('.').nth(1).unwrap(), &keys(provider)["keys"][0]);
+    let token = provider.token("root");
+    let other = provider.token("billing");
+    let claims = token.split('.').nth(1).unwrap();
+    let key = &keys(provider)["keys"][0];
     let unsigned = |algorithm| {
         format!("{}.{claims}", URL_SAFE_NO_PAD.encode(json!({"alg": algorithm, "kid": key["kid"]}).to_string()))
     };
@@ -145,7 +149,8 @@ fn commands_log_in(company: &Company, provider: &Provider) {
     );
     // The quota makes the upload outlast its first token.
     wire::set_producer_quota_of(&company.listener("PLAINTEXT"), ("client-id", "waybill"), Some(2e6));
-    let (content, before) = ("0123456789".repeat(2_400_000), provider.requests("/token"));
+    let content = "0123456789".repeat(2_400_000);
+    let before = provider.requests("/token");
     company.write("large", &content);
     run(&java(SECRET), "file send documents acme/large").expect_success("send");
     assert!(provider.requests("/token") > before + 1);

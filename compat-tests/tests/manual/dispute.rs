@@ -77,7 +77,8 @@ impl Dispute {
     }
 
     fn set_up_the_archive(&mut self) -> PathBuf {
-        let (archive, config) = (self.globex.path("receipts"), self.globex.path("node/node.toml"));
+        let archive = self.globex.path("receipts");
+        let config = self.globex.path("node/node.toml");
         let section = self.take("Set up the archive");
         let table = section.split_once("```toml").and_then(|(_, rest)| rest.split_once("```")).expect("the table").0;
         let table = table.replace(ARCHIVE, archive.to_str().unwrap());
@@ -106,7 +107,8 @@ impl Dispute {
     }
 
     fn trade(&mut self) {
-        let (acme, globex) = (&self.acme, &self.globex);
+        let acme = &self.acme;
+        let globex = &self.globex;
         acme.says("access grant globex orders");
         acme.says("access grant globex invoices --write");
         create_topic(&acme.kafka(), "orders", 2, &[("file.delete.delay.ms", "0")]).expect("a new topic");

@@ -80,7 +80,8 @@ impl Hub {
         let path = format!("{}:{}", binary::waybill().parent().unwrap().display(), env::var("PATH").unwrap());
         let machines = &self.machines;
         self.terminals.follow(&section, |name, line| {
-            let (machine, second) = (&machines[name], &machines["second"]);
+            let machine = &machines[name];
+            let second = &machines["second"];
             let home = if name == "second" { &machines["globex"] } else { machine };
             let is_buyer = ["acme", "hooli"].contains(&name);
             let is_second = line.starts_with("waybill join") && line.contains(SECOND_NODE);

@@ -34,7 +34,8 @@ fn every_link_leads_to_a_file_and_a_heading() {
 
 #[test]
 fn the_index_has_every_page() {
-    let (docs, index) = (repository().join("docs"), read("docs/README.md"));
+    let docs = repository().join("docs");
+    let index = read("docs/README.md");
     let mut missing = pages(&docs);
     missing.retain(|page| !index.contains(&format!("]({})", page.strip_prefix(&docs).unwrap().display())));
     assert_eq!(missing, [docs.join("README.md")]);

@@ -57,7 +57,8 @@ impl Terminals {
         let [mut previous, mut all] = <[String; 2]>::default();
         for Step { machine, typed, shown } in steps(part) {
             let line = self.codes.get(machine).map_or(typed.clone(), |code| typed.replace("CODE", code));
-            let (exports, is_dev) = (self.exports.clone(), line.split(' ').any(|word| word == "dev"));
+            let exports = self.exports.clone();
+            let is_dev = line.split(' ').any(|word| word == "dev");
             if line.starts_with("export ") {
                 self.exports += &format!("{line}\n");
             } else if is_dev || line.ends_with(" &") {
@@ -71,8 +72,8 @@ impl Terminals {
                 let mut attempt = line.clone();
                 let printed = eventually(&typed, LIMIT, || {
                     let finished = command::run(&mut shell(machine, &format!("{exports}{attempt}")), b"", LIMIT);
-                    let (printed, fails) =
-                        (finished.text() + &finished.stderr, shown.iter().any(|it| it.contains("ERROR")));
+                    let printed = finished.text() + &finished.stderr;
+                    let fails = shown.iter().any(|it| it.contains("ERROR"));
                     println!("{machine}$ {attempt}\n{printed}");
                     if finished.status.success() != fails && has_all(&printed, &shown) {
                         return Some(printed);
@@ -82,7 +83,8 @@ impl Terminals {
                     None
                 });
                 self.note_codes(&line, &printed);
-                (previous, all) = (line, all + &printed);
+                previous = line;
+                all = all + &printed;
             }
         }
         all

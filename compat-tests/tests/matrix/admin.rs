@@ -12,7 +12,8 @@ use crate::matrix::shared::Partners;
 const ALREADY_EXISTS: i64 = 36;
 
 pub fn admin_calls_do_what_they_say(client: &Client, partners: &Partners) {
-    let (topic, group) = (format!("{}-administered", client.name), format!("{}-idle", client.name));
+    let topic = format!("{}-administered", client.name);
+    let group = format!("{}-idle", client.name);
     let acme = partners.kafka("acme");
     let committed_to = format!("{}-committed", client.name);
     create_topic(acme, &committed_to, 2, &[]).expect("a new topic");

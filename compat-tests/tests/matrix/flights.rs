@@ -47,7 +47,8 @@ fn story() {
 fn cross(flights: &[Flight], killed: &str) {
     let data = Data::new();
     let mut nodes = data.start_apart();
-    let (acme, globex) = (nodes[0].kafka("acme").to_owned(), nodes[0].kafka("globex").to_owned());
+    let acme = nodes[0].kafka("acme").to_owned();
+    let globex = nodes[0].kafka("globex").to_owned();
     create_topic(&acme, TOPIC, 6, &[]).expect("a new topic");
     let acknowledged = AtomicUsize::new(0);
     let read = thread::scope(|scope| {
@@ -133,7 +134,8 @@ fn send_all(broker: &str, flights: &[Flight], acknowledged: &AtomicUsize) {
 fn read_all(broker: &str, count: usize) -> BTreeMap<i32, Vec<Flight>> {
     let consumer = reader(broker, TOPIC, &PARTITIONS);
     let mut read: BTreeMap<i32, Vec<Flight>> = BTreeMap::new();
-    let (mut last, mut total) = (Instant::now(), 0);
+    let mut last = Instant::now();
+    let mut total = 0;
     let mut at_end = std::collections::BTreeSet::new();
     // To the end of every partition: what came twice would be found there.
     while total < count || at_end.len() < PARTITIONS.len() {
@@ -144,7 +146,8 @@ fn read_all(broker: &str, count: usize) -> BTreeMap<i32, Vec<Flight>> {
                 let bytes = |bytes: Option<&[u8]>| bytes.expect("neither key nor value is null").to_vec();
                 flights.push((bytes(message.key()), bytes(message.payload())));
                 at_end.remove(&message.partition());
-                (last, total) = (Instant::now(), total + 1);
+                last = Instant::now();
+                total = total + 1;
             }
             Some(Err(KafkaError::PartitionEOF(partition))) => {
                 at_end.insert(partition);
@@ -184,7 +187,8 @@ fn assert_same(sent: &[Flight], read: &BTreeMap<i32, Vec<Flight>>) {
 fn export_and_verify_receipt(data: &Data, node: &Network, partition: i32, offset: usize) {
     let file = data.beside(&format!("{partition}.receipt"));
     let file = file.to_str().expect("a path in UTF-8");
-    let (partition, offset) = (partition.to_string(), offset.to_string());
+    let partition = partition.to_string();
+    let offset = offset.to_string();
     node.ask(&["receipt", "export", "--topic", TOPIC, "--partition", &partition, "--offset", &offset, "-o", file])
         .expect_success("receipt export");
     let genesis = data.genesis();

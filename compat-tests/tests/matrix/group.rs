@@ -16,7 +16,8 @@ const PARTITIONS: i64 = 4;
 const COUNT: i64 = 40;
 
 pub fn two_members_share_and_one_takes_over(client: &Client, partners: &Partners) {
-    let (topic, group) = (format!("{}-shared", client.name), format!("{}-members", client.name));
+    let topic = format!("{}-shared", client.name);
+    let group = format!("{}-members", client.name);
     partners.share(&topic, 4, &[]);
     let told =
         run_group(client, partners, json!({"produce_topic": topic, "topic": topic, "group": group, "alone": false}));

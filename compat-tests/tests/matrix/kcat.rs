@@ -82,7 +82,9 @@ fn records_of_10_mb_cross(partners: &Partners) {
 
 /// Two members of a group that live as long as they are not told to stop. kcat says on standard error what it is assigned.
 fn two_members_share_and_one_takes_over(partners: &Partners) {
-    let (acme, globex, topic) = (partners.kafka("acme"), partners.kafka("globex"), "kcat-shared");
+    let acme = partners.kafka("acme");
+    let globex = partners.kafka("globex");
+    let topic = "kcat-shared";
     partners.share(topic, 4, &[]);
     let produce = |partition: &str, value: &str| {
         kcat(&["-b", acme, "-P", "-t", topic, "-p", partition], format!("{value}\n").as_bytes());

@@ -46,7 +46,8 @@ fn three_commands_give_a_secured_service_that_others_join_and_a_tutorials_node_m
     assert_eq!(properties, machine.run("cat /etc/waybill/admin.properties"));
 
     // A client elsewhere has the printed properties, and a copy of the CA.
-    let (file, ca) = (output.path().join("admin.properties"), output.path().join("ca.pem"));
+    let file = output.path().join("admin.properties");
+    let ca = output.path().join("ca.pem");
     fs::write(&ca, machine.run("cat /etc/waybill/tls/ca.pem")).unwrap();
     fs::write(&file, properties.replace("/etc/waybill/tls/ca.pem", ca.to_str().unwrap())).unwrap();
     let kcat =

@@ -41,7 +41,8 @@ fn as_read_by(client: &Client, record: &Record) -> Record {
 /// Tells the client to produce, and checks where it says the records went.
 pub fn produce(client: &Client, door: &Door, topic: &str, codec: &str, idempotent: bool, records: &[Record]) {
     let files = tempfile::tempdir().expect("a temporary directory");
-    let (input, out) = (files.path().join("records"), files.path().join("out"));
+    let input = files.path().join("records");
+    let out = files.path().join("out");
     records::write(&input, records);
     client.task(&door.task(json!({
         "do": "produce", "topic": topic, "codec": codec, "idempotent": idempotent, "records": input, "out": out,
@@ -92,7 +93,8 @@ fn differences(read: &Record, sent: &Record) -> String {
         Some(bytes) => format!("{} bytes {:02x?}", bytes.len(), &bytes[..bytes.len().min(16)]),
     };
     let described = |record: &Record| {
-        let (key, value) = (short(&record.key), short(&record.value));
+        let key = short(&record.key);
+        let value = short(&record.value);
         format!("key {key}, value {value}, headers {:?}, timestamp {}", record.headers, record.timestamp_ms)
     };
     format!("read {}\nsent {}", described(read), described(sent))

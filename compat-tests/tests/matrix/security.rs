@@ -57,7 +57,8 @@ fn ways(client: &Client) -> impl Iterator<Item = (&'static str, Option<&'static 
 /// Clients fail in their own words, some in none; so the gateway is asked as well.
 fn is_turned_away(client: &Client, partners: &Partners, door: &Door) {
     let files = tempfile::tempdir().expect("a temporary directory");
-    let (input, out) = (files.path().join("records"), files.path().join("out"));
+    let input = files.path().join("records");
+    let out = files.path().join("out");
     records::write(&input, &[record(0)]);
     let failures = || metric(partners.http("acme"), "authentication_failures").unwrap_or_default();
     let before = failures();

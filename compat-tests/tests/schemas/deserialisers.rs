@@ -64,7 +64,8 @@ fn all_say(registry: &Value, record: &(&str, &str, Vec<u8>), words: &str) {
 #[ignore = "needs Maven, Java 21, Python and npm"]
 fn confluents_deserialisers_read_two_partners_whose_ids_collide() {
     let _turn = turn::take();
-    let (at_acme, at_initech) = (Apicurio::spawn(), Apicurio::spawn());
+    let at_acme = Apicurio::spawn();
+    let at_initech = Apicurio::spawn();
     let organisations = Organisations::with_nodes(&NODES);
     organisations.configure("acme", &format!("schema.registry.url = '{}'", at_acme.url()));
     organisations.configure("initech", &format!("schema.registry.url = '{}'", at_initech.url()));

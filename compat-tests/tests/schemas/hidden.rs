@@ -22,11 +22,13 @@ fn each_supplier_gets_the_schemas_of_its_own_topics() {
     start_with(&mut acme, &format!("schema.registry.url = '{}'", registry.url()));
 
     let suppliers = [("globex", "BoltOrder"), ("initech", "TurbineOrder")].map(|(name, record)| {
-        let (mut supplier, api) = (Machine::default(), format!("127.0.0.1:{}", free_port()));
+        let mut supplier = Machine::default();
+        let api = format!("127.0.0.1:{}", free_port());
         supplier.says(&format!("join {} {}", acme.invite(name), supplier.flags(false)));
         start_with(&mut supplier, &format!("schema.listener = '{api}'\n{OPEN}"));
 
-        let (topic, subject) = (format!("to-{name}"), format!("to-{name}-value"));
+        let topic = format!("to-{name}");
+        let subject = format!("to-{name}-value");
         let id = avro(&registry, &subject, record, json!([]), &[]);
         create_topic(&acme.kafka(), &topic, 1, &[("waybill.schemas", "acme")]).expect("a new topic");
         acme.says(&format!("access grant {name} {topic}"));

@@ -30,12 +30,14 @@ struct Story<'a> {
 #[ignore = "needs Maven and Java 21"]
 fn a_topics_readers_get_its_schemas_and_no_others() {
     let _turn = turn::take();
-    let (registry, organisations) = (Apicurio::spawn(), Organisations::with_three_nodes_at_acme());
+    let registry = Apicurio::spawn();
+    let organisations = Organisations::with_three_nodes_at_acme();
     let url = format!("schema.registry.url = '{}'\n{OPEN}", registry.url());
     let at_acme = ACME_NODES.map(|name| schemas::configure(&organisations, name, &url));
     let api = schemas::configure(&organisations, "globex", OPEN);
     let mut nodes = organisations.start();
-    let (acme, globex) = (organisations.brokers("acme"), organisations.kafka("globex"));
+    let acme = organisations.brokers("acme");
+    let globex = organisations.kafka("globex");
     let story = Story { organisations: &organisations, registry: &registry, acme, globex, api };
 
     let order = story.only_the_topics_subjects_are_disclosed();
@@ -196,7 +198,8 @@ impl Story<'_> {
 
     /// The topic begins private, and is sealed. Its subjects have other names, as those of a mirrored topic have.
     fn a_later_reader_gets_them_and_a_revoked_one_no_more(&self) {
-        let (key, value) = (self.register("_lab-key", "Sample"), self.register("lab.Result", "Result"));
+        let key = self.register("_lab-key", "Sample");
+        let value = self.register("lab.Result", "Result");
         let settings = [
             ASKS,
             ("waybill.schemas.value.subjects", "lab.Result"),

@@ -26,7 +26,8 @@ fn a_clerk_finds_an_order_and_a_file_after_the_partner_has_deleted_them_and_remo
     let _turn = turn::take();
     let acme = Machine::founder("acme");
     let globex = Machine::guest(&acme.invite("globex"), false);
-    let (archive, config) = (globex.path("share/receipts"), globex.path("node/node.toml"));
+    let archive = globex.path("share/receipts");
+    let config = globex.path("node/node.toml");
     let table = "[receipt.archive]\npath = '../share/receipts'\ncontent = true\ninterval.ms = 200\n";
     let mounted = fs::read_to_string(&config).unwrap() + table;
     fs::write(&config, format!("{mounted}mount = '../share'")).unwrap();
@@ -71,7 +72,8 @@ fn a_clerk_finds_an_order_and_a_file_after_the_partner_has_deleted_them_and_remo
     });
 
     // From here on there are only the files.
-    let (genesis, copy) = (archive.join("genesis.json"), globex.path("copy"));
+    let genesis = archive.join("genesis.json");
+    let copy = globex.path("copy");
     let said = verified(&order, &genesis);
     assert!(said.contains("40 bolts") && said.contains(r#""level":"received""#), "{said}");
     assert!(fs::read_to_string(order.with_extension("csv")).unwrap().contains(",acme,'=1+1,"));
@@ -94,7 +96,9 @@ fn a_clerk_finds_an_order_and_a_file_after_the_partner_has_deleted_them_and_remo
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn a_bucket_that_is_down_keeps_payloads_up_to_the_budget_and_then_gets_them() {
-    let (_turn, organisations, s3) = (turn::take(), Organisations::with_nodes(&TWO), S3::start());
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
+    let s3 = S3::start();
     let archive = s3.root().join(BUCKET).join("receipts");
     organisations.configure("acme", "default.ordering = 'owner'");
     organisations.configure("globex", "super.users = 'User:ANONYMOUS'");
@@ -102,9 +106,11 @@ fn a_bucket_that_is_down_keeps_payloads_up_to_the_budget_and_then_gets_them() {
     organisations.configure("globex", &table);
     let variables = s3.variables();
     let variables = variables.each_ref().map(|(name, value)| (*name, value.as_str()));
-    let (acme, globex) = (organisations.spawn("acme"), organisations.spawn_with("globex", &variables));
+    let acme = organisations.spawn("acme");
+    let globex = organisations.spawn_with("globex", &variables);
     [&acme, &globex].into_iter().for_each(Process::wait_until_open);
-    let (kafka, node) = (organisations.kafka("acme"), organisations.http("globex"));
+    let kafka = organisations.kafka("acme");
+    let node = organisations.http("globex");
     create_topic(&kafka, "orders", 1, &[AT_ONCE]).unwrap();
     let film = content((8 << 20) + 1);
     fs::write(organisations.path().join("film"), &film).unwrap();
@@ -133,7 +139,9 @@ fn a_bucket_that_is_down_keeps_payloads_up_to_the_budget_and_then_gets_them() {
 #[test]
 #[ignore = "needs openssl"]
 fn each_day_gets_a_time_stamp_and_an_authority_that_is_down_delays_only_that() {
-    let (_turn, organisations, s3) = (turn::take(), Organisations::with_nodes(&TWO), S3::start());
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
+    let s3 = S3::start();
     let authority = Authority::new(&organisations.path().join("authority"));
     let archives = [organisations.path().join("receipts"), s3.root().join(BUCKET).join("receipts")];
     organisations.configure("acme", "default.ordering = 'owner'");

@@ -62,7 +62,8 @@ impl Authority {
 
     /// Whether `openssl ts -verify` accepts a day's time stamp.
     pub fn verifies(&self, checksums: &Path) -> bool {
-        let (data, stamp) = (checksums.display(), checksums.with_extension("tsr"));
+        let data = checksums.display();
+        let stamp = checksums.with_extension("tsr");
         openssl(&self.dir, &format!("ts -verify -data {data} -in {} -CAfile root.pem", stamp.display()))
             .status
             .success()

@@ -74,7 +74,8 @@ fn a_statement_has_both_directions_names_what_is_missing_and_outlasts_the_partne
     assert!(earlier.contains("From acme to globex: nothing") && earlier.contains("Missing: nothing"), "{earlier}");
 
     // The newest batches of a busy topic are never certified.
-    let (kafka, busy) = (globex.kafka(), vec![text("busy"); 100]);
+    let kafka = globex.kafka();
+    let busy = vec![text("busy"); 100];
     let said = eventually("a statement comes before a certificate", LIMIT, || {
         let said = thread::scope(|scope| {
             let producing = scope.spawn(|| produce(&kafka, "notes", &[("batch.num.messages", "1")], &busy));

@@ -62,7 +62,8 @@ fn story(mode: Mode, list: &str) {
     for number in alone {
         verdicts.extend(run_all(&runner, vec![number]));
     }
-    let (mut passed, mut not_passed) = (BTreeSet::new(), BTreeMap::new());
+    let mut passed = BTreeSet::new();
+    let mut not_passed = BTreeMap::new();
     for (number, verdict) in verdicts {
         match verdict {
             Verdict::Passed => _ = passed.insert(number),

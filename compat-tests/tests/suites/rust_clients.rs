@@ -165,7 +165,8 @@ fn assert_every_test_is_listed(suite: &Suite, expected: &Expectations) {
 }
 
 fn results(suite: &Suite, form: Form, verdicts: Verdicts) -> Results {
-    let (mut passed, mut not_passed) = (BTreeSet::new(), BTreeMap::new());
+    let mut passed = BTreeSet::new();
+    let mut not_passed = BTreeMap::new();
     for (name, verdict) in verdicts {
         match verdict {
             Verdict::Passed => _ = passed.insert(name),

@@ -73,7 +73,8 @@ mod tests {
     #[test]
     fn only_the_root_opens_a_message_and_only_an_unchanged_one() {
         for seed in 0..8 {
-            let ((lock, opener), text) = (root(seed), "hush-hush".to_owned());
+            let (lock, opener) = root(seed);
+            let text = "hush-hush".to_owned();
             let message = lock.close(&text).unwrap();
             assert!(!message.windows(4).any(|bytes| bytes == b"hush"));
             assert_eq!(opener.open(message.clone()), Some(text));

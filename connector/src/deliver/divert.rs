@@ -40,7 +40,8 @@ impl Delivery {
         };
         counter!("waybill_connector_pulls_diverted_total").increment(1);
         let diverted: Vec<_> = wanted[done..].iter().map(|batch| BatchRef { connector, ..batch.clone() }).collect();
-        let (now, mut missing) = (Instant::now(), Vec::new());
+        let now = Instant::now();
+        let mut missing = Vec::new();
         let take = |index, pulled| match pulled {
             Ok(pulled) => hand_over(done + index, Ok(pulled)),
             Err(_) => missing.push(done + index),

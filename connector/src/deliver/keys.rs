@@ -114,7 +114,8 @@ impl Delivery {
     /// Starts to fetch a key, unless that is under way. With `key-on-pull`, the batch is signed for once both are
     /// durable.
     pub(crate) fn fetch_key(self: &Arc<Self>, seal: Seal, possession: Option<Possession>) -> Fetching {
-        let (node, ledger) = (seal.batch.connector, seal.batch.ledger);
+        let node = seal.batch.connector;
+        let ledger = seal.batch.ledger;
         let mut queues = self.key_queues.queues.lock();
         let queue = queues.entry((node, ledger)).or_insert_with(|| {
             self.tasks.job(TASK, Fetcher { delivery: self.clone(), node, ledger, jobs: Vec::new() }.run());
@@ -171,7 +172,8 @@ impl Fetcher {
     }
 
     async fn drive(&mut self) {
-        let (mut backoff, mut receipts_at) = (Backoff::new(POLL, PAUSE_MAX), Instant::now());
+        let mut backoff = Backoff::new(POLL, PAUSE_MAX);
+        let mut receipts_at = Instant::now();
         while let Some(new) = self.take_new() {
             self.admit(new).await;
             self.look_for_receipts();
@@ -181,7 +183,8 @@ impl Fetcher {
             }
             self.ask_siblings().await;
             let has_asked = self.ask_for_next().await;
-            let (node, wait_limit) = (self.node, self.delivery.pull_deadline);
+            let node = self.node;
+            let wait_limit = self.delivery.pull_deadline;
             for job in self.jobs.iter().filter(|job| !job.is_done() && job.since.elapsed() >= wait_limit) {
                 let reason = "the key of a sealed batch has not arrived".into();
                 job.resolve(Err(PullError::PeerUnavailable { node, reason }.into()));
@@ -212,7 +215,8 @@ impl Fetcher {
         let stored = self.delivery.storage.keyring.read(new.iter().map(|job| job.seal.slot).collect()).await;
         for (mut job, key) in new.into_iter().zip(stored) {
             if let Some(outcome) = key.map_err(DeliverError::InboxUnavailable).transpose() {
-                (job.in_keyring, job.awaits_receipt) = (outcome.is_ok(), false);
+                job.in_keyring = outcome.is_ok();
+                job.awaits_receipt = false;
                 job.resolve(outcome);
             }
             self.jobs.push(job);
@@ -423,7 +427,9 @@ impl Fetcher {
 
     /// Brings the stores in line with a job's outcome. True if the key was stored.
     async fn settle(&self, job: &Job) -> Result<bool, StoreError> {
-        let (delivery, storage, batch) = (&self.delivery, &self.delivery.storage, &job.seal.batch);
+        let delivery = &self.delivery;
+        let storage = &self.delivery.storage;
+        let batch = &job.seal.batch;
         let commitment = job.seal.commitment;
         let outcome = job.outcome.borrow().clone();
         match outcome {

@@ -25,7 +25,8 @@ pub(crate) struct Seal {
 impl Seal {
     /// `sender` is the ledger's. In a gateway with a separate connector, `batch` names that connector instead.
     pub fn new(sender: &OrgId, batch: &BatchRef, payload: &Verified) -> Self {
-        let (commitment, key_hash) = (payload.commitment(), cipher::key_hash(payload.parts()));
+        let commitment = payload.commitment();
+        let key_hash = cipher::key_hash(payload.parts());
         Seal { batch: batch.clone(), commitment, slot: Slot::new(sender, commitment), key_hash, salt: payload.salt() }
     }
 }
@@ -39,7 +40,8 @@ impl Delivery {
         locate: impl Fn(&ReadPermit) -> BatchRef,
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
-        let (mut sealed, mut seals) = (Vec::new(), Vec::new());
+        let mut sealed = Vec::new();
+        let mut seals = Vec::new();
         for (place, (permit, payload)) in permits.iter().zip(&payloads).enumerate() {
             if let (Some(_), Ok(payload)) = (permit.entry().send.sealing(), payload) {
                 seals.push(Seal::new(&permit.entry().sender, &locate(permit), payload));

@@ -31,7 +31,8 @@ impl Acknowledged {
             ranges.clear();
         }
         let before = ranges.range(..=first).next_back().map(|(first, last)| (*first, *last));
-        let (mut start, mut end) = (first, last);
+        let mut start = first;
+        let mut end = last;
         if let Some((range_start, range_end)) = before {
             if range_end >= first {
                 return false;

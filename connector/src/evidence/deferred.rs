@@ -113,7 +113,8 @@ fn extend(earlier: &mut Event, later: &Event) -> bool {
     let follows = asked.receiver == request.request.receiver && last.checked_add(1) == Some(*next);
     let extends = follows && asked.first <= *first && *end <= asked.last;
     if extends {
-        (*last, *request) = (*end, newer.clone());
+        *last = *end;
+        *request = newer.clone();
     }
     extends
 }

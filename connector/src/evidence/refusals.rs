@@ -38,7 +38,8 @@ mod tests {
     #[test]
     fn a_refusal_is_reported_once_a_minute() {
         let mut recent = RecentRefusals::default();
-        let (org, now) = (OrgId::new("globex").unwrap(), Instant::now());
+        let org = OrgId::new("globex").unwrap();
+        let now = Instant::now();
         assert!(recent.is_new(LedgerId::SYSTEM, &org, 1, now));
         assert!(!recent.is_new(LedgerId::SYSTEM, &org, 1, now + REPEATED_AFTER / 2));
         assert!(recent.is_new(LedgerId::SYSTEM, &org, 2, now), "another reason");

@@ -61,7 +61,8 @@ fn batch(sender: &str, first: Offset, last: Offset) -> ReceivedBatch {
 
 /// Reports `events`. Returns the entries that reached the ledgers, and the store of requests.
 async fn report(events: Vec<Event>) -> (Vec<(LedgerId, LedgerEntry)>, Arc<MemoryStore>) {
-    let (sink, requests) = (Arc::new(Ledgers::default()), Arc::new(MemoryStore::default()));
+    let sink = Arc::new(Ledgers::default());
+    let requests = Arc::new(MemoryStore::default());
     let (evidence, queue, _) = Evidence::queues(100);
     for event in events {
         evidence.note(event).await;

@@ -38,7 +38,9 @@ pub(crate) fn cut<T>(
 
 /// Takes items until they reach `bytes_target`, which the last one may exceed. For what is waiting in a queue.
 pub(crate) fn gather<T>(items: impl Iterator<Item = T>, size_bytes: fn(&T) -> usize, bytes_target: usize) -> Vec<T> {
-    let (mut items, mut group, mut bytes) = (items, Vec::new(), 0);
+    let mut items = items;
+    let mut group = Vec::new();
+    let mut bytes = 0;
     while bytes < bytes_target
         && let Some(item) = items.next()
     {

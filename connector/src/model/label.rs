@@ -67,7 +67,10 @@ impl Label {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (topic, mut rest) = bytes.split_first_chunk().filter(|_| bytes.len() == Self::BYTES)?;
         let ledger = LedgerId::new(TopicId(*topic), rest.get_u32());
-        let (kind, node, first, second) = (rest.get_u8(), rest.get_u32(), rest.get_u64(), rest.get_i64());
+        let kind = rest.get_u8();
+        let node = rest.get_u32();
+        let first = rest.get_u64();
+        let second = rest.get_i64();
         let origin = match (kind, node) {
             _ if second < 0 => return None,
             (1, 0) => Origin::Ordered { first: first.try_into().ok()?, last: second },

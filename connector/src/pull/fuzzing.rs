@@ -25,7 +25,8 @@ fn run_answer(input: &[u8]) -> bool {
     let status = u16::from_be_bytes([choices.byte(), choices.byte()]);
     let received = usize::from(choices.byte());
     let mut lines = choices.rest().split(|byte| *byte == b'\n');
-    let (error, range) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let error = lines.next().unwrap_or_default();
+    let range = lines.next().unwrap_or_default();
     let answer = Response::builder().status(status).header(ERROR_HEADER, error).header(CONTENT_RANGE, range).body(());
     // Invalid HTTP never gets this far.
     let Ok(answer) = answer else { return false };
@@ -64,8 +65,10 @@ fn answer_seeds() -> Vec<Vec<u8>> {
 
 fn run_payloads(input: &[u8]) -> bool {
     let mut choices = Choices::new(input);
-    let (piece_bytes, multi) = (usize::from(choices.byte()) + 1, choices.below(2) == 1);
-    let (wanted, body) = (wanted(), choices.rest());
+    let piece_bytes = usize::from(choices.byte()) + 1;
+    let multi = choices.below(2) == 1;
+    let wanted = wanted();
+    let body = choices.rest();
     let mut verified = 0;
     let mut count = |payload: Option<Payload>| {
         if let Some(payload) = payload {

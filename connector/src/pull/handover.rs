@@ -152,7 +152,8 @@ impl Puller {
 }
 
 fn body_of(parcels: &[&Parcel], with_terms: bool) -> Pieces {
-    let (mut pieces, mut small) = (Vec::new(), BytesMut::new());
+    let mut pieces = Vec::new();
+    let mut small = BytesMut::new();
     for parcel in parcels {
         let batch = &parcel.payload;
         small.reserve(HANDOVER_HEAD_BYTES);

@@ -14,7 +14,8 @@ use waybill_types::{Codec, LedgerId, NodeId};
 impl Puller {
     /// Does not retry. The keys in the response are still wrapped.
     pub async fn ask_for_keys(&self, node: NodeId, ledger: LedgerId, keys: &KeyRequest) -> Result<Bytes, PullError> {
-        let (pool, wait_limit) = (self.pools.of(node, &self.options), self.options.silence_timeout);
+        let pool = self.pools.of(node, &self.options);
+        let wait_limit = self.options.silence_timeout;
         let cause = |(Setback::Transient(error) | Setback::Next(error) | Setback::All(error))| error;
         let asking = async {
             let _turn = pool.key_requests.acquire().await.map_err(|error| broken_off(node, error))?;

@@ -96,13 +96,15 @@ impl Puller {
             open
         };
         let open = self.open.entry(node).or_insert_with(start).clone();
-        let (mut state, awaited_at) = (open.state.lock(), Instant::now());
+        let mut state = open.state.lock();
+        let awaited_at = Instant::now();
         if !state.pulls.contains_key(&ledger) {
             (state.pulls.len() < LEDGERS_MAX).then(|| open.look.notify_one())?;
         }
         let new = || Pull { waiters: Arc::default(), awaited_at, linger, signed_at: None, first: 0, next: CLOSED };
         let pull = state.pulls.entry(ledger).or_insert_with(new);
-        (pull.awaited_at, pull.linger) = (awaited_at, linger);
+        pull.awaited_at = awaited_at;
+        pull.linger = linger;
         Some(Awaited(pull.waiters.clone()))
     }
 
@@ -118,7 +120,8 @@ impl Puller {
 
 impl OpenPulls {
     async fn take(&self, batch: &BatchRef) -> Option<(Payload, Hold)> {
-        let (mut changed, late_at) = (self.changed.subscribe(), Instant::now() + LATE_AFTER);
+        let mut changed = self.changed.subscribe();
+        let late_at = Instant::now() + LATE_AFTER;
         loop {
             {
                 let mut state = self.state.lock();
@@ -158,10 +161,12 @@ impl OpenPulls {
     fn close_all(&self) {
         let mut state = self.state.lock();
         state.pulls.retain(|_, pull| {
-            (pull.signed_at, pull.next) = (None, CLOSED);
+            pull.signed_at = None;
+            pull.next = CLOSED;
             pull.is_wanted()
         });
-        (state.aside, state.is_late) = (HashMap::new(), false);
+        state.aside = HashMap::new();
+        state.is_late = false;
         self.changed.send_replace(());
     }
 
@@ -169,7 +174,8 @@ impl OpenPulls {
     async fn carry(&self, puller: &Puller, ledgers: &dyn NodeLedgers) -> Result<(), PullError> {
         let known_as_of = puller.context.directory.version();
         let (orders, mut frames) = self.connect(puller).await?;
-        let (mut buffer, mut looks) = (BytesMut::new(), interval(LOOK_EVERY));
+        let mut buffer = BytesMut::new();
+        let mut looks = interval(LOOK_EVERY);
         loop {
             tokio::select! {
                 frame = frames.frame() => {
@@ -195,7 +201,8 @@ impl OpenPulls {
     }
 
     async fn connect(&self, puller: &Puller) -> Result<(mpsc::Sender<Bytes>, Incoming), PullError> {
-        let (node, (orders, mut queued)) = (self.node, mpsc::channel::<Bytes>(ORDERS_QUEUED));
+        let node = self.node;
+        let (orders, mut queued) = mpsc::channel::<Bytes>(ORDERS_QUEUED);
         let body = StreamBody::new(futures_util::stream::poll_fn(move |context| {
             queued.poll_recv(context).map(|bytes| Some(Ok::<_, Infallible>(hyper::body::Frame::data(bytes?))))
         }));
@@ -229,7 +236,8 @@ impl OpenPulls {
 
     /// Opens, renews and withdraws what is due. `None` if the connection is no longer needed.
     fn due_orders(&self, puller: &Puller, ledgers: &dyn NodeLedgers) -> Result<Option<Vec<u8>>, PullError> {
-        let (mut orders, mut due) = (Vec::new(), Vec::new());
+        let mut orders = Vec::new();
+        let mut due = Vec::new();
         let mut state = self.state.lock();
         if state.is_late {
             return Err(broken_off(self.node, "timed out waiting for a payload"));
@@ -245,7 +253,8 @@ impl OpenPulls {
             if pull.signed_at.is_none_or(|at| at.elapsed() >= RENEW_AFTER) {
                 let (_, log_end) = ledgers.position(*ledger);
                 if pull.next == CLOSED {
-                    (pull.first, pull.next) = (log_end, log_end);
+                    pull.first = log_end;
+                    pull.next = log_end;
                 }
                 pull.signed_at = Some(Instant::now());
                 due.push((*ledger, pull.first, pull.next.max(log_end)));
@@ -254,7 +263,8 @@ impl OpenPulls {
         drop(state);
         self.changed.send_replace(());
         for (ledger, first, from) in due {
-            let (identity, network) = (&puller.context.identity, puller.context.network);
+            let identity = &puller.context.identity;
+            let network = puller.context.network;
             let signed = SignedPullRequest::sign(identity, network, self.node, ledger, first, Offset::MAX);
             let signed = signed.ok_or_else(|| broken_off(self.node, "the system's random number generator failed"))?;
             Order::Open(Box::new(Opening { from, signed })).write(&mut orders);

@@ -79,7 +79,8 @@ impl PeerPool {
     /// peer's identity may have changed.
     pub fn reuse(&self, directory: &Directory) -> Option<Connection> {
         let mut idle = self.idle.lock();
-        let (oldest, version) = (Instant::now().checked_sub(IDLE_MAX), directory.version());
+        let oldest = Instant::now().checked_sub(IDLE_MAX);
+        let version = directory.version();
         idle.retain(|(connection, since)| {
             !connection.sender.is_closed()
                 && connection.version == version
@@ -93,7 +94,8 @@ impl PeerPool {
         if connection.sender.is_closed() {
             return;
         }
-        let (trimmed_by, mut idle) = (connection.trimmed_by.clone(), self.idle.lock());
+        let trimmed_by = connection.trimmed_by.clone();
+        let mut idle = self.idle.lock();
         idle.push((connection, Instant::now()));
         if let Some(tasks) = trimmed_by.filter(|_| idle.len() > 1)
             && let Ok(turn) = self.trimming.clone().try_acquire_owned()

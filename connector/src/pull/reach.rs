@@ -35,14 +35,17 @@ type Waiting = Mutex<HashMap<NodeId, VecDeque<oneshot::Sender<TlsStream<TcpStrea
 impl Puller {
     /// Dials by the route of `port`, and takes the connections that nodes dial back to it. The first call counts.
     pub fn use_port(&self, port: &Port, ask: AskToDialBack) {
-        let (context, waiting) = (self.context.clone(), Arc::<Waiting>::default());
+        let context = self.context.clone();
+        let waiting = Arc::<Waiting>::default();
         if self.reach.set(Reach { port: port.clone(), ask, waiting: waiting.clone() }).is_err() {
             return;
         }
         let mut arrivals = port.arrivals(&[Asks::For(DIAL_BACK_ALPN)]);
         self.context.tasks.essential("dial-backs", async move {
             loop {
-                let (arrival, shared, waiting) = (arrivals.next().await, context.clone(), waiting.clone());
+                let arrival = arrivals.next().await;
+                let shared = context.clone();
+                let waiting = waiting.clone();
                 context.tasks.job("dial-back", async move {
                     let address = arrival.address;
                     if let Err(reason) = take(arrival, &shared, &waiting).await {
@@ -97,7 +100,8 @@ impl Puller {
         alpn: &[u8],
         layer: impl FnOnce(TcpStream) -> S,
     ) -> Result<TlsStream<S>, String> {
-        let (NetworkContext { identity, directory, .. }, limit) = (&self.context, self.options.connect_timeout);
+        let NetworkContext { identity, directory, .. } = &self.context;
+        let limit = self.options.connect_timeout;
         let name = directory.server_name(node).map_err(|error| error.to_string())?;
         let tls = directory.client_config(identity, node).map_err(|error| error.to_string())?;
         let mut config = ClientConfig::clone(&tls.config);
@@ -112,7 +116,8 @@ impl Puller {
     }
 
     async fn be_dialled(&self, node: NodeId) -> Result<TlsStream<TcpStream>, String> {
-        let (reach, limit) = (self.reach.get().filter(|reach| reach.port.listens()), self.options.connect_timeout);
+        let reach = self.reach.get().filter(|reach| reach.port.listens());
+        let limit = self.options.connect_timeout;
         let reach = reach.ok_or("it has no address, and this node listens only after its next start")?;
         let (sender, dialled) = oneshot::channel();
         {
@@ -141,7 +146,8 @@ async fn take(arrival: Arrival, context: &NetworkContext, waiting: &Waiting) -> 
     let stream = arrival.accept(Arc::new(config)).await.map_err(|error| tls.explain(error).to_string())?;
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let peer = context.directory.peer(certificates).map_err(|refusal| refusal.to_string())?;
-    let (mut stream, mut waiting) = (TlsStream::from(stream), waiting.lock());
+    let mut stream = TlsStream::from(stream);
+    let mut waiting = waiting.lock();
     while let Some(waiter) = waiting.get_mut(&peer.node).and_then(VecDeque::pop_front) {
         match waiter.send(stream) {
             Ok(()) => return Ok(()),

@@ -61,7 +61,8 @@ struct Waiting {
 impl Replicator {
     /// `route` is asked before each request.
     pub fn start(puller: Arc<Puller>, node: NodeId, route: impl Fn() -> Route + Send + 'static) -> Self {
-        let ((queue, waiting), latency) = (mpsc::unbounded_channel(), Arc::default());
+        let (queue, waiting) = mpsc::unbounded_channel();
+        let latency = Arc::default();
         puller.context.tasks.clone().job("handover-queue", drive(puller, node, route, waiting, Arc::clone(&latency)));
         Replicator { queue, room: ByteBudget::new(QUEUE_BYTES), latency }
     }
@@ -75,7 +76,8 @@ impl Replicator {
     /// on if this is dropped.
     pub async fn carry(&self, parcel: Parcel, urgency: Urgency) -> Result<(), KeepError> {
         let _room = self.room.take(parcel.payload.size_bytes().max(PARCEL_BYTES_MIN) as u64).await;
-        let ((kept, answer), (gathering, company)) = (oneshot::channel(), oneshot::channel());
+        let (kept, answer) = oneshot::channel();
+        let (gathering, company) = oneshot::channel();
         let stopped = || StoreError::Unavailable("the node is shutting down".into());
         self.queue
             .send(Waiting { parcel, urgency, since: Instant::now(), company, kept, _room })
@@ -105,7 +107,10 @@ async fn drive(
         let is_alone = async { drop(turns.acquire_many(REQUESTS_AT_ONCE as u32 - 1).await) };
         let queued = collect(first, &mut queue, is_alone).await.into_iter().chain(from_fn(|| queue.try_recv().ok()));
         let request = gather(queued, |waits| waits.parcel.payload.size_bytes(), REQUEST_BYTES);
-        let (sender, route, latency, began) = (puller.clone(), route(), latency.clone(), Instant::now());
+        let sender = puller.clone();
+        let route = route();
+        let latency = latency.clone();
+        let began = Instant::now();
         puller.context.tasks.job("handover", async move {
             let parcels: Vec<_> = request.iter().map(|waits| &waits.parcel).collect();
             let outcomes = sender
@@ -126,8 +131,12 @@ async fn drive(
 
 /// Takes batches until their request is due. `is_alone` resolves when no other is under way.
 async fn collect(first: Waiting, queue: &mut mpsc::UnboundedReceiver<Waiting>, is_alone: impl Future) -> Vec<Waiting> {
-    let (since, mut is_alone, mut next) = (first.since, pin!(is_alone), Some(first));
-    let (mut request, mut bytes, mut is_awaited) = (Vec::new(), 0, false);
+    let since = first.since;
+    let mut is_alone = pin!(is_alone);
+    let mut next = Some(first);
+    let mut request = Vec::new();
+    let mut bytes = 0;
+    let mut is_awaited = false;
     while let Some(waits) = next {
         bytes += waits.parcel.payload.size_bytes();
         is_awaited |= waits.urgency == Urgency::Awaited;
@@ -168,7 +177,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_only_while_it_is_small_and_either_spare_or_behind_another() {
-        let (at_once, soon, never) = (Duration::ZERO, Duration::from_millis(1), Duration::from_secs(60));
+        let at_once = Duration::ZERO;
+        let soon = Duration::from_millis(1);
+        let never = Duration::from_secs(60);
         let cases: [(&[_], _, _); 6] = [
             (&[(Awaited, 9)], at_once, at_once),
             (&[(Awaited, 9), (Awaited, 9)], soon, soon),
@@ -178,7 +189,8 @@ mod tests {
             (&[(Spare, 9), (Spare, WORTHWHILE_BYTES)], never, at_once),
         ];
         for (batches, alone_after, expected) in cases {
-            let ((sender, mut queue), began) = (mpsc::unbounded_channel(), Instant::now());
+            let (sender, mut queue) = mpsc::unbounded_channel();
+            let began = Instant::now();
             batches[1..].iter().for_each(|batch| sender.send(waiting(*batch)).unwrap());
             let request = collect(waiting(batches[0]), &mut queue, sleep_until(began + alone_after)).await;
             assert_eq!((request.len(), began.elapsed()), (batches.len(), expected), "{batches:?}");

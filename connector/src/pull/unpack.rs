@@ -103,7 +103,8 @@ impl<'w> Unpacker<'w> {
         let sent_bytes = u32::from_be_bytes([l0, l1, l2, l3]);
         let Some(wanted) = self.wanted.first() else { return Err(Misframed::Surplus) };
         if sent != wanted.first || !wanted.can_have(sent_bytes) {
-            let (wanted, wanted_bytes) = (wanted.first, wanted.size_bytes);
+            let wanted_bytes = wanted.size_bytes;
+            let wanted = wanted.first;
             return Err(Misframed::OtherBatch { sent, sent_bytes, wanted, wanted_bytes });
         }
         Ok(Incoming::new(sent_bytes))
@@ -158,7 +159,8 @@ mod tests {
     }
 
     fn sample() -> (Vec<BatchRef>, Vec<u8>) {
-        let (mut list, mut stream) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut stream = Vec::new();
         for (offset, batch) in [(3, b"first".as_slice()), (4, b"x"), (9, b"third batch")] {
             let salt = Salt([offset as u8; 32]);
             list.push(wanted(offset, batch, &salt));
@@ -171,7 +173,8 @@ mod tests {
     }
 
     fn feed_all(unpacker: &mut Unpacker, bytes: &[u8]) -> Result<Vec<Payload>, Misframed> {
-        let (mut chunk, mut payloads) = (Bytes::copy_from_slice(bytes), Vec::new());
+        let mut chunk = Bytes::copy_from_slice(bytes);
+        let mut payloads = Vec::new();
         while !chunk.is_empty() {
             payloads.extend(unpacker.feed(&mut chunk)?);
         }

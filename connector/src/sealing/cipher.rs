@@ -99,7 +99,8 @@ mod tests {
     #[tokio::test]
     async fn only_the_unchanged_payload_opens_and_only_with_its_own_key() {
         let parts = vec![Bytes::from("header "), Bytes::from("records")];
-        let ((key, sealed), (other, _)) = (seal(parts.clone()).await.unwrap(), seal(parts).await.unwrap());
+        let (key, sealed) = seal(parts.clone()).await.unwrap();
+        let (other, _) = seal(parts).await.unwrap();
         assert_eq!(sealed.len(), 14 + SEAL_BYTES as usize);
         assert_eq!(open(other, vec![sealed.clone()]).await.unwrap(), None);
         for at in 0..sealed.len() {

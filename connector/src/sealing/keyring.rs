@@ -63,7 +63,8 @@ impl Keyring {
         if let Err(error) = &secret {
             tracing::warn!(%error, "this node cannot use sealed topics until it is restarted with a sealing secret");
         }
-        let (cache, published_at) = (bounded(CACHED_MAX, UnitWeighter), Mutex::default());
+        let cache = bounded(CACHED_MAX, UnitWeighter);
+        let published_at = Mutex::default();
         Keyring { node: identity.node, secret, store, ledgers, cache, published_at, unreadable: Once::new() }
     }
 

@@ -98,9 +98,10 @@ mod tests {
     #[test]
     fn a_stored_key_needs_its_slot_and_the_secret_that_protected_it() {
         let dir = tempfile::tempdir().unwrap();
-        let (load, file) = (|| Secret::load(dir.path()).unwrap(), dir.path().join(FILE));
-        let ([slot, other], key) =
-            ([1, 2].map(|byte| Slot(Commitment(Digest([byte; 32])))), DataKey { bytes: [7; 32] });
+        let load = || Secret::load(dir.path()).unwrap();
+        let file = dir.path().join(FILE);
+        let [slot, other] = [1, 2].map(|byte| Slot(Commitment(Digest([byte; 32]))));
+        let key = DataKey { bytes: [7; 32] };
         let record = load().protect(slot, key).unwrap();
         let kept = Kept { batch: record.parts.concat().into(), salt: record.salt };
         assert_eq!([slot, other].map(|slot| load().recover(slot, &kept)), [Some(key), None]);

@@ -193,7 +193,8 @@ impl Pull {
     /// Authorises the first batches of `offsets` with our own node, then reads them from the outbox together. Stops
     /// before the first batch that cannot be served, and returns the error only if that is the very first.
     pub async fn fetch(&self, offsets: &[Offset]) -> Result<Vec<Fetched>, ErrorCode> {
-        let (mut batches, mut bytes): (Vec<BatchRef>, u64) = (Vec::new(), 0);
+        let mut batches: Vec<BatchRef> = Vec::new();
+        let mut bytes: u64 = 0;
         let goes_with = |last: &BatchRef, next: &BatchRef, bytes: u64| {
             bytes + u64::from(next.size_bytes) <= FETCH_BYTES_LIMIT
                 && self.was_sent_by_caller(last) == self.was_sent_by_caller(next)
@@ -333,7 +334,8 @@ impl Pull {
         if self.signed.request.is_open() {
             return;
         }
-        let (ledger, to) = (self.ledger, self.caller.peer.org.clone());
+        let ledger = self.ledger;
+        let to = self.caller.peer.org.clone();
         self.server.delivery.evidence.note_if_room(Event::Refused { ledger, to, offset, reason });
     }
 
@@ -368,7 +370,8 @@ impl Pull {
     }
 
     pub fn access_check(&self, offset: Offset) -> AccessCheck {
-        let (permissions, org) = (self.server.permissions.clone(), self.caller.peer.org.clone());
+        let permissions = self.server.permissions.clone();
+        let org = self.caller.peer.org.clone();
         AccessCheck { permissions, org, ledger: self.ledger, offset, newest_erasure: self.newest_erasure }
     }
 
@@ -384,7 +387,8 @@ impl Pull {
         for piece in fetched.payload.parts().iter().chain([&salt]) {
             let from = skip.min(piece.len());
             let to = piece.len().min(from + left);
-            (skip, left) = (skip - from, left - (to - from));
+            skip = skip - from;
+            left = left - (to - from);
             sent = outgoing.push(piece.slice(from..to), offset).await;
             if sent.is_err() {
                 break;

@@ -119,7 +119,8 @@ static WORLD: LazyLock<World> = LazyLock::new(World::new);
 
 impl World {
     fn new() -> Self {
-        let (identity, asker) = (identity("acme", 1), identity("globex", 2));
+        let asker = identity("globex", 2);
+        let identity = identity("acme", 1);
         let organisation = |identity: &Identity| OrgEntry {
             id: identity.org.clone(),
             ca_certificate: Bytes::from_static(b"not used here"),
@@ -141,7 +142,8 @@ impl World {
             approval_percent: 50,
             rules: Rules::SECOND,
         };
-        let (directory, network) = (Directory::from_genesis(&genesis), genesis.network_id());
+        let directory = Directory::from_genesis(&genesis);
+        let network = genesis.network_id();
         let peer = Arc::new(Peer { org: asker.org.clone(), node: asker.node });
         let context = NetworkContext { identity: Arc::new(identity), directory, network, tasks: Default::default() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -321,7 +323,8 @@ fn http_seeds() -> Vec<Vec<u8>> {
         )
     };
     let post = |offsets: &[i64]| {
-        let (path, bytes) = (Route::Batches(LEDGER).path(), 8 * offsets.len());
+        let path = Route::Batches(LEDGER).path();
+        let bytes = 8 * offsets.len();
         let head =
             format!("POST {path} HTTP/1.1\r\nhost: node-1\r\n{PULL_HEADER}: @@\r\ncontent-length: {bytes}\r\n\r\n");
         offsets.iter().fold(head.into_bytes(), |mut request, offset| {

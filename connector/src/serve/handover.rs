@@ -153,7 +153,8 @@ impl Batches {
             return Ok(None);
         }
         let head: [u8; HANDOVER_HEAD_BYTES] = self.fixed().await?;
-        let (mut commitment, mut length) = ([0; 32], &head[32..]);
+        let mut commitment = [0; 32];
+        let mut length = &head[32..];
         commitment.copy_from_slice(&head[..32]);
         let size_bytes = length.get_u32();
         let terms = if has_terms { Some(self.fixed().await?) } else { None };

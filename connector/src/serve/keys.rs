@@ -53,7 +53,8 @@ pub(super) async fn release(
     ledger: LedgerId,
     body: Incoming,
 ) -> Result<Response<AnswerBody>, ErrorCode> {
-    let (delivery, peer) = (&server.delivery, &*caller.peer);
+    let delivery = &server.delivery;
+    let peer = &*caller.peer;
     let _turn = try_take(&caller.share.pulls).ok_or(ErrorCode::Busy)?;
     let request: KeyRequest = read(server, body).await?;
     if request.payloads.len() > KEYS_MAX {
@@ -65,7 +66,8 @@ pub(super) async fn release(
         return Err(ErrorCode::Refused(Refusal::NotReached));
     }
     let mut replies = vec![KeyReply::NoKey(NoKey::NotYet); request.payloads.len()];
-    let (mut allowed, mut missing) = (Vec::new(), Vec::new());
+    let mut allowed = Vec::new();
+    let mut missing = Vec::new();
     // One `Receive` covers many batches, and checking it reads them all.
     let mut signed: Option<RangeInclusive<Offset>> = None;
     let mut is_signed_for = |offset| {
@@ -155,8 +157,10 @@ fn needs_receipt(server: &Server, peer: &Peer, batch: &BatchRef) -> bool {
 
 /// Gets keys that are not here. Their payloads are read for the hashes to check them against.
 async fn fetch(server: &Server, caller: &Caller, missing: Vec<Allowed>, replies: &mut [KeyReply]) {
-    let (delivery, deadline) = (&server.delivery, Instant::now() + TIMEOUT);
-    let (mut wanted, mut seals) = (Vec::new(), Vec::new());
+    let delivery = &server.delivery;
+    let deadline = Instant::now() + TIMEOUT;
+    let mut wanted = Vec::new();
+    let mut seals = Vec::new();
     for group in read_groups(missing, |one| one.batch.size_bytes) {
         let _memory = caller.share.bytes.take(group.iter().map(|one| u64::from(one.batch.size_bytes)).sum()).await;
         let payloads = delivery.payloads(group.iter().map(|one| one.batch.clone()).collect(), deadline).await;
@@ -183,7 +187,8 @@ async fn fetch(server: &Server, caller: &Caller, missing: Vec<Allowed>, replies:
 }
 
 async fn no_key(server: &Server, peer: &Peer, one: &Allowed, error: &DeliverError) -> KeyReply {
-    let (ledger, offset) = (one.batch.ledger, one.batch.first);
+    let ledger = one.batch.ledger;
+    let offset = one.batch.first;
     // If the batch was deleted or rewritten meanwhile, or is about to be, nothing is lost.
     let will_change = error.is_key_lost() && server.delivery.can_rewrite_again(&one.batch).await;
     let has_changed = permitted(server, peer, ledger, offset, one.commitment).as_ref() != Ok(&one.batch);

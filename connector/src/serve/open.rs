@@ -56,7 +56,9 @@ struct OpenPulls {
 impl OpenPulls {
     async fn drive(mut self, mut orders: Incoming) {
         let server = self.server.clone();
-        let (known_as_of, mut buffer, mut heard_at) = (server.directory.version(), BytesMut::new(), Instant::now());
+        let known_as_of = server.directory.version();
+        let mut buffer = BytesMut::new();
+        let mut heard_at = Instant::now();
         loop {
             let goes_on = tokio::select! {
                 frame = orders.frame() => {
@@ -110,7 +112,8 @@ impl OpenPulls {
 
     fn await_entries(&mut self, signed: Arc<SignedPullRequest>, from: Offset) {
         let ledger = signed.request.ledger;
-        let (permissions, peer) = (self.server.permissions.clone(), self.caller.peer.clone());
+        let permissions = self.server.permissions.clone();
+        let peer = self.caller.peer.clone();
         let wait = async move { (ledger, permissions.await_entries(&peer.org, ledger, from, BEHIND_BATCHES).await) };
         let (wait, handle) = abortable::<BoxFuture<'static, Appended>>(Box::pin(wait));
         self.waits.push(wait);
@@ -138,8 +141,8 @@ impl OpenPulls {
         };
         let served = entries.iter().filter(is_served);
         let bytes: u64 = served.clone().map(|entry| u64::from(entry.send.size_bytes)).sum();
-        let (mut offsets, mut next) =
-            (served.map(|entry| entry.base_offset).collect::<Vec<_>>(), newest.last_offset() + 1);
+        let mut offsets = served.map(|entry| entry.base_offset).collect::<Vec<_>>();
+        let mut next = newest.last_offset() + 1;
         if entries.len() == BEHIND_BATCHES || bytes > BEHIND_BYTES {
             offsets.clear();
             next = next.max(delivery.ledgers.position(ledger).1);
@@ -157,7 +160,8 @@ impl OpenPulls {
         signed: Arc<SignedPullRequest>,
         mut left: &[Offset],
     ) -> Result<Option<Offset>, ReceiverGone> {
-        let (ledger, mut last) = (signed.request.ledger, None);
+        let ledger = signed.request.ledger;
+        let mut last = None;
         let pull = Pull::new(self.server.clone(), self.caller.clone(), signed, None);
         self.outgoing.check_by(Some(pull.access_check(0)));
         let sent = async {

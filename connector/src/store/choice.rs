@@ -93,7 +93,10 @@ impl Choice {
     ) -> Result<Arc<dyn Store>, OpenError> {
         match self {
             Choice::Disk => {
-                let (name, dir, resources, disk) = (name.to_owned(), dir.to_owned(), resources.clone(), disk.clone());
+                let name = name.to_owned();
+                let dir = dir.to_owned();
+                let resources = resources.clone();
+                let disk = disk.clone();
                 let opening = spawn_blocking("payload-store", move || DiskStore::open(&name, &dir, &resources, &disk));
                 let opened = opening.await.map_err(|_| OpenError::Refused(closed().to_string()))?;
                 Ok(Arc::new(opened?))

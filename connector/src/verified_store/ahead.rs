@@ -59,7 +59,8 @@ impl ReadAhead {
 
     /// Reserves room for the first payloads that fit and are not here yet. The caller sends each one, or drops its sender.
     pub fn reserve(&self, expected: Vec<Expected>) -> Vec<(Expected, oneshot::Sender<Verified>)> {
-        let (now, mut held) = (Instant::now(), self.held.lock());
+        let now = Instant::now();
+        let mut held = self.held.lock();
         let wanted_bytes: usize = expected.iter().map(|payload| cost(payload.size_bytes as usize)).sum();
         if held.bytes + wanted_bytes > self.bytes_limit {
             held.entries.retain(|_, entry| now < entry.since + KEPT_FOR);

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_forgotten_payload_is_gone_and_frees_its_room() {
-        let (cache, gone) = (PayloadCache::new(100_000), payload(1, 100));
+        let cache = PayloadCache::new(100_000);
+        let gone = payload(1, 100);
         keep(&cache, gone.clone());
         keep(&cache, payload(2, 100));
         cache.forget(&[gone.commitment()]);

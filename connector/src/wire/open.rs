@@ -91,8 +91,8 @@ impl Frame {
         if buffer.len() < frame_bytes {
             return Ok(None);
         }
-        let (mut rest, mut incoming) =
-            (buffer.split_to(frame_bytes).freeze().slice(HEAD_BYTES..), Incoming::new(size_bytes));
+        let mut rest = buffer.split_to(frame_bytes).freeze().slice(HEAD_BYTES..);
+        let mut incoming = Incoming::new(size_bytes);
         incoming.take_from(&mut rest);
         let payload = incoming.finish(Salt(Codec::from_bytes(&rest)?)).ok_or(DecodeError::Truncated)?;
         Ok(Some(Frame { ledger, offset, batch: Some((payload, size_bytes)) }))
@@ -106,10 +106,12 @@ mod tests {
 
     #[test]
     fn frames_come_out_however_the_stream_is_cut_and_a_false_length_takes_no_memory() {
-        let (ledger, salt) = (LedgerId::SYSTEM, Salt([7; 32]));
+        let ledger = LedgerId::SYSTEM;
+        let salt = Salt([7; 32]);
         let stream = [&Frame::head(ledger, 3, 5)[..], b"first", &salt.0, &Frame::head(ledger, CLOSED, 0)].concat();
         for piece_bytes in 1..=stream.len() {
-            let (mut buffer, mut frames) = (BytesMut::new(), Vec::new());
+            let mut buffer = BytesMut::new();
+            let mut frames = Vec::new();
             for piece in stream.chunks(piece_bytes) {
                 buffer.extend_from_slice(piece);
                 frames.extend(std::iter::from_fn(|| Frame::cut(&mut buffer).unwrap()));

@@ -14,8 +14,8 @@ use waybill_transport::{Port, Route};
 fn start(member: &Member, listens: bool, readers: &[&str]) -> (Site, Port) {
     let address = if listens { member.address.clone() } else { String::new() };
     member.context.directory.set_addresses(member.node(), address.clone(), Some(address));
-    let (site, port) =
-        (Site::start(member, readers, quick()), Port::new(listens.then(|| member.listener().into()), Route::Direct));
+    let site = Site::start(member, readers, quick());
+    let port = Port::new(listens.then(|| member.listener().into()), Route::Direct);
     site.connector.serve(Entrances::new(&port, None), site.view.clone());
     port.start(&member.context.tasks);
     (site, port)
@@ -23,8 +23,9 @@ fn start(member: &Member, listens: bool, readers: &[&str]) -> (Site, Port) {
 
 /// What the link between two nodes does. Counts the requests.
 fn link(from: &Site, to: &Site, asked: &Arc<AtomicUsize>) -> AskToDialBack {
-    let (peer, connector, asked) =
-        (Peer { org: from.org.clone(), node: from.node }, to.connector.clone(), asked.clone());
+    let peer = Peer { org: from.org.clone(), node: from.node };
+    let connector = to.connector.clone();
+    let asked = asked.clone();
     Box::new(move |_| {
         asked.fetch_add(1, Ordering::Relaxed);
         assert!(connector.dial_back(peer.clone()));
@@ -35,7 +36,8 @@ fn link(from: &Site, to: &Site, asked: &Arc<AtomicUsize>) -> AskToDialBack {
 #[tokio::test]
 async fn one_port_serves_the_pulls_of_this_release_and_those_without_an_alpn_name() {
     let [acme, globex] = network(["acme", "globex"]);
-    let ((sender, _), (receiver, _)) = (start(&acme, true, &["globex"]), start(&globex, false, &["globex"]));
+    let (sender, _) = start(&acme, true, &["globex"]);
+    let (receiver, _) = start(&globex, false, &["globex"]);
     sender.send(0, 1, bytes(1, 1000), &[&receiver]).await;
     assert_eq!(receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap().to_bytes(), bytes(1, 1000));
     let mut earlier_release = RawClient::connect(&globex, &acme).await.unwrap();
@@ -45,7 +47,8 @@ async fn one_port_serves_the_pulls_of_this_release_and_those_without_an_alpn_nam
 #[tokio::test]
 async fn pulls_run_side_by_side_on_connections_that_the_sender_opens_and_one_of_them_is_kept() {
     let [acme, globex] = network(["acme", "globex"]);
-    let ((sender, _), (receiver, port)) = (start(&acme, false, &["globex"]), start(&globex, true, &["globex"]));
+    let (sender, _) = start(&acme, false, &["globex"]);
+    let (receiver, port) = start(&globex, true, &["globex"]);
     let asked = Arc::default();
     receiver.connector.use_port(&port, link(&receiver, &sender, &asked));
     // Each is as much as one request asks for.
@@ -53,8 +56,8 @@ async fn pulls_run_side_by_side_on_connections_that_the_sender_opens_and_one_of_
     for number in 0..4 {
         sender.send(number, 1, batch(number), &[&receiver]).await;
     }
-    let (permits, idle_tasks) =
-        ((0..4).map(|number| receiver.permit(number)).collect::<Vec<_>>(), acme.context.tasks.running());
+    let permits = (0..4).map(|number| receiver.permit(number)).collect::<Vec<_>>();
+    let idle_tasks = acme.context.tasks.running();
     for (number, payload) in (0..).zip(receiver.connector.payloads(&permits, soon()).await) {
         assert!(payload.unwrap().to_bytes() == batch(number));
     }

@@ -28,7 +28,8 @@ fn pull_error(outcome: Result<waybill_connector::Verified, DeliverError>) -> Pul
 #[tokio::test]
 async fn what_one_organisation_sends_another_receives_and_both_can_prove_it() {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     let batch = bytes(1, 300_000);
     sender.send(0, 10, batch.clone(), &[&receiver]).await;
     let payload = receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap();
@@ -36,7 +37,8 @@ async fn what_one_organisation_sends_another_receives_and_both_can_prove_it() {
 
     let received = receiver.reports.wait(|reports| !reports.is_empty()).await;
     let [LedgerEntry::Receive(Receive { first: 0, last: 9, salts, .. })] = received[..] else { panic!("{received:?}") };
-    let (ours, theirs) = ([sender.permit(0)], org("globex"));
+    let ours = [sender.permit(0)];
+    let theirs = org("globex");
     assert_eq!(sender.connector.check_receive(&theirs, &ours, &salts, soon()).await, Some(true));
     assert_eq!(sender.connector.check_receive(&org("initech"), &ours, &salts, soon()).await, Some(false));
     assert_eq!(sender.connector.check_receive(&theirs, &ours, &Digest([1; 32]), soon()).await, Some(false));
@@ -62,7 +64,8 @@ async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_u
     let sender = Site::serve(&acme, &readers, quick());
     let [early, late] = [&globex, &initech].map(|member| Site::start(member, &readers, quick()));
     let read = async |site: &Site| site.connector.payload(&site.permit(0), soon()).await;
-    let (whole, thinned) = (bytes(1, 3000), bytes(2, 1000));
+    let whole = bytes(1, 3000);
+    let thinned = bytes(2, 1000);
     let sent = sender.send(0, 10, whole.clone(), &[&early, &late]).await;
     read(&early).await.unwrap();
     let reports = early.reports.wait(|reports| !reports.is_empty()).await;
@@ -96,7 +99,8 @@ async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_u
 #[tokio::test]
 async fn many_small_batches_are_one_request_and_one_line_on_each_ledger() {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     for number in 0..500 {
         sender.send(2 * number, 2, bytes(number as u64, 100 + number as usize), &[&receiver]).await;
     }
@@ -120,7 +124,8 @@ async fn many_small_batches_are_one_request_and_one_line_on_each_ledger() {
 #[tokio::test]
 async fn whoever_may_not_read_gets_nothing_whatever_his_own_node_says() {
     let [acme, initech] = network(["acme", "initech"]);
-    let (sender, stranger) = (Site::serve(&acme, &["globex"], quick()), Site::start(&initech, &["initech"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let stranger = Site::start(&initech, &["initech"], quick());
     sender.send(0, 1, bytes(1, 1000), &[&stranger]).await;
     let error = pull_error(stranger.connector.payload(&stranger.permit(0), soon()).await);
     assert_eq!(error, PullError::PeerRefused { node: acme.node(), reason: "denied" });
@@ -135,7 +140,8 @@ async fn a_revocation_stops_a_pull_between_two_chunks() {
     let [acme, globex] = network(["acme", "globex"]);
     let mut options = quick();
     options.serve.chunk_bytes = 64 << 10;
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], options), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], options);
+    let receiver = Site::start(&globex, &["globex"], quick());
     sender.send(0, 1, bytes(1, 4 << 20), &[&receiver]).await;
     sender.view.at_question(10, |view| view.revoke("globex"));
     let error = pull_error(receiver.connector.payload(&receiver.permit(0), soon()).await);
@@ -153,7 +159,8 @@ async fn a_revocation_at_any_question_but_the_last_keeps_the_salt_back() {
         let [acme, globex] = network(["acme", "globex"]);
         let mut options = quick();
         options.serve.chunk_bytes = 64 << 10;
-        let (sender, receiver) = (Site::serve(&acme, &["globex"], options), Site::start(&globex, &["globex"], quick()));
+        let sender = Site::serve(&acme, &["globex"], options);
+        let receiver = Site::start(&globex, &["globex"], quick());
         sender.send(0, 1, bytes(1, 128 << 10), &[&receiver]).await;
         sender.view.at_question(question, |view| view.revoke("globex"));
         let outcome = receiver.connector.payload(&receiver.permit(0), soon()).await;
@@ -173,7 +180,8 @@ async fn a_broken_connection_is_taken_up_where_it_broke() {
     let [acme, globex] = network(["acme", "globex"]);
     let hidden = TcpListener::bind("127.0.0.1:0").await.unwrap();
     relay(acme.listener(), hidden.local_addr().unwrap().to_string(), vec![Some(1_000_000), Some(500_000), Some(2_000)]);
-    let (sender, receiver) = (Site::start(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::start(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     sender.connector.serve(hidden, sender.view.clone());
     let sizes = [700_000, 900_000, 1_000_000, 10];
     for (number, size) in sizes.into_iter().enumerate() {
@@ -240,11 +248,13 @@ async fn a_resumed_pull_asks_for_the_missing_range_of_the_same_payload() {
 #[tokio::test]
 async fn many_who_ask_at_once_cause_one_pull() {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     sender.send(0, 1, bytes(1, 5000), &[&receiver]).await;
     let tasks: Vec<_> = (0..50)
         .map(|_| {
-            let (connector, permit) = (receiver.connector.clone(), receiver.permit(0));
+            let connector = receiver.connector.clone();
+            let permit = receiver.permit(0);
             tokio::spawn(async move { connector.payload(&permit, soon()).await })
         })
         .collect();
@@ -262,7 +272,8 @@ async fn many_who_ask_at_once_cause_one_pull() {
 #[tokio::test]
 async fn batches_that_are_obtained_ahead_are_kept_and_acknowledged() {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     for number in 0..100 {
         sender.send(number, 1, bytes(number as u64, 500), &[&receiver]).await;
     }
@@ -300,7 +311,8 @@ async fn a_batch_that_cannot_be_obtained_says_whether_it_is_worth_asking_again()
 #[tokio::test]
 async fn a_batch_in_the_inbox_that_was_never_acknowledged_is_when_it_is_obtained_again() {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
     let payload = sender.connector.payload(&sender.permit(0), soon()).await.unwrap();
     receiver.connector.inbox().keep(&org("acme"), &payload, None).await.unwrap();
@@ -315,7 +327,8 @@ async fn a_batch_in_the_inbox_that_was_never_acknowledged_is_when_it_is_obtained
 #[tokio::test]
 async fn a_node_that_lags_is_asked_again_until_it_has_the_batch() {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     let entry = sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
     sender.view.forget(0);
     sender.view.at_question(4, move |view| view.append(entry));
@@ -329,7 +342,8 @@ async fn who_is_refused_for_its_certificate_is_told_why() {
     globex.context.identity = Arc::new(stranger("globex", globex.node()));
     let mut options = quick();
     options.pull.deadline = Duration::from_secs(2);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], options));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], options);
     sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
     // The short deadline may pass first.
     let deadline = soon();
@@ -367,7 +381,8 @@ async fn a_connector_that_is_away_is_named_and_delays_nobody_else() {
 #[tokio::test]
 async fn a_pull_that_comes_late_goes_on_for_the_next_who_asks() {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, receiver) = (Site::start(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::start(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     sender.send(0, 1, bytes(1, 10), &[&receiver]).await;
     let outcome = receiver.connector.payload(&receiver.permit(0), Instant::now() + Duration::from_millis(20)).await;
     assert_eq!(outcome.unwrap_err(), DeliverError::Late { node: acme.node() });
@@ -423,7 +438,8 @@ async fn a_payload_lost_at_the_sender_comes_back_from_who_received_it() {
         options,
     );
     sender.connector.serve(acme.listener(), sender.view.clone());
-    let (receiver, late) = (Site::serve(&globex, &readers, quick()), Site::start(&initech, &readers, quick()));
+    let receiver = Site::serve(&globex, &readers, quick());
+    let late = Site::start(&initech, &readers, quick());
     for number in 0..4 {
         sender.send(number, 1, bytes(number as u64, 2000), &[&receiver, &late]).await;
     }
@@ -469,7 +485,8 @@ async fn what_the_ledger_has_deleted_is_neither_served_nor_kept_nor_signed_for_w
 #[tokio::test]
 async fn reading_ahead_pulls_nothing() {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     for number in 0..2 {
         sender.send(number, 1, bytes(number as u64, 2000), &[&receiver]).await;
     }
@@ -517,8 +534,8 @@ async fn shutdown_ends_idle_connections_and_reports_what_happened() {
     let [acme, globex] = network(["acme", "globex"]);
     let mut options = quick();
     options.evidence.linger = Duration::from_secs(3600);
-    let (sender, receiver) =
-        (Site::serve(&acme, &["globex"], options.clone()), Site::start(&globex, &["globex"], options));
+    let sender = Site::serve(&acme, &["globex"], options.clone());
+    let receiver = Site::start(&globex, &["globex"], options);
     sender.send(0, 1, bytes(1, 10), &[&receiver]).await;
     receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap();
     timeout(Duration::from_secs(4), sender.connector.shutdown()).await.expect("no connection holds it up");
@@ -541,9 +558,11 @@ fn copy_tree(from: &std::path::Path, to: &std::path::Path) {
 #[tokio::test]
 async fn a_connector_that_was_killed_has_what_it_kept_whatever_became_of_its_index() {
     let [acme] = network(["acme"]);
-    let (dir, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let killed = tempfile::tempdir().unwrap();
     let open = |dir: &std::path::Path| {
-        let (dir, context) = (dir.to_owned(), acme.context.clone());
+        let dir = dir.to_owned();
+        let context = acme.context.clone();
         async move { waybill_connector::Connector::open(&dir, context, Reports::new(), quick()).await }
     };
     let connector = open(dir.path()).await.unwrap();

@@ -21,7 +21,8 @@ async fn until(condition: impl Fn() -> bool) {
 /// Globex has a pull open at acme.
 async fn open() -> (Site, Site, Awaited) {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, reader) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let reader = Site::start(&globex, &["globex"], quick());
     let awaited = reader.connector.await_batches(LEDGER, sender.node, Duration::ZERO).unwrap();
     until(|| sender.view.open_pulls() == 1).await;
     (sender, reader, awaited)

@@ -115,7 +115,8 @@ async fn a_pull_request_counts_for_its_signer_its_connector_its_ledger_and_its_o
     let mut forged = good.clone();
     forged.replace_range(good.len() - 2.., if good.ends_with("00") { "01" } else { "00" });
     let other_ledger = {
-        let (identity, network) = (&globex.context.identity, globex.context.network);
+        let identity = &globex.context.identity;
+        let network = globex.context.network;
         let other = waybill_types::LedgerId::SYSTEM;
         SignedPullRequest::sign(identity, network, acme.node(), other, 0, 0).unwrap().to_header()
     };

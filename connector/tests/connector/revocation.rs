@@ -47,7 +47,8 @@ async fn revoke_in_the_middle([acme, globex]: &[Member; 2], payload: &[u8], seed
     socket.set_recv_buffer_size(SOCKET_BYTES).unwrap();
     let tcp = socket.connect(address).await.unwrap().into_std().unwrap();
     tcp.set_nodelay(true).unwrap();
-    let (mut below_tls, client) = (tcp.try_clone().unwrap(), tcp.local_addr().unwrap());
+    let mut below_tls = tcp.try_clone().unwrap();
+    let client = tcp.local_addr().unwrap();
     let mut receiver = RawClient::over(tcp.try_into().unwrap(), globex, acme).await.unwrap();
     let (head, body) = if many {
         signed_post(globex, acme, &(0..BATCHES as i64).collect::<Vec<_>>())
@@ -55,7 +56,8 @@ async fn revoke_in_the_middle([acme, globex]: &[Member; 2], payload: &[u8], seed
         (signed_get(globex, acme, 0, ""), Vec::new())
     };
     receiver.write(&head, &body).await;
-    let (mut read, until) = (0, choose(1, payload.len() / 3));
+    let mut read = 0;
+    let until = choose(1, payload.len() / 3);
     while read < until {
         let mut buffer = vec![0; choose(1, 60_000)];
         read += timeout(PATIENCE, receiver.0.read(&mut buffer)).await.unwrap().unwrap();
@@ -112,7 +114,8 @@ fn read_what_is_there(socket: &mut std::net::TcpStream) -> usize {
 
 /// What a process has written to a connection and the other side's system has not confirmed: `tx_queue` in proc_net_tcp(5).
 fn unacknowledged_bytes(from: SocketAddr, to: SocketAddr) -> usize {
-    let (from, to) = (format!(":{:04X}", from.port()), format!(":{:04X}", to.port()));
+    let from = format!(":{:04X}", from.port());
+    let to = format!(":{:04X}", to.port());
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
     let mut connections = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let connection = connections.find(|fields| fields[1].ends_with(&from) && fields[2].ends_with(&to));

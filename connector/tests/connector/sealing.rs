@@ -24,9 +24,11 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        let (members, keys) = (network(["acme", "globex"]), <[Arc<MemoryStore>; 2]>::default());
+        let members = network(["acme", "globex"]);
+        let keys = <[Arc<MemoryStore>; 2]>::default();
         let [sender, receiver] = [0, 1].map(|at| {
-            let (memory, progress) = (|| Arc::new(MemoryStore::default()), Progress::temporary().unwrap());
+            let memory = || Arc::new(MemoryStore::default());
+            let progress = Progress::temporary().unwrap();
             let stores =
                 Stores { outbox: memory(), inbox: memory(), keys: keys[at].clone(), requests: memory(), progress };
             let site = Site::on(stores, &members[at], &["acme", "globex"], quick());
@@ -47,7 +49,8 @@ impl Pair {
             SendEntry { attributes: sealing.attributes(), ..metadata(stored, 1) },
         ));
         self.append(&entry);
-        let (connector, permit) = (self.receiver.connector.clone(), self.receiver.permit(offset));
+        let connector = self.receiver.connector.clone();
+        let permit = self.receiver.permit(offset);
         tokio::spawn(async move { connector.obtain(&[permit]).await });
         entry
     }
@@ -209,7 +212,8 @@ async fn batches_that_are_read_together_each_fall_back_to_their_newest_payload_w
     for (offset, has_keys) in (0..).zip(batches) {
         let mut versions = Vec::new();
         for has_key in has_keys {
-            let (batch, keeping) = (text(offset, versions.len()), if *has_key { SEALED } else { PLAIN });
+            let batch = text(offset, versions.len());
+            let keeping = if *has_key { SEALED } else { PLAIN };
             let stored = sender.connector.keep(vec![batch.into()], keeping).await.unwrap();
             let sent =
                 entry(&sender.org, offset, SendEntry { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) });

@@ -103,7 +103,8 @@ async fn whatever_breaks_on_the_way_what_was_confirmed_is_there() {
 #[tokio::test]
 async fn whatever_breaks_on_the_way_nothing_is_ordered_twice() {
     let (ours, gateway) = unreliable(Arc::default()).await;
-    let (mut unknown, mut sent) = (0, Vec::new());
+    let mut unknown = 0;
+    let mut sent = Vec::new();
     for number in 0..100 {
         let stored = [keep(&gateway, b"a batch").await, keep(&gateway, b"another").await];
         let producer = Producer { id: 1, epoch: 0, base_sequence: number, txn_number: None };
@@ -151,7 +152,8 @@ async fn while_the_connector_is_away_a_gateway_says_so_in_the_end_and_goes_on_wh
 #[tokio::test]
 async fn a_partner_that_is_away_does_not_keep_a_gateway_from_the_rest() {
     let [storage, gateway, globex] = network_with_gateways(["acme", "acme", "globex"], &[2]);
-    let (ours, away) = (Site::serve(&storage, &["acme"], quick()), Site::start(&globex, &["acme"], quick()));
+    let ours = Site::serve(&storage, &["acme"], quick());
+    let away = Site::start(&globex, &["acme"], quick());
     let gateway = SeparateConnector::new(&gateway.context, storage.node(), Reports::new(), quick());
     away.send(0, 1, bytes(1, 100), &[&ours]).await;
     drop(globex.listener());
@@ -179,7 +181,8 @@ async fn what_a_gateway_hands_over_must_be_what_it_says() {
         connector: gateway.node(),
         ..metadata(&ours.connector.keep(vec![b"x"[..].into()], PLAIN).await.unwrap(), 1)
     };
-    let (outbox, sends) = ("/v1/outbox", format!("/v1/ledgers/{}/{}/sends", LEDGER.topic, LEDGER.partition));
+    let outbox = "/v1/outbox";
+    let sends = format!("/v1/ledgers/{}/{}/sends", LEDGER.topic, LEDGER.partition);
     for (what, path, body, status) in [
         ("a whole batch", outbox, batch(7, 1), 200),
         ("two", outbox, batch(7, 1).repeat(2), 200),
@@ -203,8 +206,8 @@ async fn what_a_gateway_hands_over_must_be_what_it_says() {
 #[tokio::test]
 async fn a_partner_cannot_hand_anything_over_nor_have_others_payloads_fetched() {
     let [acme, globex, initech] = network(["acme", "globex", "initech"]);
-    let (ours, theirs) =
-        (Site::serve(&acme, &["globex"], quick()), Site::serve(&initech, &["acme", "globex"], quick()));
+    let ours = Site::serve(&acme, &["globex"], quick());
+    let theirs = Site::serve(&initech, &["acme", "globex"], quick());
     let mut client = RawClient::connect(&globex, &acme).await.unwrap();
     let post = "POST /v1/outbox HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n";
     let answer = client.ask(post, b"").await;

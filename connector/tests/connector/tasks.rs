@@ -25,7 +25,8 @@ async fn a_panic_in_one_connection_closes_only_that_one() {
 #[tokio::test]
 async fn a_panic_in_one_pull_fails_only_that_one() {
     let [acme, globex] = network(["acme", "globex"]);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], quick());
+    let receiver = Site::start(&globex, &["globex"], quick());
     sender.send(0, 1, bytes(1, 10), &[&receiver]).await;
     receiver.reports.panic_once_in("better_source");
     let failed = receiver.connector.payload(&receiver.permit(0), soon()).await;
@@ -38,7 +39,8 @@ async fn evidence_is_reported_when_the_node_stops_all_tasks_at_once() {
     let [acme, globex] = network(["acme", "globex"]);
     let mut options = quick();
     options.evidence.linger = Duration::from_secs(3600);
-    let (sender, receiver) = (Site::serve(&acme, &["globex"], options), Site::start(&globex, &["globex"], quick()));
+    let sender = Site::serve(&acme, &["globex"], options);
+    let receiver = Site::start(&globex, &["globex"], quick());
     sender.send(0, 1, bytes(1, 10), &[&receiver]).await;
     receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap();
     timeout(PATIENCE, acme.context.tasks.shutdown()).await.unwrap();

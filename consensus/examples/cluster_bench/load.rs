@@ -28,7 +28,8 @@ impl Senders {
 
     /// The next batch's metadata.
     pub fn next(&mut self) -> LedgerEntry {
-        let (producer, round) = (self.made % PRODUCERS, self.made / PRODUCERS);
+        let producer = self.made % PRODUCERS;
+        let round = self.made / PRODUCERS;
         self.made += 1;
         let mut commitment = [self.connector.0 as u8; 32];
         commitment[..8].copy_from_slice(&self.made.to_be_bytes());

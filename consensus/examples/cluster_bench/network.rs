@@ -31,7 +31,8 @@ fn organisation(index: usize) -> String {
 
 /// Makes all keys and the genesis.
 pub fn make(dir: &Path, nodes: usize) -> Result<(), Failure> {
-    let (mut organisations, mut members) = (Vec::new(), Vec::new());
+    let mut organisations = Vec::new();
+    let mut members = Vec::new();
     for index in 0..nodes {
         let org = org_id(index)?;
         let (ca_certificate, key) = make_node(&node_dir(dir, index), &organisation(index), node_id(index))?;

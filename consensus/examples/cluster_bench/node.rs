@@ -31,7 +31,8 @@ pub fn run(setup: NodeSetup) -> Result<(), Failure> {
     let runtime = Builder::new_multi_thread().worker_threads(setup.setup.workers).enable_all().build()?;
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
     answer(&Answer::Listening { address: listener.local_addr()?.to_string() })?;
-    let (mut listener, mut started) = (Some(listener), None);
+    let mut listener = Some(listener);
+    let mut started = None;
     for line in std::io::stdin().lock().lines() {
         let command: Command = serde_json::from_str(&line?)?;
         let result = match (command, listener.take(), &mut started) {

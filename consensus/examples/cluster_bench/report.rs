@@ -125,7 +125,8 @@ impl Figures {
         let mut latencies = Latencies::default();
         run.loaded.iter().for_each(|node| latencies.merge(&node.latencies));
         let quantile = |latencies: &Latencies, part| latencies.quantile_ms(part).unwrap_or(f64::NAN);
-        let (idle, primary) = (&run.idle_at_backup.latencies, &run.idle_at_primary.latencies);
+        let idle = &run.idle_at_backup.latencies;
+        let primary = &run.idle_at_primary.latencies;
         Figures {
             blocks_per_second: blocks / seconds,
             transactions_per_second: committed / seconds,
@@ -184,8 +185,10 @@ impl Scenario {
             let pairs = self.runs.iter().zip(&self.against);
             let mut ratios: Vec<f64> = pairs.map(|(run, other)| value(run) / value(other)).collect();
             ratios.sort_by(f64::total_cmp);
-            let (least, most) = (ratios.first().copied(), ratios.last().copied());
-            let (least, most) = (least.unwrap_or(f64::NAN), most.unwrap_or(f64::NAN));
+            let least = ratios.first().copied();
+            let most = ratios.last().copied();
+            let least = least.unwrap_or(f64::NAN);
+            let most = most.unwrap_or(f64::NAN);
             format!("{name} {:.2} ({least:.2} to {most:.2})", median(ratios))
         });
         println!("   this / other: {}", text.join(", "));
@@ -201,7 +204,8 @@ fn median(mut values: Vec<f64>) -> f64 {
 fn sizes() -> (usize, usize) {
     let entry = Senders::new(NodeId(1)).next();
     let body = entry.to_bytes().len();
-    let (cluster, root) = (ClusterId(Digest::ZERO), Digest::ZERO);
+    let cluster = ClusterId(Digest::ZERO);
+    let root = Digest::ZERO;
     let header = EnvelopeHeader { cluster, origin: NodeId(1), incarnation: 0, number: 0, count: 1, root };
     let outcome = Outcome::Appended { base_offset: 0 };
     let leaf = Leaf { height: 1, time_ms: 1, origin: Some((header, 0)), entry, outcome };

@@ -6,7 +6,8 @@
 mod chunked;
 
 fn decode(body: &[u8], step: usize) -> Result<(Vec<u8>, hyper::HeaderMap), chunked::Malformed> {
-    let (mut decoder, mut data) = (chunked::Decoder::default(), Vec::new());
+    let mut decoder = chunked::Decoder::default();
+    let mut data = Vec::new();
     for mut input in body.chunks(step).map(bytes::Bytes::copy_from_slice) {
         while let Some(more) = decoder.next(&mut input)? {
             data.extend(more);

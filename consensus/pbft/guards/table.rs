@@ -67,7 +67,9 @@ fn parse_entry(name: &str, fields: &[&str]) -> Result<Guard, String> {
             "guard" => {
                 let (before, rest) = value.split_once('«').ok_or("the guard is not marked with « and »")?;
                 let (code, after) = rest.split_once('»').ok_or("the guard is not marked with « and »")?;
-                (guard.before, guard.code, guard.after) = (before.into(), code.into(), after.into());
+                guard.before = before.into();
+                guard.code = code.into();
+                guard.after = after.into();
             }
             "off" => guard.off = value.into(),
             "against" => guard.against = value.into(),
@@ -88,7 +90,9 @@ impl Guard {
     pub fn locate(&self, source: &str) -> Result<Range<usize>, String> {
         let (text, offsets) = squeeze(source);
         let squeezed = |part: &str| squeeze(part).0;
-        let (before, code, after) = (squeezed(&self.before), squeezed(&self.code), squeezed(&self.after));
+        let before = squeezed(&self.before);
+        let code = squeezed(&self.code);
+        let after = squeezed(&self.after);
         let whole = format!("{before}{code}{after}");
         let mut places = text.match_indices(&whole);
         let (Some((at, _)), None) = (places.next(), places.next()) else {
@@ -102,7 +106,8 @@ impl Guard {
 
     /// The code with a switch around it.
     fn switched(&self, number: usize, code: &str) -> String {
-        let (off, condition) = (&self.off, format!("crate::guard_is_off({number})"));
+        let off = &self.off;
+        let condition = format!("crate::guard_is_off({number})");
         if code.ends_with([';', '}']) {
             format!("if {condition} {{ {off} }} else {{ {code} }}")
         } else {
@@ -129,7 +134,8 @@ fn switch_within(
     within: Range<usize>,
     mut places: &[(Range<usize>, usize)],
 ) -> Result<String, String> {
-    let (mut text, mut at) = (String::new(), within.start);
+    let mut text = String::new();
+    let mut at = within.start;
     while let Some(((range, number), rest)) = places.split_first() {
         let inner = rest.iter().take_while(|(inner, _)| inner.start < range.end).count();
         let guard = &guards[*number];

@@ -155,7 +155,9 @@ impl<S: Signatures> Replica<S> {
         if self.next_timeout().is_none_or(|at| at <= now_ms) {
             self.fit_timeout(&failure_detector(), now_ms);
         }
-        let (view, delivered, waited_ms) = (self.view, self.delivered.sequence, self.waited_ms(now_ms));
+        let view = self.view;
+        let delivered = self.delivered.sequence;
+        let waited_ms = self.waited_ms(now_ms);
         self.handle(now_ms, input, out);
         if self.view != view {
             self.fit_timeout(&failure_detector(), now_ms);

@@ -53,7 +53,8 @@ struct Early {
 
 impl Journal {
     pub(crate) fn new(epoch: Epoch) -> Self {
-        let (early, late) = (VecDeque::new(), VecDeque::new());
+        let early = VecDeque::new();
+        let late = VecDeque::new();
         Journal { epoch, issued: 0, written: 0, durable: 0, synced: 0, floor: 0, early, late }
     }
 

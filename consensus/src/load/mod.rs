@@ -169,7 +169,8 @@ impl Load {
             *peer = Peer::default();
         }
         peer.round_trips.add(microseconds(round_trip));
-        (peer.wait_us, peer.missed) = (wait_us, 0);
+        peer.wait_us = wait_us;
+        peer.missed = 0;
         state.reports.extend(report.map(|report| (node, Arc::new(report))));
     }
 

@@ -52,7 +52,8 @@ fn a_node_that_is_far_from_all_does_not_take_itself_for_the_quickest() {
 
 #[test]
 fn a_node_is_farther_only_than_one_that_reports_being_nearer_to_the_rest() {
-    let (load, all) = (measured(1, &[(90, 1), (92, 1)]), [1, 2, 3].map(NodeId));
+    let load = measured(1, &[(90, 1), (92, 1)]);
+    let all = [1, 2, 3].map(NodeId);
     assert!(load.may_be_slow() && !load.is_farther_than((ME, all[1]), &all));
     for (to_third_us, is_farther) in [(80_000, false), (1_000, true)] {
         let round_trips_us = [(ME, 90_000), (all[2], to_third_us)].into();

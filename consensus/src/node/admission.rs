@@ -9,9 +9,12 @@ use waybill_types::{Admission, LedgerId, NodeId};
 
 /// The admission that brings a ledger in step with the system ledger, if it needs one.
 pub(super) fn wanted(system: &SystemState, replica: &ReplicaHandle) -> Option<Admission> {
-    let (reader, roster) = (&replica.reader, system.roster());
-    let (now, replicas, config, involved) =
-        (reader.submitters(), reader.membership(), reader.config()?, reader.involved());
+    let reader = &replica.reader;
+    let roster = system.roster();
+    let now = reader.submitters();
+    let replicas = reader.membership();
+    let config = reader.config()?;
+    let involved = reader.involved();
     let theirs: Vec<NodeId> = match replica.ledger {
         LedgerId::SYSTEM => roster.members().iter().map(|member| member.node).collect(),
         ledger => {

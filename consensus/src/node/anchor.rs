@@ -78,11 +78,13 @@ impl Anchoring {
     }
 
     pub(super) async fn drive(self: Arc<Self>) {
-        let (mut fed, mut changes) = (self.fed.lock().await, self.network.changes());
+        let mut fed = self.fed.lock().await;
+        let mut changes = self.network.changes();
         let mut lagging: BTreeMap<LedgerId, Lagging> = BTreeMap::new();
         // After a panic, nothing else says which ledgers were lagging.
         self.replicas.all().iter().for_each(|replica| self.note(&mut lagging, replica.ledger));
-        let (mut system, mut next_look) = (self.global.system(), LOOK_EVERY);
+        let mut system = self.global.system();
+        let mut next_look = LOOK_EVERY;
         loop {
             tokio::select! {
                 ledger = fed.recv() => match ledger {
@@ -145,7 +147,8 @@ impl Anchoring {
         }
         let shared = self.global.shared_height(ledger);
         if shared > known.shared {
-            (known.shared, known.since) = (shared, Instant::now());
+            known.shared = shared;
+            known.since = Instant::now();
         }
         let is_over = !self.replicas.contains(ledger) && known.since.elapsed() > AFTER_DELETION;
         // Learners leave sharing to the members, which see each certificate no later than they do.
@@ -187,7 +190,8 @@ impl Anchoring {
     /// A replica that was restored from a cut waits for Raft to bring the earlier blocks. If no other organisation orders the ledger, and
     /// Raft does not have them, nobody will.
     async fn adopt_unshared_cut(&self, replica: &ReplicaHandle) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let (global, ledger) = (self.global.clone(), replica.ledger);
+        let global = self.global.clone();
+        let ledger = replica.ledger;
         let is_missing = replica.reader.skipped_height() > global.whole_height(ledger);
         if !is_missing || self.network.is_member() || !replica.membership().is_only_of(self.network.org()) {
             return Ok(());
@@ -211,11 +215,13 @@ impl Anchoring {
     ) -> Result<(Height, bool), Box<dyn Error + Send + Sync>> {
         let since = Instant::now();
         while since.elapsed() < TURN {
-            let (global, reader) = (self.global.clone(), replica.reader.clone());
+            let global = self.global.clone();
+            let reader = replica.reader.clone();
             let Some(command) = spawn_blocking("anchor", move || next_command(&global, &reader, shared)).await?? else {
                 return Ok((shared, false));
             };
-            let (answer, is_member) = (self.sharing.write(&command).await?, self.network.is_member());
+            let answer = self.sharing.write(&command).await?;
+            let is_member = self.network.is_member();
             if let Answer::Anchored(height) = answer
                 && is_member
             {

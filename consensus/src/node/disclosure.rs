@@ -24,7 +24,8 @@ pub(super) fn allows(network: &Network, peer: Peer, service: Service, request: &
     if !system.hides_members() {
         return true;
     }
-    let (Peer::Caller(node) | Peer::Called(node), roster) = (peer, network.roster());
+    let (Peer::Caller(node) | Peer::Called(node)) = peer;
+    let roster = network.roster();
     let Some(org) = roster.owner(node) else { return false };
     let sees_all = org == network.org() || roster.is_core(org);
     match disclosed {

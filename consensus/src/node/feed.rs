@@ -82,7 +82,9 @@ impl Feed {
     /// Takes a step on the ledgers that are due, the system ledger first and then those that have waited longest. Returns what is left,
     /// and false if some of that is due already.
     fn pass(&self, due: Due) -> (Due, bool) {
-        let (started, mut left, mut is_whole) = (Instant::now(), Due::new(), true);
+        let started = Instant::now();
+        let mut left = Due::new();
+        let mut is_whole = true;
         let mut due: Vec<_> = due.into_iter().collect();
         due.sort_by_key(|(ledger, (at, _))| (*ledger != LedgerId::SYSTEM, *at));
         for (ledger, (at, replica)) in due {
@@ -112,7 +114,8 @@ impl Feed {
 
     /// Copies the next range. Returns true if there are more.
     fn step(&self, reader: &Reader) -> Result<bool> {
-        let (global, ledger) = (self.network.global(), reader.ledger());
+        let global = self.network.global();
+        let ledger = reader.ledger();
         if ledger == LedgerId::SYSTEM && self.network.is_hidden() {
             return Ok(false);
         }

@@ -46,7 +46,8 @@ pub(super) fn sources(network: &Network, ledger: LedgerId) -> BTreeSet<NodeId> {
     if !network.is_member() {
         return BTreeSet::new();
     }
-    let (system, roster) = (network.system(), network.roster());
+    let system = network.system();
+    let roster = network.roster();
     let topic = system.topic(ledger.topic);
     // The core must not hear of a private topic.
     let organisations =

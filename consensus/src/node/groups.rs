@@ -34,11 +34,15 @@ impl Groups {
         peers: &Peers,
         tasks: &Tasks,
     ) -> Result<Self, NodeError> {
-        let (id, org, snapshots) = (u64::from(network.me().0), network.org(), dir.join("snapshots"));
+        let id = u64::from(network.me().0);
+        let org = network.org();
+        let snapshots = dir.join("snapshots");
         let start = |name, group: GroupId, log: LogRecovery, members, machine, options| {
             let failed = move |reason| NodeError::Raft { group: name, reason };
             let log = log.finish(journal.clone(), StreamId(group.0), &options);
-            let (snapshots, transport, tasks) = (snapshots.join(name), Links(peers.clone()), tasks.clone());
+            let snapshots = snapshots.join(name);
+            let transport = Links(peers.clone());
+            let tasks = tasks.clone();
             async move {
                 let log = log.map_err(|error| failed(error.to_string()))?;
                 let setup = Setup { id, group, members, log, machine, snapshots, transport, options, tasks };
@@ -55,7 +59,8 @@ impl Groups {
         let global =
             start("global", GroupId::GLOBAL, global_log, everyone, machine as Arc<dyn Machine>, options).await?;
         let machine = Arc::new(OrganisationMachine::new(organisation.clone(), network.global().clone()));
-        let (group, options) = (GroupId::organisation(org), Options::new(format!("organisation/{org}")));
+        let group = GroupId::organisation(org);
+        let options = Options::new(format!("organisation/{org}"));
         let organisation = start("organisation", group, organisation_log, ours, machine, options).await?;
         // After a crash the newest entries count only once there is a leader again. They may be a revocation or a private topic.
         let status = organisation.watch().current();

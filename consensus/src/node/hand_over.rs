@@ -37,7 +37,8 @@ impl HandOver {
             if !progress.primary || progress.halted {
                 continue;
             }
-            let (ledger, members) = (replica.ledger, replica.membership());
+            let ledger = replica.ledger;
+            let members = replica.membership();
             let next = members.members.get(usize::from(primary_of(ledger, members.size(), progress.view + 1)));
             let nodes: Vec<_> = members.members.iter().map(|member| member.node).collect();
             // In a cluster of several organisations, the owner would ask for the view again.
@@ -58,7 +59,8 @@ impl HandOver {
             replica.inbox.handed_over(peers.me(), members.epoch, progress.view);
             let request = (ledger, (members.epoch, progress.view)).to_bytes();
             for backup in members.members.iter().map(|member| member.node).filter(|node| *node != peers.me()) {
-                let (peers, request) = (peers.clone(), request.clone());
+                let peers = peers.clone();
+                let request = request.clone();
                 // If too few hear it, the view goes on and is given up again.
                 tasks.job("hand-over", async move { peers.call(backup, Service::HandOver, request, TIMEOUT).await });
             }

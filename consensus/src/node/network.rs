@@ -244,9 +244,12 @@ impl Network {
 
     /// From now on, each change of the system ledger is an event and one of [`changes`](Self::changes).
     pub(super) fn announce_changes(&self) {
-        let (changed, events, org) = (self.changed.clone(), self.events.clone(), self.org().clone());
+        let changed = self.changed.clone();
+        let events = self.events.clone();
+        let org = self.org().clone();
         // The global ledger owns the watcher.
-        let (global, replicas) = (Arc::downgrade(&self.global), Arc::downgrade(&self.replicas));
+        let global = Arc::downgrade(&self.global);
+        let replicas = Arc::downgrade(&self.replicas);
         let announced = Mutex::new(self.global.system());
         self.global.subscribe(Box::new(move |system, with_new_epochs| {
             if let (Some(global), Some(replicas), None) = (global.upgrade(), replicas.upgrade(), with_new_epochs) {
@@ -269,7 +272,9 @@ impl Network {
 
     /// Applies roster changes to links and groups.
     pub(super) async fn follow(self: Arc<Self>) {
-        let (mut changed, mut events, mut is_passing) = (self.changes(), self.events(), false);
+        let mut changed = self.changes();
+        let mut events = self.events();
+        let mut is_passing = false;
         loop {
             let seen = self.is_member().then(|| self.ledgers_revision());
             // First, so that a member never dials all the nodes of a new roster.
@@ -306,7 +311,8 @@ impl Network {
     /// The current roster: from our copy of the system ledger, or from the operator's file if that is newer, as on a
     /// newly joined node.
     pub(super) fn roster(&self) -> Arc<Roster> {
-        let (ledgered, told) = (self.global.system().roster().clone(), self.told.lock().clone());
+        let ledgered = self.global.system().roster().clone();
+        let told = self.told.lock().clone();
         if ledgered.is_alone() || !ledgered.is_behind(&told) { ledgered } else { told }
     }
 
@@ -350,7 +356,8 @@ impl Network {
     /// the changed replicas are searched for such keys, so pass all while it does.
     fn follow_roster(&self, changed: &Changed) -> bool {
         let Followed { roster: followed, replaced } = &mut *self.followed.lock();
-        let (roster, now) = (self.roster(), Instant::now());
+        let roster = self.roster();
+        let now = Instant::now();
         replaced.extend(replaced_keys(followed.members(), &roster).map(|key| (now, key)));
         replaced.retain(|(since, _)| since.elapsed() < REPLACED_KEY_GRACE);
         let mut counting = self.voting_keys(&roster, changed);
@@ -378,7 +385,8 @@ impl Network {
 
     /// Logs this node's standing in the roster, which is where an operator looks when its behaviour changes.
     fn log_own_standing(&self, roster: &Roster) {
-        let (node, revision) = (self.me(), roster.revision());
+        let node = self.me();
+        let revision = roster.revision();
         match roster.member(node) {
             Some(_) if roster.is_alone() => tracing::warn!(
                 revision,
@@ -432,7 +440,8 @@ fn of_groups(roster: &Roster, org: &OrgId) -> (GroupMembers, GroupMembers) {
 /// The members of an organisation's group after each change, and how often the group has restarted from scratch. That
 /// happens when all its nodes are replaced at once, so that none is left to add the new ones.
 fn own_group(roster: &Roster, org: &OrgId) -> (Vec<BTreeSet<u64>>, u16) {
-    let (mut members, mut anew) = (Vec::<BTreeSet<u64>>::new(), 0_u16);
+    let mut members = Vec::<BTreeSet<u64>>::new();
+    let mut anew = 0_u16;
     for nodes in roster.generations_of(org) {
         let own = raft_ids(nodes.iter());
         if members.last().is_some_and(|before| before.is_disjoint(&own)) {

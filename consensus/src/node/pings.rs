@@ -95,7 +95,8 @@ impl Liveness {
 
     /// Every message is a sign of life, so a ping may wait behind others.
     pub(super) fn on_heard(&self, peer: NodeId, cluster: ClusterId, message: &[u8]) {
-        let (now, mut failure_detector) = (self.clock.now_ms(), self.failure_detector.lock());
+        let now = self.clock.now_ms();
+        let mut failure_detector = self.failure_detector.lock();
         if cluster == PING || cluster == RARE_PING {
             if let Some(sent_ms) = message.first_chunk() {
                 self.contacts.on_ping(peer, u64::from_be_bytes(*sent_ms), now);
@@ -112,14 +113,17 @@ impl Liveness {
     }
 
     async fn ping(self: Arc<Self>, network: Arc<Network>, replicas: Arc<Replicas>, peers: Peers) {
-        let (mut were_silent, mut interval) = (BTreeSet::new(), INTERVAL);
+        let mut were_silent = BTreeSet::new();
+        let mut interval = INTERVAL;
         // For each link that is not watched: how many pings it has had, and when the next is due.
         let mut rare = BTreeMap::<NodeId, (u32, u64)>::new();
         loop {
             tick(interval).await;
-            let (roster, mut others) = (network.roster(), network.linked());
+            let roster = network.roster();
+            let mut others = network.linked();
             others.retain(|other| other.node != network.me());
-            let (now, mut failure_detector) = (self.clock.now_ms(), self.failure_detector.lock());
+            let now = self.clock.now_ms();
+            let mut failure_detector = self.failure_detector.lock();
             // Hold the lock, so that a peer that was just exempted for its new link is not taken for a disconnected
             // one.
             let connected: BTreeSet<NodeId> = peers.connected().into_iter().collect();
@@ -165,12 +169,14 @@ impl Liveness {
     /// A probe takes the same path as a vote: through the journal's sync, and back into the task queue.
     async fn probe(self: Arc<Self>, journal: Arc<Journal>, load: Arc<Load>) {
         loop {
-            let (now, now_ms) = (Instant::now(), self.clock.now_ms());
+            let now = Instant::now();
+            let now_ms = self.clock.now_ms();
             let quiet_for = Duration::from_millis(now_ms.saturating_sub(self.busy_at_ms.load(Ordering::Relaxed)));
             let due = if quiet_for < IDLE_PROBE_INTERVAL { now + INTERVAL } else { next_tick(IDLE_PROBE_INTERVAL) };
             self.failure_detector.lock().on_probe(now_ms, (due - now).as_millis() as u64);
             sleep_until(due).await;
-            let (woken, (done, is_done)) = (Instant::now(), oneshot::channel::<()>());
+            let woken = Instant::now();
+            let (done, is_done) = oneshot::channel::<()>();
             if journal.sync(move || drop(done)).is_ok() {
                 let _ = is_done.await;
             }

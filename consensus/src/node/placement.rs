@@ -121,7 +121,9 @@ impl Placer {
 
     /// Starts and stops replicas as topics come and go, until the node stops.
     pub(super) async fn drive(self: Arc<Self>, mut organisation: StatusWatch) {
-        let (mut changed, mut events, mut ending) = (self.network.changes(), self.network.events(), HashMap::new());
+        let mut changed = self.network.changes();
+        let mut events = self.network.events();
+        let mut ending = HashMap::new();
         let mut has_former_writers = false;
         while !self.tasks.is_stopping() {
             let budgets = self.network.budgets();
@@ -213,7 +215,8 @@ impl Placer {
     /// Stops the replicas of deleted topics once their last blocks are certified. `ending` keeps those that wait for
     /// that, and since when. Returns whether one has begun to wait, or was stopped.
     fn stop_deleted(&self, changed: &Changed, ending: &mut HashMap<LedgerId, Instant>) -> bool {
-        let (system, mut ended) = (self.network.system(), Vec::new());
+        let system = self.network.system();
+        let mut ended = Vec::new();
         let before = std::mem::take(ending);
         for replica in changed.among(&self.replicas) {
             let ledger = replica.ledger;
@@ -221,8 +224,8 @@ impl Placer {
                 continue;
             }
             replica.upkeep.hurry();
-            let (since, progress) =
-                (before.get(&ledger).copied().unwrap_or_else(Instant::now), *replica.progress.borrow());
+            let since = before.get(&ledger).copied().unwrap_or_else(Instant::now);
+            let progress = *replica.progress.borrow();
             let is_certified = progress.halted || progress.stable == progress.executed;
             if since.elapsed() < if is_certified { LAST_BLOCKS_WITHIN } else { LAST_CERTIFICATE_WITHIN } {
                 ending.insert(ledger, since);
@@ -247,7 +250,9 @@ impl Placer {
     /// node, and changed learners.
     fn tell_placement(&self, replica: &ReplicaHandle, mut learners: BTreeSet<NodeId>) {
         // An organisation that has lost access stays a learner while it may have a transaction to end.
-        let (config, pending, roster) = (replica.reader.config(), replica.reader.pending_txns(), self.network.roster());
+        let config = replica.reader.config();
+        let pending = replica.reader.pending_txns();
+        let roster = self.network.roster();
         let writers = config.iter().flat_map(|config| &config.writers).chain(pending.open().map(|(txn, _)| &txn.org));
         for node in writers.flat_map(|org| roster.nodes_of(org)) {
             self.has_former_writers.fetch_or(learners.insert(node.id), Ordering::Relaxed);
@@ -276,7 +281,8 @@ impl Placer {
         }
         foreign.retain(|id| system.topic(*id).is_some());
 
-        let (following, budgets) = (self.network.following(), self.network.budgets());
+        let following = self.network.following();
+        let budgets = self.network.budgets();
         let overstaying = self.overstaying(system, &foreign);
         let is_alike = last.is_some_and(|last| {
             (&last.following.excess, &last.budgets.dropped, &last.overstaying)
@@ -289,7 +295,8 @@ impl Placer {
         let placed = placed_here(&self.network);
         let (look, changed) = self.next_look(system, changed);
         let Look { following, overstaying, .. } = &look;
-        let (me, mut due) = (self.network.me(), Vec::new());
+        let me = self.network.me();
+        let mut due = Vec::new();
         for topic in changed.topics(system) {
             let is_dropped = self.network.has_dropped(topic.id);
             for ledger in topic.ledgers() {
@@ -318,9 +325,12 @@ impl Placer {
 
     /// Starts replicas in this order, and returns whether all have started. No start is under way afterwards.
     fn start_all(self: &Arc<Self>, system: &Arc<SystemState>, due: Vec<Placed>) -> Result<bool, NodeError> {
-        let (mut beginning, mut due, mut are_all_started) = (Beginning::new(self.tasks.clone()), due.into_iter(), true);
+        let mut beginning = Beginning::new(self.tasks.clone());
+        let mut due = due.into_iter();
+        let mut are_all_started = true;
         let start = |placed| {
-            let (this, system) = (self.clone(), system.clone());
+            let this = self.clone();
+            let system = system.clone();
             spawn_blocking("placement", move || this.start_partition(&system, placed))
         };
         while due.len() > 0 {
@@ -387,7 +397,8 @@ impl Placer {
             by_owner.entry(&topic.owner).or_default().extend(topic.ledgers().filter(is_idle));
         }
 
-        let (budgets, mut overstaying) = (self.network.budgets(), BTreeSet::new());
+        let budgets = self.network.budgets();
+        let mut overstaying = BTreeSet::new();
         for (owner, ledgers) in by_owner {
             let mut room = budgets.partitions_max(owner) as usize;
             if ledgers.len() <= room {
@@ -478,7 +489,8 @@ fn with_evidence(network: &Network, starter: &Starter) -> Vec<LedgerId> {
 
 /// See [`Node::has_unstarted`](super::Node::has_unstarted).
 pub(super) fn has_unstarted(network: &Network, replicas: &Replicas) -> bool {
-    let (system, placed) = (network.system(), placed_here(network));
+    let system = network.system();
+    let placed = placed_here(network);
     let learners = |ledger| learners(network, &system, ledger);
     let placed = |ledger| system.membership(ledger).is_some_and(|first| placed(ledger, &first, &learners(ledger)));
     let mut ledgers = system.topics().flat_map(|topic| topic.ledgers().collect::<Vec<_>>());

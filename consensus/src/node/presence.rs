@@ -59,7 +59,8 @@ pub(super) struct Presence {
 
 impl Presence {
     pub(super) fn new(network: Arc<Network>, replicas: Arc<Replicas>, organisation: Arc<Organisation>) -> Self {
-        let (siblings, serving_since) = (watch::Sender::new(Siblings::alone(network.me())), Mutex::new(Instant::now()));
+        let siblings = watch::Sender::new(Siblings::alone(network.me()));
+        let serving_since = Mutex::new(Instant::now());
         Presence { network, replicas, organisation, open: AtomicBool::new(false), siblings, serving_since }
     }
 
@@ -95,7 +96,8 @@ impl Presence {
     /// neither.
     pub(super) async fn poll(self: Arc<Self>, peers: Peers) {
         let me = self.network.me();
-        let (mut last, mut heard_at) = (BTreeMap::new(), BTreeMap::new());
+        let mut last = BTreeMap::new();
+        let mut heard_at = BTreeMap::new();
         let mut revision = self.organisation.assignments_revision();
         loop {
             let roster = self.network.roster();

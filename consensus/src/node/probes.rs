@@ -21,7 +21,9 @@ const TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Answers probes with how long work waits here, and for a node of our own organisation with the whole report.
 pub(super) fn register(services: &Services, network: &Network, load: &Arc<Load>) {
-    let (me, org, load) = (network.me(), network.org().clone(), load.clone());
+    let me = network.me();
+    let org = network.org().clone();
+    let load = load.clone();
     services.register(Service::Load, move |from, _| {
         let mut answer = Vec::new();
         load.waits().map_or(0, Waits::total_us).encode(&mut answer);
@@ -66,7 +68,8 @@ impl Probes {
         let Probes { network, replicas, peers, load, tasks } = self;
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut under_way, mut hand_over) = (BTreeMap::<NodeId, Job<()>>::new(), HandOver::default());
+        let mut under_way = BTreeMap::<NodeId, Job<()>>::new();
+        let mut hand_over = HandOver::default();
         while self.has_choices() {
             ticks.tick().await;
             under_way.retain(|_, probe| !probe.is_finished());

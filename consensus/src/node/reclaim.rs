@@ -46,7 +46,8 @@ struct Due {
 
 impl Reclaimer {
     pub(super) async fn drive(self) {
-        let (mut due, mut movements) = (HashMap::new(), Movements::of(&self.replicas));
+        let mut due = HashMap::new();
+        let mut movements = Movements::of(&self.replicas);
         let mut led_by_others = Vec::<(ReplicaHandle, View)>::new();
         loop {
             waybill_tasks::tick(LOOK_EVERY).await;
@@ -70,9 +71,11 @@ impl Reclaimer {
         if self.load.waits().is_none_or(|waits| milliseconds(waits.total_us()) > WAIT_MS_MAX) {
             return;
         }
-        let (mut requests, mut asked) = (BTreeMap::<NodeId, Request>::new(), 0);
+        let mut requests = BTreeMap::<NodeId, Request>::new();
+        let mut asked = 0;
         for &(ref replica, view) in led_by_others {
-            let (ledger, members) = (replica.ledger, replica.membership());
+            let ledger = replica.ledger;
+            let members = replica.membership();
             let rivals = [view, 1].map(|view| primary_in(replica, view));
             if rivals.into_iter().flatten().any(|rival| self.load.is_busier_than(rival)) {
                 continue;
@@ -82,7 +85,8 @@ impl Reclaimer {
             let mut next = known.unwrap_or(Due { view, since: Instant::now(), pause_ms: RECLAIM_PAUSE_MS });
             if next.since.elapsed() >= Duration::from_millis(next.pause_ms) && asked < AT_ONCE_MAX {
                 asked += 1;
-                (next.since, next.pause_ms) = (Instant::now(), (2 * next.pause_ms).min(RECLAIM_PAUSE_MS_MAX));
+                next.since = Instant::now();
+                next.pause_ms = (2 * next.pause_ms).min(RECLAIM_PAUSE_MS_MAX);
                 tracing::debug!(%ledger, view = view.1, "asking to be primary again");
                 metrics::counter!("waybill_pbft_views_reclaimed_total").increment(1);
                 for backup in members.members.iter().filter(|member| member.node != self.peers.me()) {

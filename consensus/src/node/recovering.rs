@@ -29,7 +29,8 @@ impl Node {
     /// how far the ledgers have come that it sequences alone. It may add to those later.
     pub fn settle(&self) -> BoxFuture<'_, Result<BTreeMap<LedgerId, Height>, TableError>> {
         Box::pin(async {
-            let (mut before, mut since) = (None, Instant::now());
+            let mut before = None;
+            let mut since = Instant::now();
             loop {
                 sleep(LOOK_EVERY).await;
                 let archived: HashMap<_, _> = applied_heights(&self.0.storage.archive)?.into_iter().collect();

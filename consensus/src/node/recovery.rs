@@ -80,13 +80,15 @@ impl Recovery {
     fn new(org: &OrgId) -> Self {
         let streams =
             Streams { global: StreamId(GroupId::GLOBAL.0), organisation: StreamId(GroupId::organisation(org).0) };
-        let (global, organisation) = (LogRecovery::default(), LogRecovery::default());
+        let global = LogRecovery::default();
+        let organisation = LogRecovery::default();
         Recovery { streams, global, organisation, ledgers: HashMap::new(), last: None }
     }
 
     /// Applies the next record. Records that were already applied are skipped.
     fn visit(&mut self, applied: &Applied, visited: &mut Visited<'_>) -> Result<(), VisitError> {
-        let (stream, position) = (visited.stream, visited.position);
+        let stream = visited.stream;
+        let position = visited.position;
         if self.last >= Some(position) {
             return Ok(());
         }
@@ -224,7 +226,8 @@ pub(super) fn open_journal(
     segment_bytes: u64,
     preallocate: bool,
 ) -> Result<(Arc<Journal>, Recovery), NodeError> {
-    let (id, first) = (Journal::id_in(dir)?, Journal::first_segment_in(dir)?.unwrap_or(FIRST_SEGMENT));
+    let id = Journal::id_in(dir)?;
+    let first = Journal::first_segment_in(dir)?.unwrap_or(FIRST_SEGMENT);
     identity.check_journal(dir, id)?;
     let notes = Notes::of(dir);
     let open = |mut recovery: Recovery| {
@@ -293,11 +296,13 @@ impl Shortener {
 
     /// Writes a note for everything before the newest segment, and removes the segments that are no longer needed.
     fn shorten_journal(&self, newest: u64) -> Result<(), VisitError> {
-        let (notes, Storage { journal, archive, .. }) = (&self.notes, &self.storage);
+        let notes = &self.notes;
+        let Storage { journal, archive, .. } = &self.storage;
         // Flush first. Otherwise a crash could leave the archive behind the note, making it unusable.
         archive.flush()?;
         let applied = applied_by_stream(applied_heights(archive)?);
-        let (org, id) = (self.network.org(), journal.id());
+        let org = self.network.org();
+        let id = journal.id();
         let first = *journal.segment_numbers().start();
         let resumed = notes.resume(org, Some(id), first, &applied);
         let mut recovery = resumed.ok_or("the recovery note for the removed segments is missing")?;

@@ -68,7 +68,8 @@ impl Repairer {
         let mut worst = Condition::Intact;
         let archive = self.archive.clone();
         for file in blocking(move || archive.files()).await? {
-            let (archive, started) = (self.archive.clone(), Instant::now());
+            let archive = self.archive.clone();
+            let started = Instant::now();
             worst = worst.max(blocking(move || archive.check(&file)).await?);
             if self.archive.is_damaged() {
                 break;

@@ -39,7 +39,8 @@ impl RoundTrips {
         let sent_ms = ping.try_get_u64().ok()?;
         let peer = self.0.entry(from).or_default();
         peer.last = (sent_ms, now_ms);
-        let (echoed_ms, held_ms) = (ping.try_get_u64().ok()?, ping.try_get_u32().ok()?);
+        let echoed_ms = ping.try_get_u64().ok()?;
+        let held_ms = ping.try_get_u32().ok()?;
         if peer.samples.len() == SAMPLES_MAX {
             peer.samples.pop_front();
         }

@@ -136,7 +136,8 @@ impl Waiting {
 
     /// When members are passed over, if the core knows newer rules than those in force.
     fn until_ms(&self, status: &RulesStatus, now_ms: u64) -> Option<u64> {
-        let (rules, mut since_ms) = (status.known(false), self.since_ms.lock());
+        let rules = status.known(false);
+        let mut since_ms = self.since_ms.lock();
         if rules <= status.in_force || status.nodes.iter().all(|node| node.is_core) {
             return None;
         }
@@ -164,7 +165,8 @@ impl Upgrades {
     }
 
     pub(super) fn status(&self, peers: &Peers) -> RulesStatus {
-        let (connected, roster) = (BTreeSet::from_iter(peers.connected()), self.network.roster());
+        let connected = BTreeSet::from_iter(peers.connected());
+        let roster = self.network.roster();
         let ordering = self.network.system_replicas();
         let left_out = self.left_out.lock();
         let status = |node: &Member| NodeStatus {
@@ -275,11 +277,13 @@ mod tests {
     fn newer_rules_wait_for_all_of_the_core_and_then_thirty_days_for_members_across_restarts() {
         let dir = tempfile::tempdir().unwrap();
         let wanted = |known, day: u64| {
-            let (mut status, now_ms) = (status(known), day * DAY_MS);
+            let mut status = status(known);
+            let now_ms = day * DAY_MS;
             status.members_awaited_until_ms = Waiting::load(dir.path()).until_ms(&status, now_ms);
             (status.known_to_all(now_ms) == Rules::NEWEST, status.members_awaited_until_ms.map(|it| it / DAY_MS))
         };
-        let (old, new) = (Some(Rules::SECOND), Some(Rules::NEWEST));
+        let old = Some(Rules::SECOND);
+        let new = Some(Rules::NEWEST);
         assert_eq!(wanted([new, old, None], 100), (false, None));
         assert_eq!(wanted([new, new, None], 200), (false, Some(230)));
         assert_eq!(wanted([new, new, new], 201), (true, Some(230)));

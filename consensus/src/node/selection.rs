@@ -106,7 +106,8 @@ impl Movements {
         }
         let moved: BTreeMap<_, _> = ledgers.into_iter().map(|ledger| (ledger, self.replicas.get(ledger))).collect();
         for replica in moved.values().flatten().filter(|replica| self.awaited.insert(replica.ledger)) {
-            let (ledger, mut progress) = (replica.ledger, (self.progress_of)(replica));
+            let ledger = replica.ledger;
+            let mut progress = (self.progress_of)(replica);
             progress.mark_unchanged();
             // Tokio would otherwise report no more than 128 of them in one turn of the caller's task.
             self.waits.push(Box::pin(unconstrained(async move { progress.changed().map(|_| ledger).await })));

@@ -16,7 +16,8 @@ use waybill_storage::hint::Hint;
 use waybill_types::{Codec, LedgerId, NodeId, OrgId};
 
 pub(super) fn register(services: &Services, network: &Arc<Network>, replicas: &Arc<Replicas>) {
-    let (org, global) = (network.org().clone(), network.global().clone());
+    let org = network.org().clone();
+    let global = network.global().clone();
     let serving = Serving { org, replicas: replicas.clone(), global, network: network.clone() };
     let [blocks, cut, snapshot, height] = std::array::from_fn(|_| serving.clone());
     services.register_blocking(Service::Blocks, move |from, request| blocks.blocks(&from, &request));

@@ -72,7 +72,8 @@ impl Sharing {
     }
 
     fn connected_core(&self) -> Vec<NodeId> {
-        let (roster, mut nodes) = (self.network.roster(), self.peers.connected());
+        let roster = self.network.roster();
+        let mut nodes = self.peers.connected();
         nodes.retain(|node| roster.owner(*node).is_some_and(|org| roster.is_core(org)));
         nodes
     }

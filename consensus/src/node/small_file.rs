@@ -39,7 +39,8 @@ impl SmallFile {
     /// Resolves when the value is durable.
     pub async fn store(&self, value: &(impl Codec + Sync)) -> io::Result<()> {
         let turn = self.writing.clone().lock_owned().await;
-        let (path, bytes) = (self.path.clone(), value.to_bytes());
+        let path = self.path.clone();
+        let bytes = value.to_bytes();
         let written = spawn_blocking("small-file", move || {
             let _turn = turn;
             files::store(&path, &bytes)

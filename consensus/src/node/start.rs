@@ -185,8 +185,11 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     super::storage::wait_until_closed(&dir).await;
     let (storage, global, recovery) = Storage::open(&dir, &genesis, &identity, segment_bytes, preallocate)?;
     let organisation = Arc::new(open_organisation(&genesis, &roster, &identity.org)?);
-    let (findings, events, load) = (Findings::default(), EventSender::default(), Arc::<Load>::default());
-    let (replicas, work) = (Arc::new(Replicas::new(events.clone())), tasks.group());
+    let findings = Findings::default();
+    let events = EventSender::default();
+    let load = Arc::<Load>::default();
+    let replicas = Arc::new(Replicas::new(events.clone()));
+    let work = tasks.group();
     let global = Arc::new(global.reporting_to(findings.clone()));
     let network = Network::new(
         &genesis,

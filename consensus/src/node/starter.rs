@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_replica_with_records_gets_one_start_and_a_new_one_any_number() {
-        let (old, new) = (StreamId([1; 16]), StreamId([2; 16]));
+        let old = StreamId([1; 16]);
+        let new = StreamId([2; 16]);
         let unstarted = Unstarted::new([(old, Recovered::default())].into());
         assert_eq!([old, old, new, new].map(|stream| unstarted.take(stream).is_some()), [true, false, true, true]);
     }

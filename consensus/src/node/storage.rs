@@ -178,7 +178,8 @@ mod tests {
     #[test]
     fn derived_state_that_another_version_has_written_is_put_aside_and_begun_anew() {
         let org = OrgId::new("acme").unwrap();
-        let (key, peer_address) = (PublicKey([1; 32]), "127.0.0.1:1".into());
+        let key = PublicKey([1; 32]);
+        let peer_address = "127.0.0.1:1".into();
         let node = NodeEntry { id: NodeId(1), org: org.clone(), key, peer_address, connector_address: None };
         let genesis = Arc::new(Genesis {
             name: "test".into(),

@@ -73,9 +73,12 @@ impl Succession {
     }
 
     pub(super) async fn drive(self: Arc<Self>) {
-        let (mut events, mut releases) = (self.network.events(), self.peers.about_changed());
+        let mut events = self.network.events();
+        let mut releases = self.peers.about_changed();
         let mut told = (self.network.system().rules(), Vec::new());
-        let (mut changed, mut pause, mut has_new_release) = (events.next().await, FIRST_LOOK_AFTER, true);
+        let mut changed = events.next().await;
+        let mut pause = FIRST_LOOK_AFTER;
+        let mut has_new_release = true;
         loop {
             let system = self.network.system();
             if std::mem::take(&mut has_new_release) || changed == Changed::Anything || system.rules() < Rules::NEWEST {
@@ -86,7 +89,8 @@ impl Succession {
 
             // Run these concurrently: each check is slow if a node is away.
             let look = async |replica: ReplicaHandle| {
-                let (ledger, admits) = (replica.ledger, self.vote_on_origins(&system, &replica));
+                let ledger = replica.ledger;
+                let admits = self.vote_on_origins(&system, &replica);
                 (self.vote(&system, replica).await || admits).then_some(ledger)
             };
             let looks = stream::iter(self.unsettled(&system, &changed)).map(look).buffer_unordered(LOOKS_AT_A_TIME);
@@ -126,7 +130,8 @@ impl Succession {
     fn vote_on_origins(&self, system: &SystemState, replica: &ReplicaHandle) -> bool {
         let Some(rules) = replica.reader.rules() else { return true };
         let may_vote = replica.progress().borrow().member && rules.know_admissions();
-        let (is_system, epoch) = (replica.ledger == LedgerId::SYSTEM, replica.membership().epoch);
+        let is_system = replica.ledger == LedgerId::SYSTEM;
+        let epoch = replica.membership().epoch;
         let is_unchanged =
             |(roster, then): &(Arc<Roster>, Epoch)| Arc::ptr_eq(roster, system.roster()) && *then == epoch;
         if !may_vote || is_system && self.has_all_origins.lock().as_ref().is_some_and(is_unchanged) {
@@ -138,7 +143,8 @@ impl Succession {
             }
             return false;
         };
-        let (vote, mut admitted) = ((epoch, wanted), self.admitted.lock());
+        let vote = (epoch, wanted);
+        let mut admitted = self.admitted.lock();
         if admitted.get(&replica.ledger) != Some(&vote) && replica.submit(LedgerEntry::Admit(vote.1.clone())).is_ok() {
             admitted.insert(replica.ledger, vote);
         }

@@ -52,7 +52,8 @@ impl Survey {
     /// `None` if the peer shows no copy.
     pub fn copy_at<'a>(&'a self, peer: NodeId, replica: &'a ReplicaHandle) -> BoxFuture<'a, Option<TheirCopy>> {
         Box::pin(async move {
-            let (peers, reader) = (&self.0, &replica.reader);
+            let peers = &self.0;
+            let reader = &replica.reader;
             let enquiry = Enquiry { ledger: replica.ledger, epoch: reader.membership().epoch, reached: None };
             let answer = peers.call(peer, Service::Standing, enquiry.to_bytes(), ANSWER_TIMEOUT).await.ok()?;
             let height = Standing::from_bytes(&answer).ok()?.height;

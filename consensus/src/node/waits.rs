@@ -46,7 +46,8 @@ struct Wait {
 impl Waits {
     /// Notes that work waits at a position. `reason` says for what, and what to do.
     pub fn note(&self, ledger: LedgerId, waiter: Waiter, position: u64, reason: String) {
-        let (mut all, now) = (self.all.lock(), Instant::now());
+        let mut all = self.all.lock();
+        let now = Instant::now();
         let since = all.remove(&(ledger, waiter, position)).map_or(now, |wait| wait.since);
         if all.len() < WAITS_MAX {
             all.insert((ledger, waiter, position), Wait { since, noted_at: now, reason });
@@ -90,7 +91,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_work_that_stays_at_one_position_and_still_waits_is_stalled() {
-        let (waits, ledger) = (Waits::default(), LedgerId::SYSTEM);
+        let waits = Waits::default();
+        let ledger = LedgerId::SYSTEM;
         for step in 0..4 {
             waits.set(ledger, Waiter::Ledger, Some((step, "slow".into())));
             waits.note(ledger, Waiter::Consumer, 7, "stuck".into());

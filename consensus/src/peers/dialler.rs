@@ -114,7 +114,8 @@ impl Dialler {
         if let Err(error) = socket.set_user_timeout(UNACKNOWLEDGED_MAX) {
             return error.to_string();
         }
-        let (protocol, replaced) = (Protocol::agreed(session.alpn_protocol()), queue.offered());
+        let protocol = Protocol::agreed(session.alpn_protocol());
+        let replaced = queue.offered();
         queue.connect(protocol);
         self.links.handler.on_connected(self.node);
         let (mut reader, writer) = tokio::io::split(stream);

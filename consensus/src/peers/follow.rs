@@ -76,7 +76,8 @@ impl Follower {
         let (sender, course) = watch::channel(course);
         // Insert it before spawning the dialler, which looks it up.
         self.links.shared.outbound.write().insert(node, Arc::new(link));
-        let (dialler, queue) = (Dialler { node, links: self.links.clone() }, Arc::new(Mutex::new(queue)));
+        let dialler = Dialler { node, links: self.links.clone() };
+        let queue = Arc::new(Mutex::new(queue));
         let tasks = self.links.shared.tasks.group();
         tasks.restarting("link-dialler", (dialler, queue, course), |(dialler, queue, course)| async move {
             dialler.drive(&mut *queue.lock().await, course).await

@@ -103,7 +103,8 @@ impl Frame {
                 Ok(Frame::Message { cluster: ClusterId(Digest(cluster)), message: content })
             }
             2 if content.len() >= 9 => {
-                let (id, service) = (content.get_u64(), content.get_u8());
+                let id = content.get_u64();
+                let service = content.get_u8();
                 Ok(Frame::Call { id, service, request: content })
             }
             3 if content.len() >= 8 => Ok(Frame::Answer { id: content.get_u64(), answer: content }),

@@ -21,7 +21,8 @@ fn run_frames(input: &[u8]) -> bool {
     let mut choices = Choices::new(input);
     let piece_bytes = usize::from(choices.byte()) + 1;
     let stream = choices.rest();
-    let (mut buffer, mut cut) = (BytesMut::new(), BytesMut::new());
+    let mut buffer = BytesMut::new();
+    let mut cut = BytesMut::new();
     for piece in stream.chunks(piece_bytes) {
         buffer.put_slice(piece);
         loop {

@@ -90,11 +90,13 @@ pub(super) async fn greet(stream: &mut (impl AsyncWrite + Unpin), greeting: u8) 
 impl Acceptor {
     /// Each connection is a job, so a panic in one closes only that one.
     pub(super) async fn drive(self: Arc<Self>, mut arrivals: Arrivals) {
-        let (mut links, mut reports) = (FuturesUnordered::new(), Reports::default());
+        let mut links = FuturesUnordered::new();
+        let mut reports = Reports::default();
         loop {
             tokio::select! {
                 arrival = arrivals.next() => {
-                    let (this, address) = (self.clone(), arrival.address);
+                    let this = self.clone();
+                    let address = arrival.address;
                     links.push(self.shared.tasks.job("link-reader", async move { (address, this.take(arrival).await) }));
                 }
                 Some(ended) = links.next() => if let Ok((address, Err(error))) = ended {
@@ -183,7 +185,8 @@ impl Acceptor {
                     Frame::Call { id, service, request } => {
                         let room = dialled.rooms.take(request.len()).await;
                         let Ok(slot) = dialled.calls.clone().acquire_owned().await else { return Ok(()) };
-                        let (this, peer) = (self.clone(), peer.clone());
+                        let this = self.clone();
+                        let peer = peer.clone();
                         calls.0.job("peer-call", async move {
                             this.answer(peer, id, service, request, room).await;
                             drop(slot);
@@ -290,7 +293,8 @@ impl Reports {
         self.untold += 1;
         if self.last_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
             tracing::info!(%address, reason = %error, count = self.untold, "incoming links were refused or broke (showing the latest reason)");
-            (self.last_at, self.untold) = (Some(Instant::now()), 0);
+            self.last_at = Some(Instant::now());
+            self.untold = 0;
         }
     }
 }

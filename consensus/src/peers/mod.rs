@@ -148,7 +148,8 @@ impl Peers {
         let (changes, changed) = watch::channel(());
         directory.subscribe(Box::new(move || changes.send_replace(())));
         let acceptor = inbound::Acceptor { shared: shared.clone(), identity, directory, changed, limits, handler };
-        let (acceptor, port) = (Arc::new(acceptor), port.into());
+        let acceptor = Arc::new(acceptor);
+        let port = port.into();
         let mut follower = Follower::new(acceptor.clone(), port.clone());
         follower.follow();
         shared.tasks.essential("link-directory", follower.drive(acceptor.changed.clone()));

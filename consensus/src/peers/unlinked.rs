@@ -26,7 +26,8 @@ pub(crate) struct Unlinked {
 impl Unlinked {
     pub(crate) fn new(me: NodeId, others: impl IntoIterator<Item = NodeId>) -> Self {
         const QUEUE_BYTES: usize = 64 << 20;
-        let (shared, mut queues) = (Shared::new(me, Default::default()), Vec::new());
+        let shared = Shared::new(me, Default::default());
+        let mut queues = Vec::new();
         for node in others {
             let (link, mut queue) = Outbound::new(node, QUEUE_BYTES);
             queue.connect(Protocol::Second);

@@ -69,7 +69,8 @@ impl Changes {
     fn next(&self, metrics: &Metrics, age: Duration) -> Option<Step> {
         let replication = metrics.replication.as_ref()?;
         let stored = &metrics.membership_config;
-        let (from, membership) = (*stored.log_id(), stored.membership());
+        let from = *stored.log_id();
+        let membership = stored.membership();
         let known = Arc::clone(&self.generations.borrow());
         if has_arrived(&known, membership) {
             return None;

@@ -95,7 +95,8 @@ fn requests() -> Vec<Request> {
         last_membership: StoredMembership::new(Some(log_id(1)), membership()),
         snapshot_id: "1-2-3".to_owned(),
     };
-    let (prev_log_id, leader_commit) = (Some(log_id(3)), None);
+    let prev_log_id = Some(log_id(3));
+    let leader_commit = None;
     let data = b"chunk".to_vec();
     vec![
         Request::Append(AppendEntriesRequest { vote, prev_log_id, leader_commit, entries }),

@@ -245,7 +245,8 @@ impl Group {
         seed(&log, &first).await?;
         log.resign(id);
 
-        let (snapshots, progress) = (state.snapshots(), state.progress());
+        let snapshots = state.snapshots();
+        let progress = state.progress();
         let members = Members::new(transport, group);
         let links = Links::new(members.clone(), &options, tasks.clone());
         let raft = Raft::new(id, config, links, log.clone(), state).await;
@@ -396,7 +397,8 @@ impl Group {
 
     /// Waits until openraft's core or its state machine has ended, by a failure, a panic or a shutdown. Returns why.
     pub async fn stopped(&self) -> String {
-        let (mut status, mut progress) = (self.watch(), self.inner.progress.clone());
+        let mut status = self.watch();
+        let mut progress = self.inner.progress.clone();
         // The core only notices a panic of the state machine's task when it has the next entry to apply.
         let machine_ended = async {
             while progress.changed().await.is_ok() {}

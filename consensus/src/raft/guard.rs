@@ -33,7 +33,8 @@ impl Guard {
     pub fn hears(&self, from: u64, request: &Request) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
-        let (in_force, known) = (metrics.membership_config.membership(), self.generations.borrow());
+        let in_force = metrics.membership_config.membership();
+        let known = self.generations.borrow();
         let reached = generation_of(in_force).0 as usize;
         if in_force.get_node(&from).is_some() || known.iter().skip(reached).any(|nodes| nodes.contains(&from)) {
             return true;
@@ -75,7 +76,8 @@ impl Guard {
         };
         // openraft treats the second-to-last membership as committed, and cannot roll back past it.
         let settled = *memberships.committed().log_id();
-        let (leader, known) = (append.vote.leader_id, Arc::clone(&self.generations.borrow()));
+        let leader = append.vote.leader_id;
+        let known = Arc::clone(&self.generations.borrow());
         let mut prev = append.prev_log_id;
         if prev.is_some_and(|prev| prev.leader_id > leader || self.log.contradicts_committed(&prev, settled)) {
             return Err("the previous log id is impossible");

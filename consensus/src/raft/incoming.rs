@@ -83,7 +83,8 @@ impl Incoming {
         if judge_leap(&known, &membership, chunk.meta.last_membership.membership()) == Verdict::Wrong {
             return Err(refused("its membership does not match").into());
         }
-        let (vote, done) = (chunk.vote, chunk.done);
+        let vote = chunk.vote;
+        let done = chunk.done;
         let mut partial = Arc::clone(&self.partial).lock_owned().await;
         let Some(received) = self.receive(partial.take(), chunk).await? else { return Ok(ChunkAnswer::Mismatch) };
         if !done {
@@ -134,7 +135,8 @@ impl Incoming {
 
     /// Makes the received file the newest snapshot, if it verifies and its membership can follow `membership`.
     async fn store(&self, received: Partial, membership: Membership) -> io::Result<Stored> {
-        let (snapshots, machine) = (Arc::clone(&self.snapshots), Arc::clone(&self.machine));
+        let snapshots = Arc::clone(&self.snapshots);
+        let machine = Arc::clone(&self.machine);
         let generations = self.generations.clone();
         blocking(move || {
             received.file.set_len(received.next_offset)?;

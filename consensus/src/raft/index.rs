@@ -155,7 +155,8 @@ impl Index {
 
     /// The entries in `range`, up to `bytes_limit` but at least one.
     pub fn find(&self, range: Range<u64>, bytes_limit: u64) -> Vec<Found> {
-        let (start, end) = (range.start.max(self.first), range.end.min(self.next()));
+        let start = range.start.max(self.first);
+        let end = range.end.min(self.next());
         let mut found = Vec::new();
         let mut bytes = 0;
         for index in start..end {

@@ -152,7 +152,9 @@ impl LogStore {
         // Share the callback between retries: the journal drops it when its queue is full.
         let done = Arc::new(Mutex::new(Some(done)));
         with_room(|| {
-            let (shared, log_ids, done) = (Arc::clone(&self.shared), Arc::clone(&log_ids), Arc::clone(&done));
+            let shared = Arc::clone(&self.shared);
+            let log_ids = Arc::clone(&log_ids);
+            let done = Arc::clone(&done);
             let plug = self.shared.journal.append_batch(records.clone(), move |positions| {
                 let mut index = shared.index.lock();
                 log_ids.iter().zip(positions).for_each(|(log_id, position)| index.settle(log_id, *position));
@@ -262,7 +264,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (done, saved) = oneshot::channel();
         let done = Arc::new(Mutex::new(Some(done)));
         with_room(|| {
-            let (shared, done) = (Arc::clone(&self.shared), Arc::clone(&done));
+            let shared = Arc::clone(&self.shared);
+            let done = Arc::clone(&done);
             self.shared.journal.append(self.shared.stream, record::vote(vote), move |position| {
                 // A vote does not supersede the last base record, so keep the older position.
                 shared.index.lock().base_at.get_or_insert(position);

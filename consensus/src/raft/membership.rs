@@ -114,12 +114,14 @@ pub(super) fn judge_step(known: &[Nodes], before: &Membership, after: &Membershi
 /// A voter that is in every generation in between must still be a voter, and a node that is in none of them must not
 /// appear at all. So lying about the steps can delay additions and removals, but cannot exclude anyone.
 pub(super) fn judge_leap(known: &[Nodes], before: &Membership, after: &Membership) -> Verdict {
-    let (from, to) = (generation_of(before), generation_of(after));
+    let from = generation_of(before);
+    let to = generation_of(after);
     if to < from {
         return Verdict::Wrong;
     }
     let Some(generations) = known.get(from.0 as usize..=to.0 as usize) else { return Verdict::Unheard };
-    let (configs, nodes) = (after.get_joint_config(), nodes_of(after));
+    let configs = after.get_joint_config();
+    let nodes = nodes_of(after);
     let stations = || before.get_joint_config().iter().chain(generations);
     let may_vote = |id: &u64| stations().any(|station| station.contains(id));
     let must_vote: Nodes = before.voter_ids().filter(|id| stations().all(|station| station.contains(id))).collect();
@@ -151,7 +153,8 @@ pub(super) fn next_step(
     now: &Membership,
     standing: &Standing,
 ) -> Option<ChangeMembers<u64, Generation>> {
-    let (goal, last) = (known.last()?, last_generation(known));
+    let goal = known.last()?;
+    let last = last_generation(known);
     let voters = match &now.get_joint_config()[..] {
         [voters] => voters,
         // A leader began a change and did not finish it.

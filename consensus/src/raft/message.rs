@@ -97,14 +97,17 @@ impl Wire for Request {
     fn read(input: &mut Reader) -> Result<Self, DecodeError> {
         Ok(match u8::read(input)? {
             1 => {
-                let (vote, prev_log_id, leader_commit) =
-                    (Vote::read(input)?, Option::read(input)?, Option::read(input)?);
+                let vote = Vote::read(input)?;
+                let prev_log_id = Option::read(input)?;
+                let leader_commit = Option::read(input)?;
                 Request::Append(AppendEntriesRequest { vote, prev_log_id, leader_commit, entries: Vec::read(input)? })
             }
             2 => Request::Vote(VoteRequest { vote: Vote::read(input)?, last_log_id: Option::read(input)? }),
             3 => {
-                let (vote, meta) = (Vote::read(input)?, take_meta(input)?);
-                let (offset, done) = (u64::read(input)?, bool::read(input)?);
+                let vote = Vote::read(input)?;
+                let meta = take_meta(input)?;
+                let offset = u64::read(input)?;
+                let done = bool::read(input)?;
                 let data = input.take(input.remaining())?.to_vec();
                 Request::SnapshotChunk(InstallSnapshotRequest { vote, meta, offset, data, done })
             }
@@ -180,7 +183,8 @@ impl Wire for Response {
                 tag => return Err(DecodeError::UnknownTag(tag)),
             }),
             2 => {
-                let (vote, granted) = (Vote::read(input)?, bool::read(input)?);
+                let vote = Vote::read(input)?;
+                let granted = bool::read(input)?;
                 Response::Vote(VoteResponse { vote, vote_granted: granted, last_log_id: Option::read(input)? })
             }
             3 => Response::SnapshotChunk(match u8::read(input)? {
@@ -206,7 +210,8 @@ fn put_meta(meta: &SnapshotMeta, out: &mut Vec<u8>) {
 }
 
 fn take_meta(input: &mut Reader) -> Result<SnapshotMeta, DecodeError> {
-    let (last_log_id, last_membership) = (Option::read(input)?, StoredMembership::read(input)?);
+    let last_log_id = Option::read(input)?;
+    let last_membership = StoredMembership::read(input)?;
     Ok(SnapshotMeta { last_log_id, last_membership, snapshot_id: String::read(input)? })
 }
 

@@ -113,7 +113,8 @@ impl RaftNetworkFactory<TypeConfig> for Links {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, _node: &Generation) -> Link {
-        let (members, append_timeout) = (self.members.clone(), self.append_timeout);
+        let members = self.members.clone();
+        let append_timeout = self.append_timeout;
         Link { members, to: target, append_timeout, tasks: self.tasks.clone(), sending: None, is_held_up: false }
     }
 }
@@ -161,8 +162,11 @@ impl Link {
     }
 
     fn send(&self, rpc: AppendEntriesRequest<TypeConfig>, last_log_id: LogId) -> Sending {
-        let (vote, prev_log_id) = (rpc.vote, rpc.prev_log_id);
-        let (members, to, timeout) = (self.members.clone(), self.to, self.append_timeout);
+        let vote = rpc.vote;
+        let prev_log_id = rpc.prev_log_id;
+        let members = self.members.clone();
+        let to = self.to;
+        let timeout = self.append_timeout;
         let answer =
             self.tasks.job("raft-append", async move { members.ask(to, &Request::Append(rpc), timeout).await });
         Sending { vote, prev_log_id, last_log_id, answer }

@@ -79,10 +79,13 @@ impl Outliving {
     /// The survivors, if we are one, and the append that makes them the only voters. openraft takes entries only from a leader, so this one
     /// comes in the name of a dismissed member, which never gets to use that term.
     fn step(&self) -> Option<(Nodes, AppendEntriesRequest<super::types::TypeConfig>)> {
-        let (metrics, known) = (self.raft.metrics().borrow().clone(), self.generations.borrow().clone());
-        let (now, goal) = (metrics.membership_config.membership(), known.last()?);
+        let metrics = self.raft.metrics().borrow().clone();
+        let known = self.generations.borrow().clone();
+        let now = metrics.membership_config.membership();
+        let goal = known.last()?;
         let survivors = survivors(now, goal).filter(|survivors| survivors.contains(&self.id))?;
-        let (term, dismissed) = (metrics.current_term + 1, now.voter_ids().find(|voter| !goal.contains(voter))?);
+        let term = metrics.current_term + 1;
+        let dismissed = now.voter_ids().find(|voter| !goal.contains(voter))?;
         let last = self.log.last_log_id()?;
         let log_id = LogId::new(CommittedLeaderId::new(term, dismissed), last.index + 1);
         let next = Membership::new(vec![survivors.clone()], with_generation(goal.clone(), last_generation(&known)));

@@ -39,7 +39,8 @@ impl Wire for Base {
     }
 
     fn read(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (vote, committed) = (Option::read(input)?, Option::read(input)?);
+        let vote = Option::read(input)?;
+        let committed = Option::read(input)?;
         Ok(Base { vote, committed, purged: Option::read(input)? })
     }
 }

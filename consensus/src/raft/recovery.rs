@@ -86,7 +86,8 @@ impl LogRecovery {
     pub(crate) fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let base = Base::read(input)?;
         let mut at = || Ok(Option::decode(input)?.map(Position::from_bytes));
-        let (vote_at, purged_at) = (at()?, at()?);
+        let vote_at = at()?;
+        let purged_at = at()?;
         let mut entries = BTreeMap::new();
         for _ in 0..u64::decode(input)? {
             let log_id = LogId::read(input)?;

@@ -48,7 +48,8 @@ impl Wire for Applied {
     }
 
     fn read(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (log_id, partial) = (Option::read(input)?, u32::read(input)?);
+        let log_id = Option::read(input)?;
+        let partial = u32::read(input)?;
         Ok(Applied { log_id, partial, membership: StoredMembership::read(input)? })
     }
 }
@@ -249,7 +250,8 @@ fn open_with(
     let mut file = File::open(path)?;
     let file_bytes = file.metadata()?.len();
     let Description { applied_bytes, applied, body_bytes, digest } = read(&mut file, file_bytes)?;
-    let (path, is_verified) = (path.to_owned(), Arc::new(AtomicBool::new(verifies)));
+    let path = path.to_owned();
+    let is_verified = Arc::new(AtomicBool::new(verifies));
     Ok(Stored { path, is_verified, meta: openraft_meta(&applied, &digest), applied_bytes, applied, body_bytes })
 }
 

@@ -153,7 +153,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let (shared, applied) = (Arc::clone(&self.shared), self.applied.clone());
+        let shared = Arc::clone(&self.shared);
+        let applied = self.applied.clone();
         let (applied, answers) = blocking(move || shared.apply_all(applied, entries)).await??;
         self.applied = applied;
         Ok(answers)
@@ -171,7 +172,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Box<File>) -> Result<(), StorageError> {
-        let (shared, meta, file) = (Arc::clone(&self.shared), meta.clone(), snapshot.into_std().await);
+        let shared = Arc::clone(&self.shared);
+        let meta = meta.clone();
+        let file = snapshot.into_std().await;
         self.applied = blocking(move || shared.install(&meta, file)).await?.map_err(write_snapshot)?;
         Ok(())
     }

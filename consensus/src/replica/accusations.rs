@@ -32,7 +32,8 @@ impl Accusations {
         }
         let proof = Equivocation { epoch, replica, kind, view, sequence, first, second }.in_order();
         let (submission, executed) = Submission::new(LedgerEntry::Equivocation(Box::new(proof)));
-        let (ledger, submissions) = (self.ledger, self.submissions.clone());
+        let ledger = self.ledger;
+        let submissions = self.submissions.clone();
         // The queue may be full, so wait in a separate task: the replica's own task is what drains it.
         self.tasks.job("accusation", async move {
             if submissions.send(submission).await.is_err() {

@@ -82,7 +82,8 @@ impl Ahead {
 
     /// Tells a core of this epoch that certified blocks or a snapshot have brought the head forward.
     pub(super) fn synced(&self, certificate: Certificate, epoch: Epoch) -> [Input; 2] {
-        let (origins, executed) = (self.head.tip().origins.clone(), self.height());
+        let origins = self.head.tip().origins.clone();
+        let executed = self.height();
         let synced = Input::Synced { certificate, origins, executed, ends_epoch: self.has_ended(epoch) };
         [Input::SetOrigins(self.head.origins()), synced]
     }

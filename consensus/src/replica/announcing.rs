@@ -136,7 +136,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_straggler_is_answered_once_about_each_epoch_however_fast_it_moves_on() {
-        let (mut stragglers, one, other) = (Stragglers::default(), NodeId(1), NodeId(2));
+        let mut stragglers = Stragglers::default();
+        let one = NodeId(1);
+        let other = NodeId(2);
         for epoch in 1..=3 {
             for node in [one, other] {
                 assert!(stragglers.is_due(node, epoch), "{node:?} in epoch {epoch}");

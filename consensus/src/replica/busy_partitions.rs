@@ -86,8 +86,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_is_busy_for_a_while_by_many_growing_partitions_and_never_by_one() {
-        let (busy_partitions, usual) =
-            (Arc::new(BusyPartitions { size_min: 3, ..BusyPartitions::default() }), Duration::from_secs(1));
+        let busy_partitions = Arc::new(BusyPartitions { size_min: 3, ..BusyPartitions::default() });
+        let usual = Duration::from_secs(1);
         let mut partitions = [(); 3].map(|()| Growth::new(busy_partitions.clone(), 0));
         assert_eq!(partitions.each_mut().map(|it| it.note(0)), [false; 3]);
         assert!((1..100).all(|end| !partitions[0].note(end)));

@@ -201,7 +201,8 @@ async fn fetch_cut(
     height: Height,
     candidates: Vec<NodeId>,
 ) -> Option<Fetched> {
-    let (ledger, mut cuts) = (reader.ledger(), Vec::new());
+    let ledger = reader.ledger();
+    let mut cuts = Vec::new();
     for candidate in candidates {
         let Ok(cut) = peers.call(candidate, Service::Cut, ledger.to_bytes(), ANSWER_TIMEOUT).await else { continue };
         let reader = reader.clone();
@@ -252,7 +253,8 @@ pub(crate) async fn fetch_snapshot(
     for candidate in candidates {
         let answer = peers.call(candidate, Service::Snapshot, ledger.to_bytes(), ANSWER_TIMEOUT).await;
         let Ok(snapshot) = answer else { continue };
-        let (reader, membership) = (reader.clone(), membership.clone());
+        let reader = reader.clone();
+        let membership = membership.clone();
         // This can be slow: the system ledger's snapshot may have thousands of topics.
         let follow = move || reader.follow(&snapshot, &membership, checkpoint_interval);
         match spawn_blocking("fetch", follow).await.ok()? {

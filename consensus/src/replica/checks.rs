@@ -36,7 +36,8 @@ impl Checks {
     }
 
     pub(super) fn on_block(&mut self, applied: &Applied) {
-        let (height, time_ms) = (applied.header.height, applied.header.time_ms);
+        let height = applied.header.height;
+        let time_ms = applied.header.time_ms;
         for txn in &applied.contradicted {
             let finding = self.failed(Check::TxnContradicted, Subject::Topic).with("block", height);
             self.findings.raise(finding.with("organisation", &txn.org).with("producer id", txn.producer_id));
@@ -44,7 +45,8 @@ impl Checks {
         if applied.config_changed && self.ledger != LedgerId::SYSTEM {
             self.settled_at_ms = time_ms + SETTLING_MS;
         }
-        let (is_settled, is_epoch_settled) = (time_ms >= self.settled_at_ms, time_ms >= self.epoch_settled_at_ms);
+        let is_settled = time_ms >= self.settled_at_ms;
+        let is_epoch_settled = time_ms >= self.epoch_settled_at_ms;
         for (envelope, _, outcome) in applied.answers() {
             let Outcome::Rejected(rejection) = outcome else { continue };
             let check = match rejection {

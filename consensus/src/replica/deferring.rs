@@ -76,7 +76,8 @@ pub struct Deferral {
 
 impl Deferring {
     pub(super) fn new(pacer: Arc<Pacer>, reader: Reader, inbox: Arc<Inbox>) -> (Self, Upkeep) {
-        let (now, (due, watched)) = (Instant::now(), watch::channel(Progress::default()));
+        let now = Instant::now();
+        let (due, watched) = watch::channel(Progress::default());
         let times = Arc::new(Mutex::new(Times { last_batch: now, due_by: None }));
         let upkeep = Upkeep {
             due: watched,

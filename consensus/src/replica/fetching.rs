@@ -81,13 +81,17 @@ impl Fetching {
 
     /// Fetches certified blocks, and wakes the task with them.
     pub(super) fn fetch_blocks(&self, wanted: Wanted, wake_with: fn(Option<Fetched>) -> Wake) {
-        let (peers, journal, reader) = (self.peers.clone(), self.journal.clone(), self.reader.clone());
+        let peers = self.peers.clone();
+        let journal = self.journal.clone();
+        let reader = self.reader.clone();
         self.start(Box::pin(async move { catch_up::fetch(&peers, &journal, &reader, wanted).await }), wake_with);
     }
 
     /// Fetches the certificate of an epoch's last block, given the epoch's replicas and the block's height.
     pub(super) fn fetch_end(&self, end: (Arc<Membership>, Height), candidates: Vec<NodeId>, scrutiny: Scrutiny) {
-        let (peers, journal, reader) = (self.peers.clone(), self.journal.clone(), self.reader.clone());
+        let peers = self.peers.clone();
+        let journal = self.journal.clone();
+        let reader = self.reader.clone();
         let fetch = async move { catch_up::fetch_end(&peers, &journal, (&reader, &scrutiny), end, candidates).await };
         self.start(Box::pin(fetch), Wake::Fetched);
     }
@@ -100,7 +104,9 @@ impl Fetching {
         target: Height,
         candidates: Vec<NodeId>,
     ) {
-        let (peers, reader, asked) = (self.peers.clone(), self.reader.clone(), candidates.clone());
+        let peers = self.peers.clone();
+        let reader = self.reader.clone();
+        let asked = candidates.clone();
         let fetch = async move { catch_up::fetch_snapshot(&peers, &reader, certified_by, asked, least).await };
         let wake_with = move |found| Wake::FetchedSnapshot(Box::new(FetchedSnapshot { found, target, candidates }));
         self.start(Box::pin(fetch), wake_with);
@@ -178,7 +184,8 @@ impl Fetching {
         {
             return false;
         }
-        (self.announced, self.announced_by) = (height, Some(by));
+        self.announced = height;
+        self.announced_by = Some(by);
         let misled_at = self.misled_at.filter(|at| at.elapsed() < RETRY_INTERVAL);
         if let Some(at) = misled_at {
             self.retry_by(at + RETRY_INTERVAL);

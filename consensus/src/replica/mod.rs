@@ -257,7 +257,8 @@ impl ReplicaHandle {
 
     /// The primary of the view in which we vote. None without a vote: learners do not know the view.
     pub fn primary(&self) -> Option<NodeId> {
-        let (Progress { member, view, .. }, members) = (*self.progress.borrow(), self.membership());
+        let Progress { member, view, .. } = *self.progress.borrow();
+        let members = self.membership();
         let index = member.then(|| primary_of(self.ledger, members.size(), view))?;
         members.members.get(usize::from(index)).map(|primary| primary.node)
     }

@@ -129,7 +129,8 @@ mod tests {
 
     /// Whether the flow is steady at each of these blocks.
     fn steadiness(times_ms: impl IntoIterator<Item = u64>) -> Vec<bool> {
-        let (start, mut flow) = (Instant::now(), None);
+        let start = Instant::now();
+        let mut flow = None;
         let at = |time_ms| {
             flow = Some(Flow::with_block(flow, start + Duration::from_millis(time_ms)));
             flow.is_some_and(Flow::is_steady)

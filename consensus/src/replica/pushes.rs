@@ -25,7 +25,8 @@ pub(super) struct Push {
 impl Push {
     /// The message for the blocks after a height, up to a certificate. None if they are too large, or of two epochs.
     pub(super) fn after(height: Height, certificate: &Certificate, reader: &Reader) -> Option<Bytes> {
-        let (first, last) = (height + 1, certificate.checkpoint.height);
+        let first = height + 1;
+        let last = certificate.checkpoint.height;
         if reader.membership_at(first).epoch != certificate.checkpoint.epoch {
             return None;
         }

@@ -72,7 +72,8 @@ impl Recorder {
             if position.segment >= segment {
                 continue;
             }
-            let (body, waker) = (*body, self.waker.clone());
+            let body = *body;
+            let waker = self.waker.clone();
             let bytes = bodies.body(*position);
             let bytes = bytes.map_err(|error| Halt(format!("a body cannot be written again: {error}")))?;
             let done = move |position| waker.wake(Wake::WrittenAgain { body, position });

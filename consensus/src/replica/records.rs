@@ -328,7 +328,8 @@ mod tests {
                 assert!(recovered.visit(at(1), record));
             }
         };
-        let (mut whole, mut begun) = (Recovered::new(5), Recovered::new(3));
+        let mut whole = Recovered::new(5);
+        let mut begun = Recovered::new(3);
         visit(&mut whole, 1..20);
         visit(&mut begun, 1..10);
         let mut resumed = Recovered::from_bytes(&begun.to_bytes()).unwrap();

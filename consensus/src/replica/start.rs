@@ -114,8 +114,11 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     // What the archive holds can still be read.
     let (partition, reader) = replayed.unwrap_or_else(|_| open(&parts))?;
     let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, busy_partitions, .. } = parts;
-    let (ledger, cluster, me) = (config.ledger, config.cluster, identity.node);
-    let (now_ms, executed) = (clock.now_ms(), partition.executed_height());
+    let ledger = config.ledger;
+    let cluster = config.cluster;
+    let me = identity.node;
+    let now_ms = clock.now_ms();
+    let executed = partition.executed_height();
     let incarnation = now_ms.max(partition.tip().origins.next_of(me).0 + 1);
     let waiters = Waiters::new(cluster, me, incarnation);
     let known_as = key_in(&partition, &config.first_body, &identity);
@@ -131,7 +134,8 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let mut voting = Voting::new(config, identity, peers.clone(), parts.failure_detector, run, recovered.into());
     let resume = || contain_now("replica", || resume_voting(&mut voting, &term, &partition, now_ms)).ok();
     let resumed = is_replayed.then(resume).flatten();
-    let (has_panicked, resumed) = (resumed.is_none(), resumed.unwrap_or(Ok(Vec::new())));
+    let has_panicked = resumed.is_none();
+    let resumed = resumed.unwrap_or(Ok(Vec::new()));
     // Halt this replica as it would at run time. The node's other ledgers are unaffected.
     let is_outdated = matches!(resumed, Err(pbft::StartError::Config(ConfigError::NewerRules(_))));
     let outputs = match resumed {
@@ -143,7 +147,8 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     };
 
     let members = Members::new(partition.terms(), term.membership, learners);
-    let (member, learner) = (voting.is_member(), !voting.is_member() && members.learn(me));
+    let member = voting.is_member();
+    let learner = !voting.is_member() && members.learn(me);
     let (progress, progress_out) =
         watch::channel(Progress { member, learner, halted: is_outdated, ..Progress::default() });
     let (participants, members) = Participants::new(me, members);

@@ -105,7 +105,8 @@ impl Task {
     async fn run(&mut self, channels: &mut Channels) {
         self.begin();
         let mut stopped = pin!(channels.tasks.stopping());
-        let (mut alarm, mut is_set) = (pin!(tokio::time::sleep(Duration::ZERO)), false);
+        let mut alarm = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut is_set = false;
         while !self.has_halted() {
             let now = Instant::now();
             self.submitting.end_turn_if_over(now);
@@ -269,7 +270,8 @@ impl Task {
 
     /// Publishes how far the replica is.
     fn note_progress(&self) {
-        let (ledger, executed) = (self.execution.ledger(), self.execution.height());
+        let ledger = self.execution.ledger();
+        let executed = self.execution.height();
         let now = Progress {
             executed,
             stable: ledger.stable_height(),

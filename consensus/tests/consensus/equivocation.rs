@@ -76,7 +76,8 @@ impl World {
             Arc::new(Ears(ears)),
             &Tasks::default(),
         );
-        let (mut nodes, mut dirs) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut dirs = Vec::new();
         for (identity, listener) in parties {
             let dir = tempfile::tempdir().unwrap();
             let parts = NodeParts {
@@ -211,9 +212,11 @@ fn signed_digests(row: &audit::Equivocation) -> Vec<String> {
 async fn two_proposals_that_different_replicas_are_told_end_on_every_ledger_and_in_every_audit() {
     let mut world = World::start().await;
     world.create_orders(LED_BY_LIAR).await;
-    let (liar, node) = (world.liar.clone(), &world.nodes[0]);
+    let liar = world.liar.clone();
+    let node = &world.nodes[0];
     let system = node.global().system();
-    let (network, cluster) = (node.network(), system.cluster(node.network(), LED_BY_LIAR).unwrap());
+    let network = node.network();
+    let cluster = system.cluster(node.network(), LED_BY_LIAR).unwrap();
     let pen = Pen { liar: &liar, network, cluster };
     let first = system.first_body(LED_BY_LIAR).unwrap().to_bytes();
     // Either alone is one that correct replicas agree to.
@@ -257,8 +260,10 @@ async fn two_prepares_that_one_replica_alone_has_seen_end_on_every_ledger_and_in
     let mut world = World::start().await;
     world.create_orders(LED_BY_ANOTHER).await;
     eventually("a correct leader", || world.is_led(LED_BY_ANOTHER).then_some(())).await;
-    let (liar, node) = (world.liar.clone(), &world.nodes[0]);
-    let (network, cluster) = (node.network(), node.global().system().cluster(node.network(), LED_BY_ANOTHER).unwrap());
+    let liar = world.liar.clone();
+    let node = &world.nodes[0];
+    let network = node.network();
+    let cluster = node.global().system().cluster(node.network(), LED_BY_ANOTHER).unwrap();
     let pen = Pen { liar: &liar, network, cluster };
     let witness = NodeId(4);
     let status = loop {
@@ -268,7 +273,8 @@ async fn two_prepares_that_one_replica_alone_has_seen_end_on_every_ledger_and_in
         }
     };
     // A place that nobody has come to yet, so that the votes are not too late to matter.
-    let (view, sequence) = (status.view, status.executed + 50);
+    let view = status.view;
+    let sequence = status.executed + 50;
     let digests = [Digest([1; 32]), Digest([2; 32])];
     for digest in digests {
         world.links.send(witness, cluster, pen.prepare(view, sequence, digest));

@@ -117,7 +117,8 @@ async fn eventually(what: &str, mut so: impl FnMut() -> bool) {
 async fn flood_a_slow_reader(read_one_byte_every: Option<Duration>) {
     let mut world = World::start().await;
     let (_good, mut heard) = world.start_good().await;
-    let (directory, rogue) = (world.directory.clone(), world.rogue.clone());
+    let directory = world.directory.clone();
+    let rogue = world.rogue.clone();
     let listener = std::mem::replace(&mut world.listener, raw::narrow_listener());
     let reading = tokio::spawn(async move {
         let mut open = Vec::new();
@@ -198,7 +199,8 @@ async fn who_sends_faster_than_it_is_taken_is_read_no_further_and_others_are() {
         .await;
     good.send(US, CLUSTER, Bytes::from_static(b"calm"));
     // What came is taken, and not given back.
-    let (mut held, mut calm) = (Vec::new(), false);
+    let mut held = Vec::new();
+    let mut calm = false;
     while !calm {
         let (from, message, room) = in_time("the calm one's message", world.heard.recv()).await.unwrap();
         calm = from == GOOD && message == "calm";

@@ -66,7 +66,9 @@ async fn a_learner_that_is_level_gets_blocks_without_fetching_them_and_every_nod
 async fn what_is_for_the_parties_of_a_topic_stays_among_their_nodes() {
     let world = World::start(&[&NAMES[..], &["fern"]].concat(), 4).await;
     world.create_orders_with(&[1, 2, 3, 4], &["ecma"], &[("waybill.visibility", "parties")]).await;
-    let (sender, reader, outsider) = (world.node(1), world.node(5), world.node(6));
+    let sender = world.node(1);
+    let reader = world.node(5);
+    let outsider = world.node(6);
     let everybody_is_level = async || {
         let wanted = sender.replica(ORDERS).unwrap().progress().borrow().executed;
         for node in &world.nodes {

@@ -78,7 +78,8 @@ impl World {
         let (identity, listener) = parties.pop().unwrap();
         let mut hearing = JoinSet::new();
         hearing.spawn(hear(directory.clone(), identity.clone(), listener, ears));
-        let (mut nodes, mut dirs) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut dirs = Vec::new();
         for (identity, listener) in parties {
             let dir = tempfile::tempdir().unwrap();
             nodes.push(start_node(identity, &genesis, &directory, dir.path(), listener).await);
@@ -356,7 +357,8 @@ async fn three_go_on_while_the_fourth_holds_as_many_connections_as_it_can() {
     let world = World::start(Ears::Open).await;
     world
         .work_while(600, |rogue, to| async move {
-            let (mut links, mut strangers) = (Vec::new(), Vec::new());
+            let mut links = Vec::new();
+            let mut strangers = Vec::new();
             for _ in 0..HELD {
                 let address = rogue.directory.node(to).map(|entry| entry.peer_address).unwrap_or_default();
                 strangers.push(TcpStream::connect(address).await?);

@@ -13,9 +13,12 @@ use waybill_types::{NodeId, OrgId, PublicKey, Rules};
 /// A genesis of organisations with these names, in ascending order, whose nodes are numbered from 1 and all order the
 /// system ledger; and the nodes' keys.
 pub fn organisations(names: &[&str]) -> (Genesis, Vec<Arc<Identity>>) {
-    let (mut organisations, mut nodes, mut identities) = (Vec::new(), Vec::new(), Vec::new());
+    let mut organisations = Vec::new();
+    let mut nodes = Vec::new();
+    let mut identities = Vec::new();
     for (number, name) in (1..).zip(names) {
-        let (org, node) = (OrgId::new(name).unwrap(), NodeId(number));
+        let org = OrgId::new(name).unwrap();
+        let node = NodeId(number);
         let (ca_certificate, issuer) = authority();
         let identity = issue(&issuer, org.clone(), name, node);
         let root_key = identity.public_key();

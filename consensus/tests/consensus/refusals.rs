@@ -89,7 +89,9 @@ struct Member {
 impl Member {
     /// With a certificate as it should be.
     async fn new(name: &str, number: u32) -> Self {
-        let (org, node, keys) = (OrgId::new(name).unwrap(), NodeId(number), TempDir::new().unwrap());
+        let org = OrgId::new(name).unwrap();
+        let node = NodeId(number);
+        let keys = TempDir::new().unwrap();
         let (ca_certificate, issuer) = authority();
         let (pkcs8, key) = signing_key();
         let tls_key = KeyPair::generate().unwrap();
@@ -134,7 +136,8 @@ impl Member {
             Arc::new(Deaf),
             &Tasks::default(),
         );
-        (self.peers, self.identity) = (Some(peers.unwrap()), Some(identity));
+        self.peers = Some(peers.unwrap());
+        self.identity = Some(identity);
     }
 
     fn reload(&self, directory: &Directory) -> Result<(), IdentityError> {
@@ -179,7 +182,8 @@ async fn stand(log: &Log, left: &Member, right: &Member) {
 /// Globex's node has a certificate that acme refuses, for one reason, whoever dials. When it has a good one, they are linked.
 async fn refused(spoil: impl FnOnce(&Member), for_us: &str, for_them: &str) {
     let (log, _listening) = Log::listen();
-    let (mut acme, mut globex) = (Member::new("acme", 1).await, Member::new("globex", 2).await);
+    let mut acme = Member::new("acme", 1).await;
+    let mut globex = Member::new("globex", 2).await;
     let directory = directory(&[&acme, &globex]);
     spoil(&globex);
     acme.start(&directory);

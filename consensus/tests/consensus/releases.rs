@@ -108,7 +108,8 @@ async fn two_nodes_learn_each_others_release() {
 async fn serve_as_first_release(world: &World, mut link: TlsStream<TcpStream>, called: mpsc::UnboundedSender<u8>) {
     let mut answers = raw::dial(&world.directory, &world.other, US).await.unwrap();
     while let Ok((CALL, content)) = raw::next_frame(&mut link).await {
-        let (id, service) = (u64::from_be_bytes(content[..8].try_into().unwrap()), content[8]);
+        let id = u64::from_be_bytes(content[..8].try_into().unwrap());
+        let service = content[8];
         called.send(service).unwrap();
         if service > HEIGHT {
             return;

@@ -47,7 +47,8 @@ impl World {
         genesis.system_replicas.truncate(system_replicas);
         let directory = Directory::from_genesis(&genesis);
         let dirs = identities.iter().map(|_| tempfile::tempdir().unwrap()).collect();
-        let (genesis, nodes) = (Arc::new(genesis), Vec::new());
+        let genesis = Arc::new(genesis);
+        let nodes = Vec::new();
         let mut world = World { genesis, nodes, identities, directory, dirs, metadata_log_bytes, segment_bytes };
         let mut listeners = Vec::new();
         for number in 1..=names.len() as u32 {

@@ -125,13 +125,16 @@ async fn prove_file(
     topic: &str,
     receiver: Option<OrgId>,
 ) -> Result<(Vec<u8>, Exported), FileError> {
-    let (id, offset, began) = (entry.ledger.topic, entry.base_offset, Instant::now());
+    let id = entry.ledger.topic;
+    let offset = entry.base_offset;
+    let began = Instant::now();
     let selection =
         Selection { topic: topic.to_owned(), partition: Some(0), offsets: offset..=offset, receiver, only: None };
     loop {
         let manifest = Box::pin(openings(&broker.exchange, entry.ledger, &[offset], began + TIMEOUT)).await;
         let manifest = manifest.map_err(|refusal| unread_in(broker, entry.ledger, refusal))?;
-        let (global, selection) = (broker.ledgers.consensus.global().clone(), selection.clone());
+        let global = broker.ledgers.consensus.global().clone();
+        let selection = selection.clone();
         let exporting = move || {
             let mut io = InMemory { openings: manifest, receipt: Vec::new() };
             export_content(&global, (id, &selection), Extent::File, read_for_receipt, &mut io)
@@ -159,7 +162,8 @@ pub async fn export_own_batch(
     (topic, partition, offset): (&str, u32, Offset),
 ) -> Result<Vec<u8>, FileError> {
     let found = session.evidence_topic(topic, AclOperation::Read).map_err(unread)?;
-    let (global, ledger) = (broker.ledgers.consensus.global().clone(), LedgerId::new(found.topic.id, partition));
+    let global = broker.ledgers.consensus.global().clone();
+    let ledger = LedgerId::new(found.topic.id, partition);
     let batch = global.sent_at(ledger, offset).map_err(|error| FileError::Unavailable(error.to_string()))?;
     let batch = batch.ok_or_else(|| unexported(ExportError::UnknownOffset(offset)))?;
     let first = [batch.base_offset];

@@ -136,7 +136,8 @@ impl AdminCommand for FeedCommand {
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move {
-            let (ledgers, topic) = (&broker.ledgers, find_topic(&broker.naming, &self.topic)?);
+            let ledgers = &broker.ledgers;
+            let topic = find_topic(&broker.naming, &self.topic)?;
             let expects = self.expects.map(|it| Some(it).filter(|it| *it != Expectation::default()));
             expects.iter().flatten().try_for_each(|it| it.schedule().map(drop))?;
             if !ledgers.system().rules().know_acceptance() {

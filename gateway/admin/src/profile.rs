@@ -125,8 +125,12 @@ impl Profile {
         is_visible: &dyn Fn(TopicId) -> bool,
         sees_alert: &dyn Fn(&Alert) -> bool,
     ) -> Option<Self> {
-        let (ledgers, system, them) = (&broker.ledgers, &*broker.ledgers.system(), &OrgId::new(name).ok()?);
-        let (us, roster, now_ms) = (&ledgers.org, system.roster(), ledgers.now_ms());
+        let ledgers = &broker.ledgers;
+        let system = &*broker.ledgers.system();
+        let them = &OrgId::new(name).ok()?;
+        let us = &ledgers.org;
+        let roster = system.roster();
+        let now_ms = ledgers.now_ms();
         let partner = Partner::matching(broker, |org| org == them).pop()?;
         let relation = Relation { broker, system, us, them, now_ms, is_visible };
         let connected = roster.nodes_of(them).iter().any(|node| ledgers.consensus.responds(node.id));
@@ -178,7 +182,8 @@ impl Relation<'_> {
 
     fn waiting(&self, partner: &Partner) -> (Vec<String>, Vec<String>) {
         let Relation { broker, system, us, them, .. } = *self;
-        let (mut for_us, mut for_it) = (Vec::new(), Vec::new());
+        let mut for_us = Vec::new();
+        let mut for_it = Vec::new();
         for approval in status::approvals(broker).into_iter().filter(|it| it.organisation == them.as_str()) {
             let line = format!("{}: waits for {}", approval.change, approval.waits_for);
             if approval.needs_us { &mut for_us } else { &mut for_it }.push(line);

@@ -83,7 +83,8 @@ pub(crate) fn check_not_withheld(ledgers: &Ledgers, name: &str, partition: Optio
         return Ok(());
     }
     if is_for_core {
-        let (org, owner) = (&ledgers.org, &topic.owner);
+        let org = &ledgers.org;
+        let owner = &topic.owner;
         let reason =
             format!("{org} is a member, and not a party to topic {name}: ask a node of {owner}, or of the core");
         return Err(Refused::forbidden(reason));

@@ -190,8 +190,11 @@ impl Status {
 
     /// Reads only memory, so it has no weaknesses.
     pub(crate) fn of(broker: &Broker) -> Self {
-        let (ledgers, health) = (&broker.ledgers, broker.health.check());
-        let (node, system, roster) = (&ledgers.consensus, ledgers.system(), ledgers.consensus.roster());
+        let ledgers = &broker.ledgers;
+        let health = broker.health.check();
+        let node = &ledgers.consensus;
+        let system = ledgers.system();
+        let roster = ledgers.consensus.roster();
         let link = |peer: Peer| Link {
             role: roster
                 .role(&peer.org)
@@ -273,7 +276,8 @@ pub(crate) fn invitations(broker: &Broker) -> Vec<Invited> {
             Usage::Used { at_ms, .. } => ("used", at_ms),
             Usage::Unused => (if issued.is_open(now_ms) { "open" } else { "expired" }, issued.invitation.expires_ms),
         };
-        let (organisation, state) = (issued.invitation.org.to_string(), state.to_owned());
+        let organisation = issued.invitation.org.to_string();
+        let state = state.to_owned();
         (now_ms < time_ms + SHOWN_FOR_MS).then(|| Invited {
             organisation,
             state,

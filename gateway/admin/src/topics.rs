@@ -41,7 +41,8 @@ pub enum Writability {
 impl Usage {
     /// The sum over these partitions.
     pub fn of(node: &Ledgers, ledgers: impl IntoIterator<Item = LedgerId>) -> Self {
-        let (mut sum, since_ms) = (Usage::default(), node.now_ms().saturating_sub(RECENT_SECONDS * 1000));
+        let mut sum = Usage::default();
+        let since_ms = node.now_ms().saturating_sub(RECENT_SECONDS * 1000);
         for replica in ledgers.into_iter().filter_map(|ledger| node.consensus.replica(ledger)) {
             match replica.reader.log_bytes().and_then(|stored| Ok((stored, replica.reader.sent_since(since_ms)?))) {
                 Ok((stored, (records, bytes))) => {
@@ -117,7 +118,8 @@ pub fn partners<'a>(
 
 /// The setting, and who really sequences.
 pub fn ordering(ledgers: &Ledgers, topic: &Topic) -> String {
-    let (global, system) = (ledgers.consensus.global(), ledgers.system());
+    let global = ledgers.consensus.global();
+    let system = ledgers.system();
     let replicas: Vec<_> = topic.ledgers().filter_map(|ledger| global.membership_of(ledger)).collect();
     let alone = replicas.iter().filter(|replicas| replicas.is_of_one_organisation()).count();
     let setting = Ordering::of(&topic.policy.settings).unwrap_or_default();

@@ -27,7 +27,8 @@ impl ProducerIds {
     /// To be called before any id is given out. A node that was reset does not know which ids it has given out since, and partitions
     /// would take the batches of a new producer with such an id for retries.
     pub async fn skip_forgotten(&self) -> Result<(), Refusal> {
-        let (mut skipped_in, run) = (self.skipped_in.lock().await, Some(self.ledgers.consensus.history().run()));
+        let mut skipped_in = self.skipped_in.lock().await;
+        let run = Some(self.ledgers.consensus.history().run());
         if *skipped_in != run && self.ledgers.system().rules().producer_ids_can_be_skipped() {
             self.ledgers.write_organisation(Command::SkipProducerIds(wall_ms())).await?;
             *self.left.lock().await = 0..0;

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn names_without_end_take_no_memory_without_end() {
-        let (usage, now) = (Usage::default(), Instant::now());
+        let usage = Usage::default();
+        let now = Instant::now();
         for number in 0..SHARES_MAX + 100 {
             let quota = Quota { limit: 1, shared_by: (None, Some(number.to_string())) };
             usage.charge(QuotaKey::ProducerByteRate, &quota, 1, now);

@@ -28,9 +28,11 @@ fn series(user: &Arc<str>, topic: Option<usize>, signal: Signal) -> Series {
 /// What a gateway does for a request with one topic, while the amounts are taken as often as in a node.
 fn request_ns(users: usize, topics: usize, threads: usize) -> f64 {
     let names: Vec<Arc<str>> = (0..users).map(|user| format!("billing-service-{user}").into()).collect();
-    let (counters, is_done) = (Counters::default(), AtomicBool::new(false));
+    let counters = Counters::default();
+    let is_done = AtomicBool::new(false);
     let request = |number: usize| {
-        let (user, topic) = (&names[number % users], number / users % topics);
+        let user = &names[number % users];
+        let topic = number / users % topics;
         counters.add(black_box(series(user, None, Signal::Requests)), Tally::of(1));
         counters.add(black_box(series(user, Some(topic), Signal::ReadBytes)), Tally::of(16_384));
     };
@@ -54,7 +56,8 @@ fn full_detector() {
     let user = "billing-service".into();
     let all: Vec<_> = (0..SERIES_MAX).map(|topic| series(&user, Some(topic), Signal::ReadBytes)).collect();
     let mut detector = Detector::new(THRESHOLD, 0);
-    let (mut round, mut end_of_hour) = (Duration::ZERO, Duration::ZERO);
+    let mut round = Duration::ZERO;
+    let mut end_of_hour = Duration::ZERO;
     for hour in 1..=HISTORY_HOURS as u64 {
         let started = Instant::now();
         all.iter().for_each(|series| drop(black_box(detector.observe(series, Tally::of(1_000_000 + hour)))));

@@ -36,7 +36,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 fn report(name: &str, hours: &Hours, windows: &[RangeInclusive<u64>]) -> Result<(), Box<dyn Error>> {
     let (first, last) = hours.keys().next().zip(hours.keys().next_back()).ok_or("an empty series")?;
-    let (mut detector, mut alarms, mut stops) = (Detector::new(THRESHOLD, first * HOUR_MS), [vec![], vec![]], vec![]);
+    let mut detector = Detector::new(THRESHOLD, first * HOUR_MS);
+    let mut alarms = [vec![], vec![]];
+    let mut stops = vec![];
     for hour in *first..*last {
         // The labels have hardly a feed that stops, so a copy of the detector sees one stop, at a different hour of each day.
         if hour > first + LEARNING[1] && hour % 25 == 0 {
@@ -57,8 +59,10 @@ fn report(name: &str, hours: &Hours, windows: &[RangeInclusive<u64>]) -> Result<
     let mut delays: Vec<_> = stops.iter().flatten().collect();
     delays.sort();
     let median = delays.get(delays.len() / 2).map_or("-".into(), ToString::to_string);
-    let (weeks, labelled) = ((last - first - LEARNING[0]) as f64 / WEEK as f64, judged.len());
-    let (stops, stops_found) = (stops.len(), delays.len());
+    let weeks = (last - first - LEARNING[0]) as f64 / WEEK as f64;
+    let labelled = judged.len();
+    let stops = stops.len();
+    let stops_found = delays.len();
     println!("{name:<38} {weeks:5.1} {labelled:9} {found:6} {high:12} {low:4} {stops:6} {stops_found:6} {median:>13}");
     Ok(())
 }

@@ -95,7 +95,9 @@ impl Detector {
     /// Moves on to the hour of `now_ms`, and returns the means that were unusual in the hour that has ended. Hours in between
     /// count as unknown, so call this at least once an hour.
     pub fn advance(&mut self, now_ms: u64) -> Vec<Anomaly> {
-        let (ended, hour, mut anomalies) = (self.hour, now_ms / HOUR_MS, Vec::new());
+        let ended = self.hour;
+        let hour = now_ms / HOUR_MS;
+        let mut anomalies = Vec::new();
         // A node that takes over may have a clock that is a little behind.
         if hour == ended || hour + 1 == ended {
             return anomalies;
@@ -117,7 +119,8 @@ impl Detector {
             let hours = self.gathered_hours.entry(*signal).or_default();
             *hours = hours.saturating_add(1);
         }
-        (self.hour, self.hours_learned) = (hour, self.hours_learned.saturating_add(1));
+        self.hour = hour;
+        self.hours_learned = self.hours_learned.saturating_add(1);
         anomalies
     }
 

@@ -110,7 +110,8 @@ fn value(step: u16) -> f64 {
 
 /// Over the weeks that have a value, each given by how many hours ago it began. Of two middle values the higher is taken.
 fn median(of_week: impl Fn(usize) -> Option<f64>) -> Option<f64> {
-    let (mut values, mut weeks) = ([0.0; WEEKS], 0);
+    let mut values = [0.0; WEEKS];
+    let mut weeks = 0;
     for value in (1..=WEEKS).filter_map(|weeks_ago| of_week(weeks_ago * WEEK_HOURS)) {
         values[weeks] = value;
         weeks += 1;

@@ -44,7 +44,8 @@ pub(crate) struct Outlook {
 
 impl Outlook {
     pub fn update(&mut self, history: &History, Context { signal, hour, threshold }: Context) {
-        let (today, since_midnight) = (hour / DAY_HOURS as u64, hour as usize % DAY_HOURS);
+        let today = hour / DAY_HOURS as u64;
+        let since_midnight = hour as usize % DAY_HOURS;
         let known = self.extremes.filter(|(day, _)| *day == today);
         let extremes = known.map_or_else(|| history.extremes(since_midnight), |(_, extremes)| extremes);
         *self = Outlook { hour: None, day: None, extremes: Some((today, extremes)) };
@@ -53,7 +54,8 @@ impl Outlook {
         let floor = signal.floor();
         if signal.shape() == Shape::Size {
             let factor = 1.0 + threshold * SIZE_MARGIN;
-            let (low, high) = ((lowest_hour / factor - floor).max(0.0), highest_hour * factor + floor);
+            let low = (lowest_hour / factor - floor).max(0.0);
+            let high = highest_hour * factor + floor;
             let range = Range { low, high, typical: (lowest_hour + highest_hour) / 2.0 };
             self.hour = (history.hours() >= 14 * DAY_HOURS).then_some(range);
             return;

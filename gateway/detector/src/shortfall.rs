@@ -61,7 +61,8 @@ pub(crate) fn find(history: &History) -> Option<Shortfall> {
 impl Totals {
     fn of(history: &History) -> Self {
         let running = history.newest_first().scan((0.0, 0), |(sum, unknown), value| {
-            (*sum, *unknown) = (*sum + value.unwrap_or(0.0), *unknown + usize::from(value.is_none()));
+            *sum = *sum + value.unwrap_or(0.0);
+            *unknown = *unknown + usize::from(value.is_none());
             Some((*sum, *unknown))
         });
         Totals([(0.0, 0)].into_iter().chain(running).collect())
@@ -75,7 +76,9 @@ impl Totals {
             return None;
         }
         ratios.sort_unstable_by(f64::total_cmp);
-        let (median, low, now) = (ratios[ratios.len() / 2], ratios[ratios.len() / 10], value / usual);
+        let median = ratios[ratios.len() / 2];
+        let low = ratios[ratios.len() / 10];
+        let now = value / usual;
         let is_short = now < SHARE_MAX * median && now.sqrt() < median.sqrt() - SCATTERS * (median.sqrt() - low.sqrt());
         is_short.then_some(Shortfall { hours: window.span(), value, typical: median * usual })
     }
@@ -96,7 +99,8 @@ impl Totals {
 
     /// `None` unless all these hours are known.
     fn sum(&self, ago: usize, hours: usize) -> Option<f64> {
-        let (end, start) = (self.0.get(ago)?, self.0.get(ago + hours)?);
+        let end = self.0.get(ago)?;
+        let start = self.0.get(ago + hours)?;
         (start.1 == end.1).then_some(start.0 - end.0)
     }
 

@@ -135,7 +135,8 @@ impl Watch {
             return None;
         }
         let is_new = last.is_none();
-        let (usual, day_value) = (self.usual.hour?, self.day_value(value));
+        let usual = self.usual.hour?;
+        let day_value = self.day_value(value);
         let excess = if value > usual.high || context.signal.shape() == Shape::Size && value < usual.low {
             Excess { window: Window::Hour, value, usual }
         } else {
@@ -143,7 +144,8 @@ impl Watch {
             Excess { window: Window::Day, value: day_value, usual }
         };
         if is_new {
-            let (value, day_value) = (value as u64, day_value as u64);
+            let value = value as u64;
+            let day_value = day_value as u64;
             self.remember(UnusualHour { hour: context.hour, value, day_value, is_expected: false });
         }
         Some(excess)
@@ -192,6 +194,7 @@ impl Watch {
             self.recent.push(self.share_of_day(value.unwrap_or(0.0)) as u64);
             self.recent.drain(..self.recent.len().saturating_sub(DAY_HOURS - 1));
         }
-        (self.current, self.reported) = (Tally::default(), 0);
+        self.current = Tally::default();
+        self.reported = 0;
     }
 }

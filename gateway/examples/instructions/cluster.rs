@@ -48,11 +48,13 @@ pub struct Cluster {
 impl Cluster {
     /// With its first block executed.
     pub fn new() -> Self {
-        let (config, dir) = (config(), tempfile::tempdir().unwrap());
+        let config = config();
+        let dir = tempfile::tempdir().unwrap();
         let mut outputs = VecDeque::new();
         let start = |me: u8| {
             let Config { network, ledger, cluster, membership, .. } = config.clone();
-            let (archive, mut out) = (Archive::open(&dir.path().join(me.to_string())).unwrap(), Vec::new());
+            let archive = Archive::open(&dir.path().join(me.to_string())).unwrap();
+            let mut out = Vec::new();
             let (partition, reader) =
                 Partition::open(archive, network, ledger, cluster, membership, CHECKPOINT_INTERVAL).unwrap();
             let core =
@@ -85,7 +87,8 @@ impl Cluster {
             declaration: None,
             piece: None,
         };
-        let (sends, before) = (vec![LedgerEntry::Send(send); batches], self.reader().high_watermark());
+        let sends = vec![LedgerEntry::Send(send); batches];
+        let before = self.reader().high_watermark();
         let envelope =
             Envelope::new(self.id, NodeId(0), 1, self.envelopes, sends, |preimage| self.origin.sign(preimage));
         self.envelopes += 1;
@@ -123,11 +126,12 @@ fn config() -> Config {
     let org = |node| OrgId::new(&format!("org-{node}")).unwrap();
     let member = |node: u8| Member { node: NodeId(node.into()), org: org(node), key: Key::of(node).public() };
     let founders = Founders { nodes: (0..NODES).map(member).collect(), rules: Rules::NEWEST };
-    let (partitions, (readers, writers, settings, beginnings)) =
-        (vec![founders.nodes.iter().map(|member| member.node).collect()], Default::default());
+    let partitions = vec![founders.nodes.iter().map(|member| member.node).collect()];
+    let (readers, writers, settings, beginnings) = Default::default();
     let create =
         CreateTopic { name: "orders".into(), id: TopicId([1; 16]), partitions, readers, writers, settings, beginnings };
-    let (topic, network) = (Topic::new(org(0), &create, NOW_MS, 1), NetworkId(Digest::ZERO));
+    let topic = Topic::new(org(0), &create, NOW_MS, 1);
+    let network = NetworkId(Digest::ZERO);
     Config {
         network,
         ledger: LedgerId::new(topic.id, 0),

@@ -31,7 +31,8 @@ const VERSION: i16 = 11;
 
 /// Cuts and decodes a Produce request.
 fn frame() -> Path {
-    let (request, mut cutter) = (request(), Cutter::new(FRAME_BYTES_LIMIT));
+    let request = request();
+    let mut cutter = Cutter::new(FRAME_BYTES_LIMIT);
     Box::new(move || {
         let room = cutter.room();
         room.put_u32(request.len() as u32);
@@ -43,7 +44,8 @@ fn frame() -> Path {
 
 /// Checks a batch and its records.
 fn batch() -> Path {
-    let (records, rules) = (records(), RecordRules { keyed: true, ..RecordRules::default() });
+    let records = records();
+    let rules = RecordRules { keyed: true, ..RecordRules::default() };
     Box::new(move || assert!(rules.check(&batch::produced(records.clone()).unwrap()).unwrap().faults.is_empty()))
 }
 
@@ -60,12 +62,14 @@ fn block() -> Path {
 
 /// From entries of the ledger and payloads in memory to the answer.
 fn fetch() -> Path {
-    let (mut cluster, stored) = (Cluster::new(), batch::produced(records()).unwrap().to_bytes());
+    let mut cluster = Cluster::new();
+    let stored = batch::produced(records()).unwrap().to_bytes();
     cluster.order(BATCHES);
     let header = RequestHeader::read(&request()).unwrap().0;
     let asked = encode::Asked { version: header.api_version, correlation_id: header.correlation_id };
     Box::new(move || {
-        let (config, high_watermark) = (cluster.reader().config().unwrap(), cluster.reader().high_watermark());
+        let config = cluster.reader().config().unwrap();
+        let high_watermark = cluster.reader().high_watermark();
         let batches = cluster.reader().entries(0, BATCHES).unwrap().into_iter().map(|entry| {
             black_box(authorise(&config, &config.owner, &entry).unwrap());
             Canonical::from_stored(stored.clone()).unwrap().stamp(entry.base_offset, 1)

@@ -78,7 +78,8 @@ impl Originals for Sources {
         // In the order in which an original passes them, so that one which moves meanwhile is found.
         let mut places = vec![read(&origin.settings.medium, &name)];
         if let Medium::Folder(folder) = origin.settings.medium.clone() {
-            let (name, range) = (name.clone(), range.clone());
+            let name = name.clone();
+            let range = range.clone();
             places.push(
                 async move { folder.with_root(move |root| Aside::read(root, &name, stamp, range)).await }.boxed(),
             );

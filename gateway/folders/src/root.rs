@@ -108,7 +108,8 @@ impl Root {
 
     fn walk(&self, name: &str, set_up: Option<SetUp>) -> io::Result<Place> {
         check_name(name)?;
-        let (mut folder, mut steps) = (self.clone(), name.split('/'));
+        let mut folder = self.clone();
+        let mut steps = name.split('/');
         let leaf = steps.next_back().unwrap_or_default().to_owned();
         for step in steps {
             folder = match (folder.enter(step), set_up) {
@@ -208,13 +209,16 @@ mod tests {
     fn no_name_of_up_to_four_steps_reaches_outside() {
         let dir = tempfile::tempdir().unwrap();
         // Deep enough that even a failure stays within the test's own folder.
-        let (inside, outside) = (dir.path().join("1/2/3/4"), dir.path().join("outside"));
+        let inside = dir.path().join("1/2/3/4");
+        let outside = dir.path().join("outside");
         [&inside, &outside].into_iter().for_each(|path| fs::create_dir_all(path).unwrap());
         fs::write(outside.join("file"), "kept").unwrap();
         symlink(&outside, inside.join("link")).unwrap();
         symlink(outside.join("file"), inside.join("file")).unwrap();
-        let (root, steps) = (Root::open(&inside).unwrap(), ["", ".", "..", "link", "file", "new"]);
-        let (temporary, mut written) = (root.temporary("test"), 0);
+        let root = Root::open(&inside).unwrap();
+        let steps = ["", ".", "..", "link", "file", "new"];
+        let temporary = root.temporary("test");
+        let mut written = 0;
         for (count, number) in (1..=4).rev().flat_map(|count| (0..6_usize.pow(count)).map(move |it| (count, it))) {
             let name = Vec::from_iter((0..count).map(|at| steps[number / 6_usize.pow(at) % 6])).join("/");
             temporary.create().unwrap();

@@ -68,7 +68,8 @@ pub(crate) struct Status {
 
 impl Status {
     pub fn new(broker: Arc<Broker>, paused: Check, topic: &str, medium: &Medium) -> Arc<Self> {
-        let (topic, path) = (topic.to_owned(), medium.to_string());
+        let topic = topic.to_owned();
+        let path = medium.to_string();
         let kind = match paused {
             Check::SinkPaused => "sink",
             Check::ReceiptArchivePaused => "receipt-archive",
@@ -144,7 +145,8 @@ impl Status {
     }
 
     fn is_alert_due(&self, reason: &dyn Display, patience: Duration) -> bool {
-        let (mut alert_at, now) = (self.wait(reason, patience), Instant::now());
+        let mut alert_at = self.wait(reason, patience);
+        let now = Instant::now();
         let is_due = now >= *alert_at;
         if is_due {
             *alert_at = now + ALERT_EVERY;

@@ -86,7 +86,8 @@ impl Subscriptions {
             let found: BTreeSet<_> =
                 interest.names.iter().filter_map(|name| catalog.named(name)).chain(matching).collect();
             has_changed |= !found.iter().eq(topics.iter());
-            (*topics, *refreshed_ms) = (found.into_iter().collect(), Some(now_ms));
+            *topics = found.into_iter().collect();
+            *refreshed_ms = Some(now_ms);
         }
         has_changed
     }

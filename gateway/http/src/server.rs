@@ -137,7 +137,8 @@ impl Server {
                 (self.admission.on_refused)();
                 continue;
             };
-            let (server, handler) = (self.clone(), handler.clone());
+            let server = self.clone();
+            let handler = handler.clone();
             let job = tasks.job(self.connection_name, async move {
                 let _place = place;
                 let connection = Connection::new(address);

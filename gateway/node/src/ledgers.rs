@@ -130,7 +130,8 @@ impl Ledgers {
     /// Like `gateways`, but includes those that may be restarting, as Kafka does. librdkafka discards a broker that is
     /// not listed, and if that was its group's coordinator, `send_offsets_to_transaction` waits for it forever.
     pub fn brokers(&self, listener: &Listener) -> Vec<(NodeId, Address)> {
-        let (gone, system) = (self.consensus.siblings().borrow().gone.clone(), self.system());
+        let gone = self.consensus.siblings().borrow().gone.clone();
+        let system = self.system();
         let is_ours = |node: &NodeId| system.roster().nodes_of(&self.org).iter().any(|ours| ours.id == *node);
         let mut brokers =
             introduction::gateways(&self.consensus, self.node, listener, |node| is_ours(node) && !gone.contains(node));

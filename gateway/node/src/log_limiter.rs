@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn what_happens_often_is_told_of_once_in_a_while_with_its_number() {
-        let (seldom, start) = (LogLimiter::default(), Instant::now());
+        let seldom = LogLimiter::default();
+        let start = Instant::now();
         let due = |about, after| seldom.due(about, start + Duration::from_secs(after));
         assert_eq!(due("globex is away", 0), Some(1));
         for _ in 0..3 {

@@ -44,7 +44,8 @@ pub fn ever(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {
 
 /// The topics that our clients cannot use any more, in which we have sent or signed for something. The newest comes first.
 pub fn former(naming: &Naming) -> impl Iterator<Item = Arc<KnownTopic>> {
-    let (global, names) = (naming.ledgers.consensus.global(), naming.names());
+    let global = naming.ledgers.consensus.global();
+    let names = naming.names();
     let all = global.topics_ever(|topic| described_by(&topic.name).is_none()).into_iter();
     let is_usable = move |id: TopicId| global.system().topic(id).is_some() && names.find_by_id(id).is_some();
     let gone = all.filter(move |id| !is_usable(*id)).filter_map(|id| global.topic_by_id(id));
@@ -53,7 +54,8 @@ pub fn former(naming: &Naming) -> impl Iterator<Item = Arc<KnownTopic>> {
 
 /// A ledger that cannot be read counts, so that the export says what is wrong with it.
 fn has_evidence(naming: &Naming, topic: &Topic) -> bool {
-    let (global, org) = (naming.ledgers.consensus.global(), &naming.ledgers.org);
+    let global = naming.ledgers.consensus.global();
+    let org = &naming.ledgers.org;
     topic.ledgers().any(|ledger| global.has_evidence_of(ledger, org).or_log("the topic counts as ours") != Some(false))
 }
 

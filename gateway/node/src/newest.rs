@@ -24,12 +24,14 @@ pub(crate) async fn await_global(node: &Node, timeout: Duration) -> Option<()> {
         true => node.global().height(LedgerId::SYSTEM),
         false => node.global_status().current().applied_index.unwrap_or(0),
     };
-    let (mut before, mut since) = (reached(), Instant::now());
+    let mut before = reached();
+    let mut since = Instant::now();
     while before < wanted {
         node.renew_extract();
         sleep(PROGRESS_INTERVAL).await;
         if reached() > before {
-            (before, since) = (reached(), Instant::now());
+            before = reached();
+            since = Instant::now();
         }
         (since.elapsed() < STALL_MAX).then_some(())?;
     }

@@ -55,7 +55,8 @@ pub struct Wants<'a> {
 impl<'a> Wants<'a> {
     /// For these entries, which are in ascending order.
     pub fn of(node: &'a Node, replica: &'a ReplicaHandle, entries: &[Arc<BatchEntry>]) -> Result<Self, SourceError> {
-        let (global, ledger) = (node.global(), replica.ledger);
+        let global = node.global();
+        let ledger = replica.ledger;
         let first = entries.first().map_or(0, |entry| entry.base_offset);
         let offsets = first..=entries.last().map_or(first, |entry| entry.last_offset());
         let mut unseen = None;
@@ -77,7 +78,8 @@ impl<'a> Wants<'a> {
 
     /// For one of those entries.
     pub fn want(&self, entry: &BatchEntry) -> Want {
-        let (reader, first) = (&self.replica.reader, entry.base_offset);
+        let reader = &self.replica.reader;
+        let first = entry.base_offset;
         let is_live = reader.is_live(entry);
         let is_gone = |(erasures, log_start): &(Vec<Erasure>, Offset)| {
             entry.last_offset() < *log_start || erasures.iter().any(|erasure| touches(erasure, entry))

@@ -45,7 +45,8 @@ impl CopyRule {
 
     /// Whether the rule has begun.
     pub fn is_in_force(&self) -> bool {
-        let (node, (file, exists)) = (&self.node, &*self.file);
+        let node = &self.node;
+        let (file, exists) = &*self.file;
         if node.global().system().rules().know_copies() {
             return true;
         }

@@ -16,7 +16,8 @@ const VERBATIM: [&str; 7] = [
 
 /// Reads keys and values as `java.util.Properties` does, and trims values as Kafka does. Of a repeated key the last counts.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let (mut properties, mut lines) = (BTreeMap::new(), text.lines().map(str::trim_ascii_start).zip(1..));
+    let mut properties = BTreeMap::new();
+    let mut lines = text.lines().map(str::trim_ascii_start).zip(1..);
     while let Some((line, number)) = lines.next() {
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
@@ -26,7 +27,8 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
             properties.insert(key.to_owned(), value.trim_ascii().to_owned());
             continue;
         }
-        let (mut whole, mut last) = (line.to_owned(), line);
+        let mut whole = line.to_owned();
+        let mut last = line;
         while (last.len() - last.trim_end_matches('\\').len()) % 2 == 1 {
             whole.pop();
             last = lines.next().map_or("", |(line, _)| line);
@@ -42,7 +44,9 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
 /// The options in a value of `sasl.jaas.config`, which is `MODULE required name="value" …;`. `None` if it is malformed.
 pub fn jaas_options(text: &str) -> Option<BTreeMap<String, String>> {
     let mut rest = text;
-    let (_module, _flag, mut options) = (word(&mut rest)?, word(&mut rest)?, BTreeMap::new());
+    let _module = word(&mut rest)?;
+    let _flag = word(&mut rest)?;
+    let mut options = BTreeMap::new();
     while !matches!(rest.trim_ascii(), "" | ";") {
         let name = word(&mut rest)?;
         rest = rest.trim_ascii_start().strip_prefix('=')?;
@@ -59,7 +63,8 @@ fn split(line: &str) -> (&str, &str) {
 
 fn unescape(text: &str) -> Option<String> {
     // In UTF-16, since two escapes can make one character.
-    let (mut units, mut characters) = (Vec::new(), text.chars());
+    let mut units = Vec::new();
+    let mut characters = text.chars();
     while let Some(mut character) = characters.next() {
         if character == '\\' {
             character = escaped(characters.next().unwrap_or('\\'));
@@ -87,7 +92,8 @@ fn escaped(character: char) -> char {
 /// Takes a bare or quoted word.
 fn word(rest: &mut &str) -> Option<String> {
     let text = rest.trim_ascii_start();
-    let (mut characters, mut word) = (text.chars(), String::new());
+    let mut characters = text.chars();
+    let mut word = String::new();
     let Some(quote @ ('"' | '\'')) = characters.next() else {
         let end = text.find(|it: char| it.is_ascii_whitespace() || "=;".contains(it)).unwrap_or(text.len());
         *rest = &text[end..];

@@ -86,7 +86,8 @@ mod tests {
     }
 
     fn decode(body: &[u8], step: usize) -> Result<(Vec<u8>, HeaderMap), Malformed> {
-        let (mut decoder, mut data) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut data = Vec::new();
         for mut input in body.chunks(step).map(Bytes::copy_from_slice) {
             while let Some(more) = decoder.next(&mut input)? {
                 data.extend(more);
@@ -103,7 +104,8 @@ mod tests {
             chunks in vec(vec(any::<u8>(), 1..40), 0..5), step in 1..60usize, at: Index, byte: u8,
         ) {
             let mut body = encode(&chunks);
-            let ((data, trailers), at) = (decode(&body, step).unwrap(), at.index(body.len()));
+            let (data, trailers) = decode(&body, step).unwrap();
+            let at = at.index(body.len());
             prop_assert_eq!(data, chunks.concat());
             prop_assert_eq!(&trailers["x-amz-checksum-crc32"], "AAAAAA==");
             prop_assert_eq!(decode(&body[..at], step), Err(Malformed));

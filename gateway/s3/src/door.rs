@@ -86,7 +86,8 @@ impl Door {
         let signed = authorization.and_then(|it| Some(it.split_once("Credential=")?.1));
         let id = signed.or(visit.parameter("X-Amz-Credential")).or(visit.parameter("AWSAccessKeyId"));
         let id = id.and_then(|id| id.split('/').next()).filter(|id| *id != ANONYMOUS_KEY);
-        let (broker, owner) = (&self.0.broker, id.map(|id| self.0.broker.access_keys.principal(id)));
+        let broker = &self.0.broker;
+        let owner = id.map(|id| self.0.broker.access_keys.principal(id));
         let (user, reason) = match &owner {
             None => (None, "no access key"),
             Some(Err(_)) => (None, "no such access key"),

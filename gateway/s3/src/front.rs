@@ -37,7 +37,8 @@ pub struct Front {
 
 impl Front {
     pub fn new(endpoint: Arc<Endpoint>) -> Self {
-        let (mut service, door) = (S3ServiceBuilder::new(Operations), Door(endpoint.clone()));
+        let mut service = S3ServiceBuilder::new(Operations);
+        let door = Door(endpoint.clone());
         service.set_auth(door.clone());
         service.set_access(door.clone());
         service.set_validation(door.clone());
@@ -66,7 +67,8 @@ impl Front {
             _ => false,
         };
         let wants_page = text(&head.headers, "accept").is_some_and(|accepted| accepted.contains("text/html"));
-        let (has_body, expects) = (!body.is_end_stream(), head.headers.contains_key(header::EXPECT));
+        let has_body = !body.is_end_stream();
+        let expects = head.headers.contains_key(header::EXPECT);
         let mut body = visit.intake.watch(body, self.endpoint.settings.idle_max);
         if head.method == Method::PUT && visit.object.is_some() {
             visit.intake.withhold(&head.headers, &mut body);
@@ -77,7 +79,8 @@ impl Front {
         let mut work = self.call(visit.clone(), authorization, request).boxed();
         let response = if may_be_slow { timeout(SLOW, &mut work).await } else { Ok((&mut work).await) };
         let mut response = response.unwrap_or_else(|_| kept_alive(work));
-        let (is_success, headers) = (response.status().is_success(), response.headers_mut());
+        let is_success = response.status().is_success();
+        let headers = response.headers_mut();
         headers.insert(X_AMZ_REQUEST_ID, HeaderValue::try_from(&visit.id).expect("an id has only hexadecimal digits"));
         // After a body that may be unread, or a `100 Continue` that never came, clients lose track of where requests begin.
         if if has_body { !is_success } else { expects } {
@@ -117,7 +120,8 @@ impl Front {
             // This slows guessing, and hides how long a comparison took.
             sleep_until(arrived_at + FAILURE_DELAY).await;
         }
-        let (operation, status) = (visit.operation.get().map_or("none", String::as_str), response.status().as_u16());
+        let operation = visit.operation.get().map_or("none", String::as_str);
+        let status = response.status().as_u16();
         tracing::debug!(client = %visit.address, id = %visit.id, operation, status, "S3 request");
         metrics::counter!("waybill_s3_requests_total", "operation" => operation.to_owned(), "status" => status.to_string())
             .increment(1);

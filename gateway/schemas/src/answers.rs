@@ -95,7 +95,8 @@ async fn by_version(
         OfVersion::Text => text(asked, &call.read(one).await?).map(str::to_owned),
         OfVersion::Whole => Ok(versioned(asked, subject, one, &call.read(one).await?)?.to_string()),
         OfVersion::ReferencedBy => {
-            let (all, mut ids) = (call.all(), BTreeSet::new());
+            let all = call.all();
+            let mut ids = BTreeSet::new();
             for other in caught_up(&all).await.iter().filter(|other| other.topic.registry == one.topic.registry) {
                 let schema = call.read(other).await?;
                 let mut references = schema.references().iter();
@@ -130,7 +131,8 @@ async fn look_up(call: &Call, asked: &Asked, subject: &str, body: &[u8]) -> Resu
         )
     };
     for found in scope.all(|_| true, no_subject(subject)).await?.iter().rev() {
-        let (schema, registry) = (call.read(found).await?, found.topic.registry.as_str());
+        let schema = call.read(found).await?;
+        let registry = found.topic.registry.as_str();
         let has_text = schema.schema == wanted.schema
             || schema.serialized.as_ref() == Some(&wanted.schema)
             || as_json.is_some() && fingerprint(schema.schema.clone()).await == as_json;
@@ -147,7 +149,8 @@ async fn fingerprint(text: String) -> Option<Fingerprint> {
 }
 
 async fn schemas(call: &Call, asked: &Asked) -> Result<String, Error> {
-    let (scope, mut listed) = (call.all(), Vec::new());
+    let scope = call.all();
+    let mut listed = Vec::new();
     for (subject, versions) in by_subject(call, asked, caught_up(&scope).await) {
         let older = if asked.parameter("latestOnly") == Some("true") { versions.len() - 1 } else { 0 };
         listed.extend(versions.into_values().skip(older).map(|found| (subject.clone(), found)));
@@ -235,6 +238,8 @@ fn content(asked: &Asked, found: &Found<'_>, schema: &Schema) -> Result<Value, E
 
 fn versioned(asked: &Asked, subject: &str, found: &Found<'_>, schema: &Schema) -> Result<Value, Error> {
     let mut json = content(asked, found, schema)?;
-    (json["subject"], json["version"], json["id"]) = (subject.into(), schema.version.into(), schema.id.into());
+    json["subject"] = subject.into();
+    json["version"] = schema.version.into();
+    json["id"] = schema.id.into();
     Ok(json)
 }

@@ -62,7 +62,8 @@ impl Search {
         }
         // A malformed `RUST_LOG` would otherwise fail every seed.
         waybill_sim::levels_or_exit();
-        let (next, failures) = (AtomicU64::new(self.from), AtomicU64::new(0));
+        let next = AtomicU64::new(self.from);
+        let failures = AtomicU64::new(0);
         let deadline = Instant::now() + self.minutes * Duration::from_secs(60);
         let work = || {
             while let seed = next.fetch_add(1, Ordering::Relaxed)
@@ -87,7 +88,8 @@ impl Search {
     fn passes(&self, seed: u64) -> bool {
         let started = Instant::now();
         let Output { status, stdout, stderr } = run_alone(seed);
-        let (real_seconds, trace) = (started.elapsed().as_secs_f64(), String::from_utf8_lossy(&stdout));
+        let real_seconds = started.elapsed().as_secs_f64();
+        let trace = String::from_utf8_lossy(&stdout);
         let last_time = trace.lines().rev().find_map(|line| line.split_whitespace().next()?.parse::<f64>().ok());
         let failure = match trace.split_once("FAILED: ") {
             Some((_, reason)) => Some(format!("{:.400}", reason.trim().replace('\n', " "))),

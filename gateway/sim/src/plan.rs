@@ -109,7 +109,8 @@ impl Plan {
             faults: Vec::new(),
         };
         for _ in 0..FAULTS {
-            let (pause, fault) = (random.millis(0, 4_000), plan.draw_fault(&mut random));
+            let pause = random.millis(0, 4_000);
+            let fault = plan.draw_fault(&mut random);
             plan.faults.push((pause, fault));
         }
         let accident = Accident::draw(&plan, seed, &mut random);
@@ -124,7 +125,8 @@ impl Plan {
         sim.preempt(self.preemption);
         self.make_network(sim);
         for topic in &self.topics {
-            let (owner, readers) = (TRADERS[topic.site], self.readers_of(topic));
+            let owner = TRADERS[topic.site];
+            let readers = self.readers_of(topic);
             let mut settings = topic.settings();
             settings.extend((self.hides_members && readers.len() > 1).then_some(("waybill.members", "together")));
             sim.create_with_partitions(owner, topic.name, topic.partitions(), &settings);
@@ -310,7 +312,8 @@ impl Plan {
     }
 
     fn draw_fault(&self, random: &mut Random) -> Fault {
-        let (machines, trader) = (self.machines(), random.below(TRADERS.len()));
+        let machines = self.machines();
+        let trader = random.below(TRADERS.len());
         let some = |random: &mut Random| {
             let mut chosen = machines.clone();
             random.shuffle(&mut chosen);

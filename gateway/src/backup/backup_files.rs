@@ -133,7 +133,9 @@ impl BackupFiles {
     /// Finds out which pieces are missing or damaged. It reads a sample of them, or with `verifies` all. With `starts_anew`, a damaged
     /// index is passed over.
     pub async fn check(&self, verifies: bool, starts_anew: bool) -> Result<Checked, BackupError> {
-        let (found, mut request, mut pieces) = (self.indexes().await?, BackupRequest::default(), Vec::new());
+        let found = self.indexes().await?;
+        let mut request = BackupRequest::default();
+        let mut pieces = Vec::new();
         for (file, name) in
             found.iter().zip([INDEX, UNFINISHED]).filter_map(|(file, name)| Some((file.as_ref()?, name)))
         {
@@ -154,7 +156,8 @@ impl BackupFiles {
         let random = ring::rand::generate(&ring::rand::SystemRandom::new()).map(|it| u32::from_be_bytes(it.expose()));
         let first = random.unwrap_or_default() as usize % pieces.len().max(1);
         pieces.rotate_left(first);
-        let (sizes, mut read_bytes) = (self.0.list(PIECES).await?, 0);
+        let sizes = self.0.list(PIECES).await?;
+        let mut read_bytes = 0;
         for piece in pieces {
             let mut is_usable = sizes.get(&piece.digest.to_string()) == Some(&piece.size_bytes);
             if is_usable && (verifies || read_bytes < SAMPLED_BYTES) {

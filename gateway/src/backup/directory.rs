@@ -41,7 +41,8 @@ enum Config {
 impl Directory {
     /// Gives it the backup's configuration, unless it has one.
     pub fn configure(restore: &Restore, source: &Source) -> Result<Self, Failure> {
-        let (dir, mut files) = (restore.dir.path(), source.state.files.clone());
+        let dir = restore.dir.path();
+        let mut files = source.state.files.clone();
         files.remove("genesis");
         files.remove(S3_KEY_FILE);
         files.remove(REMOVAL_FILE);
@@ -125,7 +126,8 @@ impl Directory {
     pub fn claim(&self, source: &Source) -> Result<RestoreState, Failure> {
         let ProcessConfig { data_dir: data, keys, genesis, .. } = self.process();
         let refused = |path: &Path, what: &str| Err(format!("{} {what}", path.display()).into());
-        let (predecessor, backup_ms) = (source.index.node, source.index.time_ms);
+        let predecessor = source.index.node;
+        let backup_ms = source.index.time_ms;
         data_dir::check_unused(data)?;
         match RestoreState::load(data).map_err(failed(data))? {
             Some(state) if state.is_finished => {
@@ -159,7 +161,9 @@ impl Directory {
 
     /// Makes the successor's keys, unless an earlier attempt has, and certifies them.
     pub fn make_node(&self, restore: &Restore, source: &Source, root: &Root) -> Result<NodeEntry, Failure> {
-        let (dir, lost, roster) = (&self.process().keys, &source.lost, source.agreement.roster());
+        let dir = &self.process().keys;
+        let lost = &source.lost;
+        let roster = source.agreement.roster();
         let id = match (NodeKeys::owner(dir), restore.id) {
             (Ok((_, id)), _) => id,
             (Err(_), Some(id)) if roster.owner(id).is_some() => {
@@ -195,7 +199,8 @@ impl Directory {
     }
 
     async fn listen(&self) -> Result<TcpListener, Failure> {
-        let (address, file) = (&self.process().peer_listener, self.file.display());
+        let address = &self.process().peer_listener;
+        let file = self.file.display();
         let bound = TcpListener::bind(&address.host, address.port).await;
         let remedy = format!("Stop the lost node if it still runs here, or change peer.listener in {file}");
         bound.map_err(|error| format!("cannot listen on {address}: {error}. {remedy}").into())

@@ -53,7 +53,8 @@ pub(super) async fn import(
         }
         let replica = node.replica(ledger);
         for batches in source.batches(origin, piece).await?.chunks(AT_ONCE) {
-            let (here, mut keeping) = (importer.has_intact(batches).await?, Vec::new());
+            let here = importer.has_intact(batches).await?;
+            let mut keeping = Vec::new();
             for ((sender, batch), is_here) in batches.iter().zip(here) {
                 if is_gone(node, ledger, sender, batch)? {
                     imported.gone += 1;
@@ -109,7 +110,8 @@ pub(super) async fn missing(
     importer: &Importer,
 ) -> Result<Missing, Failure> {
     let reader = &replica.reader;
-    let (mut missing, mut next) = (Missing::default(), reader.log_start_offset());
+    let mut missing = Missing::default();
+    let mut next = reader.log_start_offset();
     loop {
         let mut entries = reader.entries(next, AT_ONCE)?;
         let Some(last) = entries.last() else { return Ok(missing) };
@@ -147,7 +149,8 @@ pub(super) async fn with_stores<T>(
     identity: &Identity,
     work: impl AsyncFnOnce(&Importer) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let (data, tasks) = (&directory.process().data_dir, node.tasks().group());
+    let data = &directory.process().data_dir;
+    let tasks = node.tasks().group();
     let stores = Stores::of_network(data, node.id(), &node.network(), &directory.settings().payloads, &tasks).await?;
     let done = async { work(&stores.importer(identity)?).await }.await;
     stores.close().await;

@@ -39,9 +39,12 @@ impl Report<'_> {
             withheld,
         } = self;
         let system = node.global().system();
-        let (own, time) = (node.organisation(), utc(source.index.time_ms));
+        let own = node.organisation();
+        let time = utc(source.index.time_ms);
         let private = system.topics().filter(|topic| topic.is_at_home()).count();
-        let (users, acls, groups) = (own.users().len(), own.acls().len(), own.groups().len());
+        let users = own.users().len();
+        let acls = own.acls().len();
+        let groups = own.groups().len();
         let (batches, place) = match source.has_own_disk {
             true => (format!("the batches on this disk and {added} from the backup"), "here"),
             false => (count(stored, "batch"), "in the backup"),
@@ -75,7 +78,8 @@ impl Report<'_> {
                 lines.extend(without.iter().map(|org| {
                     format!("{org} was not waited for. If it has later blocks, it keeps those as a branch.")
                 }));
-                let (newest, next) = (utc(last.time_ms), last.next_offset);
+                let newest = utc(last.time_ms);
+                let next = last.next_offset;
                 lines.insert(match replica.ledger {
                     LedgerId::SYSTEM => {
                         format!("The system ledger is re-created, from its block {} of {newest}.", last.height)

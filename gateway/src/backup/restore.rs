@@ -175,7 +175,8 @@ impl Restore {
         tasks: &Tasks,
         say: Say<'_>,
     ) -> Result<(), Failure> {
-        let (root, data) = (Root::load(&self.root)?, &directory.process().data_dir);
+        let root = Root::load(&self.root)?;
+        let data = &directory.process().data_dir;
         let earlier = Agreement::load(&directory.process().genesis).map(|it| it.changes().to_vec()).unwrap_or_default();
         let successor = directory.make_node(self, source, &root)?;
         // Whatever can be wrong on this machine shows before anybody else is told anything.
@@ -333,7 +334,8 @@ impl Restore {
         if others.is_empty() || self.dismisses_all {
             return Ok(());
         }
-        let (org, others) = (&lost.org, others.join(" and "));
+        let org = &lost.org;
+        let others = others.join(" and ");
         Err(format!(
             "{org} also has node {others}. While any of its nodes has its disk, that has more than the backup: add a new node to it \
              instead. If all are lost, add --dismiss-all"
@@ -385,7 +387,8 @@ async fn finish(
         );
     }
 
-    let (mut imported, mut missing) = (Imported::default(), BTreeMap::new());
+    let mut imported = Imported::default();
+    let mut missing = BTreeMap::new();
     if successor.connector_address.is_some() {
         payloads::with_stores(directory, node, identity, async |importer| {
             imported = payloads::import(source, node, importer, true).await?;
@@ -426,7 +429,8 @@ async fn inherit(node: &Node, source: &Source, state: RestoreState) -> Result<Re
 /// What hidden members have shown to be missing.
 fn loss_to_system_ledger(rejoin: &RejoinClient) -> Option<String> {
     let ahead = rejoin.members_ahead();
-    let (missing, members) = (ahead.values().max()?, some_of(ahead.keys().map(OrgId::to_string).collect()));
+    let missing = ahead.values().max()?;
+    let members = some_of(ahead.keys().map(OrgId::to_string).collect());
     let decision = match rejoin.lacks_decision_to_hide() {
         true => {
             " By their word the core has hidden its members since. --lose-changes decides that again, and it cannot be undone."

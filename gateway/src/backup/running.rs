@@ -46,7 +46,8 @@ impl Running<'_> {
 
     /// Returns when our copy of the system ledger has the change that admits the successor.
     pub async fn get_admitted(&self, port: &Port) -> Result<(), Failure> {
-        let (Running { node, rejoin, successor, .. }, deadline) = (*self, self.deadline());
+        let Running { node, rejoin, successor, .. } = *self;
+        let deadline = self.deadline();
         let is_admitted = || {
             let system = node.global().system();
             let nodes = system.roster().nodes_of(node.org());
@@ -139,7 +140,8 @@ impl Running<'_> {
 
     /// A takeover should know all that the network knows. Without a leader of the global ledger, the parties' copies must do.
     pub async fn catch_up(&self) {
-        let (node, deadline) = (self.node, self.deadline());
+        let node = self.node;
+        let deadline = self.deadline();
         let ledgers = Ledgers {
             org: node.org().clone(),
             node: node.id(),
@@ -165,7 +167,8 @@ impl Running<'_> {
                     done.await.err().map(|obstacle| (ledger, obstacle))
                 });
             }
-            let (count, left) = (steps.len(), Vec::from_iter(join_all(steps).await.into_iter().flatten()));
+            let count = steps.len();
+            let left = Vec::from_iter(join_all(steps).await.into_iter().flatten());
             let is_final = |obstacle: &Obstacle| {
                 matches!(obstacle, Obstacle::OtherSuccessor(_) | Obstacle::OldRules | Obstacle::NoOptions)
             };

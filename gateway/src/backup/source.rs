@@ -59,9 +59,11 @@ pub(super) struct Seed {
 
 impl Source {
     pub async fn open(backup_files: BackupFiles, root: &Root, skips_damaged: bool) -> Result<Self, Failure> {
-        let (Signed { index, signer }, ours) = (backup_files.index().await?, &root.part().org);
+        let Signed { index, signer } = backup_files.index().await?;
+        let ours = &root.part().org;
         if (&index.org, index.root) != (&ours.id, ours.root_key) {
-            let (org, remedy) = (&index.org, "give --root the one that it had when the backup was taken");
+            let org = &index.org;
+            let remedy = "give --root the one that it had when the backup was taken";
             return Err(format!(
                 "{backup_files} is a backup of {org}, and is not encrypted to this root of {}: {remedy}",
                 ours.id
@@ -192,7 +194,8 @@ impl Source {
             Some(global) => Seed { system: SystemCopy::of(&global), rules: Some(global.system().rules()), shortened },
             None => {
                 let seeded = seeding.ledger(LedgerId::SYSTEM, genesis.system_cluster(), genesis.system_membership())?;
-                let (reader, hides_members) = (seeded.reader(), seeded.hides_members());
+                let reader = seeded.reader();
+                let hides_members = seeded.hides_members();
                 let size = reader.header(reader.executed_height())?.map_or(0, |last| last.tree_size);
                 let rules = reader.rules().unwrap_or(genesis.rules);
                 let system = SystemCopy { replicas: reader.membership().as_ref().clone(), size, hides_members, rules };
@@ -236,7 +239,8 @@ impl Source {
 
     /// A sentence on what the backup shows.
     pub fn describe(&self) -> String {
-        let (lost, network) = (&self.lost, &self.agreement.genesis.name);
+        let lost = &self.lost;
+        let network = &self.agreement.genesis.name;
         format!(
             "The backup shows node {} of {} in the network {network} at {}.",
             lost.id,

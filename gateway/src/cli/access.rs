@@ -132,7 +132,8 @@ enum AccessCommand {
 /// Lists offers and requests, or changes them.
 pub(super) fn run(arguments: AccessArguments, out: &Output) -> Result<(), CliError> {
     let AccessArguments { command, node } = arguments;
-    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let address = node.address(Preferred::Trader)?;
+    let runtime = runtime()?;
     let Some(command) = command else {
         let path = format!("{PATH}?format={}", out.format());
         let answer = runtime.block_on(get_text(&address, &path))?;

@@ -39,7 +39,8 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: 
     if let Some(file) = file.filter(|_| prune && !dry_run && wanted.as_ref().is_some_and(Wanted::is_empty)) {
         return Err(CliError::file(&file, "it has no entries, so --prune would take everything away: is it whole?"));
     }
-    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let address = node.address(Preferred::Trader)?;
+    let runtime = runtime()?;
     let current: Current = runtime.block_on(get_json(&address, Declaration::PATH))?;
     let Some(wanted) = wanted else {
         let text = toml_edit::ser::to_string_pretty(&current.declaration).map_err(CliError::usage)?;

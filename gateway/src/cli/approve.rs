@@ -95,8 +95,11 @@ pub(super) fn approve(
     ApproveArguments { org, words: typed, decline, signing }: ApproveArguments,
     out: &Output,
 ) -> Result<(), CliError> {
-    let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
-    let (roster, network, typed) = (desk.roster(), desk.agreement.genesis.network_id(), typed.join(" "));
+    let org = organisation(&org)?;
+    let desk = Desk::open(&signing)?;
+    let roster = desk.roster();
+    let network = desk.agreement.genesis.network_id();
+    let typed = typed.join(" ");
     let mut all: Vec<Proposed> = desk.runtime.block_on(get_json(&desk.address, ProposalCommand::PATH))?;
     all.retain(|proposed| proposed.change.0.part.org.id == org);
     let listed = |it: &Proposed| format!("\n  {}: {}", describe(roster, &it.change.0), words(network, &it.change.0));
@@ -136,7 +139,8 @@ pub(super) fn approve(
 
 /// Proposes another role for an organisation.
 pub(super) fn role(RoleArguments { org, role, signing }: RoleArguments, out: &Output) -> Result<(), CliError> {
-    let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
+    let org = organisation(&org)?;
+    let desk = Desk::open(&signing)?;
     if desk.roster().role(&org) == Some(role) {
         return Err(CliError::Usage(format!("the role of {org} is {role} already")));
     }
@@ -148,7 +152,8 @@ pub(super) fn remove(
     RemoveArguments { org, number, force, check, signing }: RemoveArguments,
     out: &Output,
 ) -> Result<(), CliError> {
-    let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
+    let org = organisation(&org)?;
+    let desk = Desk::open(&signing)?;
     let mut part = desk.part(&org)?;
     match number.map(NodeId) {
         None => part.nodes.clear(),
@@ -314,7 +319,8 @@ impl Desk {
 
     /// Signs a change if our signature counts, and has the node ask the others.
     fn propose(&self, signing: &Signing, mut change: NetworkChange, force: bool, out: &Output) -> Result<(), CliError> {
-        let (roster, is_ours) = (self.roster(), change.part.org.id == self.org);
+        let roster = self.roster();
+        let is_ours = change.part.org.id == self.org;
         if let Err(error @ ChangeError::Invalid(_)) = roster.check(&change) {
             return Err(CliError::usage(error));
         }

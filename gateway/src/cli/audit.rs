@@ -79,7 +79,8 @@ pub(super) fn run(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
 /// The query parameters that select batches.
 fn narrowed(arguments: &NarrowedArguments) -> String {
     let NarrowedArguments { from, to, since, until, organisation, group } = arguments;
-    let (from, to) = (from.map(|offset| offset.to_string()), to.map(|offset| offset.to_string()));
+    let from = from.map(|offset| offset.to_string());
+    let to = to.map(|offset| offset.to_string());
     let all = [
         ("from", &from),
         ("to", &to),

@@ -104,8 +104,8 @@ impl TakeoverArguments {
 }
 
 pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), CliError> {
-    let (backup_files, address) =
-        (BackupFiles::new(&arguments.destination)?, arguments.node.address(Preferred::Trader)?);
+    let backup_files = BackupFiles::new(&arguments.destination)?;
+    let address = arguments.node.address(Preferred::Trader)?;
     let path =
         if arguments.without_received { format!("{BACKUP_PATH}?{WITHOUT_RECEIVED}") } else { BACKUP_PATH.into() };
     super::runtime()?.block_on(async {
@@ -121,7 +121,8 @@ pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), C
                 is = agreeing(damaged, "is", "are")
             ));
         }
-        let (mut received, mut written_bytes) = (BytesMut::new(), 0);
+        let mut received = BytesMut::new();
+        let mut written_bytes = 0;
         let (index, lacking) = loop {
             match Frame::take(&mut received).map_err(|error| AskError::NoBackup(address.to_string(), error.into()))? {
                 None => received.extend_from_slice(&answer.next().await?),
@@ -183,7 +184,8 @@ pub(super) fn restore(arguments: RestoreArguments, out: &Output) -> Result<(), C
         id: arguments.id.map(NodeId),
         ..arguments.takeover.restore(root, NodeDir::new(dir), arguments.listening)?
     };
-    let (backup_files, say) = (BackupFiles::new(source)?, &|line| say!(out, "{line}"));
+    let backup_files = BackupFiles::new(source)?;
+    let say = &|line| say!(out, "{line}");
     run_with_node(async {
         if arguments.check { restore.check(backup_files, say).await } else { restore.run(backup_files, say).await }
     })?;

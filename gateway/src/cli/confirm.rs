@@ -7,7 +7,8 @@ use waybill_protocol::text::plain;
 
 /// Succeeds once the user has typed `name` at a terminal. `warning` is a sentence that says what would be lost.
 pub(super) fn by_name(name: &str, warning: &str) -> Result<(), CliError> {
-    let (terminal, warning) = (Term::stderr(), plain(warning));
+    let terminal = Term::stderr();
+    let warning = plain(warning);
     if !stdin().is_terminal() || !terminal.is_term() {
         return Err(CliError::Usage(format!(
             "nothing is deleted yet. {warning} To do that, repeat the command with --yes"

@@ -29,7 +29,8 @@ const WITHOUT_NODE: &[&str] = &[
 
 /// Every command that can be run, with its words after `waybill`.
 fn runnable() -> Vec<(String, Command)> {
-    let (mut all, mut left) = (Vec::new(), vec![manual::commands()]);
+    let mut all = Vec::new();
+    let mut left = vec![manual::commands()];
     while let Some(command) = left.pop() {
         left.extend(command.get_subcommands().cloned());
         if !command.is_subcommand_required_set() {

@@ -42,7 +42,8 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let Arguments { topic, every, by, zone, from, days, holidays, expect_nothing, sender_header, node } = arguments;
-    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let address = node.address(Preferred::Trader)?;
+    let runtime = runtime()?;
     let Some(topic) = topic else {
         let all: Vec<Feed> = runtime.block_on(get_json(&address, Feed::PATH))?;
         return out.show(&all, || table(&all));

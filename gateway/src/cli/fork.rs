@@ -41,7 +41,8 @@ pub(super) enum ForkCommand {
 pub(super) fn run(command: &ForkCommand, out: &Output) -> Result<(), CliError> {
     match command {
         ForkCommand::Export { topic, partition, output, node } => {
-            let (address, route) = (node.address(Preferred::Trader)?, format!("/v1/forks/{topic}/{partition}"));
+            let address = node.address(Preferred::Trader)?;
+            let route = format!("/v1/forks/{topic}/{partition}");
             let mut proof = Vec::new();
             runtime()?.block_on(get(&address, &route, |bytes| {
                 proof.extend_from_slice(bytes);

@@ -98,7 +98,8 @@ fn list(groups: Vec<Summary>, out: &Output) -> Result<(), CliError> {
         return out.show(&groups, || "There are no groups that you may see.");
     }
     let row = |it: Summary| {
-        let (behind, topics) = (behind(&it), or_dash((!it.topics.is_empty()).then(|| it.topics.join(","))));
+        let behind = behind(&it);
+        let topics = or_dash((!it.topics.is_empty()).then(|| it.topics.join(",")));
         [it.group, it.kind, it.state, it.member_count.to_string(), or_dash(it.lag), or_dash(behind), topics]
     };
     let headings = ["GROUP", "TYPE", "STATE", "MEMBERS", "LAG", "BEHIND BY", "TOPICS"];
@@ -169,7 +170,8 @@ async fn reset(remote: Remote, arguments: ResetArguments, out: &Output) -> Resul
     let question =
         |topic: &String, is_applied| Reset { group: group.clone(), topic: topic.clone(), partition, to, is_applied };
     // All topics are checked before the first is changed.
-    let (mut moved, mut member_count) = (Vec::new(), 0);
+    let mut moved = Vec::new();
+    let mut member_count = 0;
     for topic in &topics {
         let planned = remote.ask(&question(topic, false)).await?;
         moved.extend(planned.partitions);

@@ -43,7 +43,8 @@ struct Target {
 }
 
 pub(super) fn run(HoldArguments { command, node }: HoldArguments, out: &Output) -> Result<(), CliError> {
-    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let address = node.address(Preferred::Trader)?;
+    let runtime = runtime()?;
     let command = match command {
         None => {
             let path = format!("{}?format={}", HoldCommand::PATH, out.format());

@@ -59,7 +59,8 @@ pub(super) fn init(
     InitArguments { org, dir, network, hide_members, listening }: InitArguments,
     out: &Output,
 ) -> Result<(), CliError> {
-    let (org, dir) = (organisation(&org)?, NodeDir::new(dir));
+    let org = organisation(&org)?;
+    let dir = NodeDir::new(dir);
     let network = network.map_or(Ok(org.clone()), |name| organisation(&name))?.to_string();
     split_address(listening.address.as_deref().unwrap_or_default()).map_err(|_| {
         CliError::usage("a network's first node needs an --address at which other organisations reach it")
@@ -108,10 +109,12 @@ pub(super) fn join(
     };
     let joined = runtime()?.block_on(guest.join(&mut tell));
     let Joined { agreement, node, ports, further } = joined?;
-    let (org, roster) = (&node.org, agreement.roster());
+    let org = &node.org;
+    let roster = agreement.roster();
     let place = if roster.role(org) == Some(Role::Core) { "in the core" } else { "a member" };
     let core: Vec<_> = roster.core().map(ToString::to_string).collect();
-    let (network, role) = (&agreement.genesis.name, roster.role(org).map(|role| role.to_string()));
+    let network = &agreement.genesis.name;
+    let role = roster.role(org).map(|role| role.to_string());
     out.fields(
         json!({ "organisation": org.as_str(), "network": network, "node": node.id.0, "role": role, "core": core }),
     );

@@ -49,13 +49,16 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let secured = arguments.securing.apply(&dir, service.is_set_up())?;
     // Planned again, since the directory has new files.
     let planned = Move::plan(&dir, &service.dir(), &service.data_dir())?;
-    let (data, outside, has_moved) = (planned.data_dir().to_owned(), planned.outside.clone(), planned.moves_files());
+    let data = planned.data_dir().to_owned();
+    let outside = planned.outside.clone();
+    let has_moved = planned.moves_files();
     service.stop()?;
     let dir = planned.run()?;
     dir.update_administrator(None)?;
     dir.remember();
     for named in service.set_up(account, &data, &outside)? {
-        let (setting, path) = (named.setting, named.path.display());
+        let setting = named.setting;
+        let path = named.path.display();
         complain(&format!("warning: the user waybill cannot use {path}, which {setting} names: give it access"));
     }
     out.fields(json!({ "service": service.unit(), "data_dir": path(&data), "backup": destination }));
@@ -88,7 +91,8 @@ fn start(
     if let Some(destination) = destination {
         service.set_up_backup(account, destination, BackupFiles::are_in(Path::new(destination)))?;
     }
-    let (unit, is_ready) = (service.unit(), service.start()?);
+    let unit = service.unit();
+    let is_ready = service.start()?;
     out.fields(json!({ "ready": is_ready }));
     match is_ready {
         true => say!(out, "The service {unit} runs, and starts with the machine."),

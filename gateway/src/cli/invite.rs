@@ -33,7 +33,8 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out: &Output) -> Result<(), CliError> {
-    let (org, runtime) = (organisation(&org)?, runtime()?);
+    let org = organisation(&org)?;
+    let runtime = runtime()?;
     if withdraw {
         let command = InvitationCommand::Withdraw { organisation: org.to_string() };
         let answer =

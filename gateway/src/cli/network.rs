@@ -124,7 +124,8 @@ fn propose(
 fn sign(genesis: &Path, root: &Path, hands_over: bool, out: &Output) -> Result<(), CliError> {
     let root = Root::load(root)?;
     let mut agreement = load(genesis)?;
-    let (changes, was_unsigned) = (agreement.changes().len(), !agreement.missing().is_empty());
+    let changes = agreement.changes().len();
+    let was_unsigned = !agreement.missing().is_empty();
     agreement.sign(root.part(), hands_over, |bytes| root.sign(bytes)).map_err(about(genesis))?;
     save(&agreement, genesis, out)?;
     if agreement.changes().len() > changes {
@@ -213,7 +214,8 @@ pub(super) async fn rules_in_force(address: &Target) -> Result<Rules, CliError> 
 /// that are down.
 fn rules(arguments: &RulesArguments, out: &Output) -> Result<(), CliError> {
     let RulesArguments { without, node } = arguments;
-    let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
+    let address = node.address(Preferred::Trader)?;
+    let runtime = super::runtime()?;
     if !without.is_empty() {
         let nodes: Vec<String> = without.iter().map(u32::to_string).collect();
         return out.say(format_args!("{}", runtime.block_on(post(&address, RULES, nodes.join(",")))?.trim_end()));
@@ -239,7 +241,8 @@ pub(super) struct HideArguments {
 
 /// Votes that members no longer see each other.
 fn hide_members(HideArguments { dry_run, withdraw, node }: &HideArguments, out: &Output) -> Result<(), CliError> {
-    let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
+    let address = node.address(Preferred::Trader)?;
+    let runtime = super::runtime()?;
     if *dry_run {
         return runtime.block_on(show_report(&address, Hiding::PATH, out));
     }
@@ -255,7 +258,8 @@ fn load_organisation(path: &Path) -> Result<OrganisationNodes, CliError> {
 
 /// Finds what the founders of a network usually get wrong, and names their files.
 fn check_distinct(files: &[PathBuf], parts: &[OrganisationNodes]) -> Result<(), CliError> {
-    let (mut organisations, mut nodes) = (BTreeMap::new(), BTreeMap::new());
+    let mut organisations = BTreeMap::new();
+    let mut nodes = BTreeMap::new();
     for (file, part) in files.iter().map(|file| file.display().to_string()).zip(parts) {
         let org = &part.org.id;
         if part.nodes.is_empty() {
@@ -304,7 +308,8 @@ fn save(agreement: &Agreement, path: &Path, out: &Output) -> Result<(), CliError
 
 /// Prints what a signer should compare with the other organisations.
 fn tell(agreement: &Agreement, path: &Path, out: &Output) {
-    let (genesis, roster) = (&agreement.genesis, agreement.roster());
+    let genesis = &agreement.genesis;
+    let roster = agreement.roster();
     let changed = match roster.revision() {
         0 => String::new(),
         1 => ", changed once".into(),

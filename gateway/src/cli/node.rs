@@ -129,7 +129,8 @@ pub(super) fn run(kind: Kind, arguments: &RunArguments, out: &Output) -> Result<
             other => CliError::NotStarted(other.into()),
         })?;
         tell_systemd(&[sd_notify::NotifyState::Status("waiting for the other organisations")]);
-        let (renewal, broker) = (node.renewal(), node.broker().clone());
+        let renewal = node.renewal();
+        let broker = node.broker().clone();
         let renew = async {
             while hangup.recv().await.is_some() {
                 renewal.start();
@@ -202,7 +203,9 @@ pub(super) fn check(kind: Kind, config: &Path, out: &Output) -> Result<(), CliEr
         }
     };
     let (prepared, weaknesses, process) = checked.map_err(|mistakes| CliError::Misconfigured(mistakes.to_string()))?;
-    let (node, org, network) = (prepared.identity.node.0, prepared.identity.org.as_str(), &prepared.genesis.name);
+    let node = prepared.identity.node.0;
+    let org = prepared.identity.org.as_str();
+    let network = &prepared.genesis.name;
     out.fields(json!({ "process": what, "node": node, "organisation": org, "network": network, "warnings": [] }));
     for warning in prepared.warnings.iter().chain(&process.doubts(&prepared)) {
         super::output::complain(&format!("warning: {warning}"));

@@ -91,7 +91,8 @@ pub(super) fn run(Arguments { command, node }: Arguments, out: &Output) -> Resul
 }
 
 fn report(profile: &Profile) -> String {
-    let (name, [grants, stored, partitions]) = (&profile.partner.organisation, profile.partner.cells());
+    let name = &profile.partner.organisation;
+    let [grants, stored, partitions] = profile.partner.cells();
     let seen = match (&profile.last_seen, profile.connected) {
         (_, true) => "connected".to_owned(),
         (Some(time), false) => format!("last seen at {time}"),

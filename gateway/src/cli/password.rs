@@ -24,7 +24,8 @@ pub(super) fn run(Arguments { user, delete, node }: Arguments, out: &Output) -> 
     if !delete && stdin().is_terminal() && password != Some(read("Again")?) {
         return Err(CliError::usage("the passwords differ: nothing was changed"));
     }
-    let (question, runtime) = (SetPassword { user: user.to_owned(), password }, runtime()?);
+    let question = SetPassword { user: user.to_owned(), password };
+    let runtime = runtime()?;
     let mut remote = runtime.block_on(node.connect())?;
     runtime.block_on(remote.ask(&question))?;
     // Commands on this machine log in with the administrator's file.

@@ -70,7 +70,8 @@ fn lost(LostArguments { skip, topic, without_partners, node }: LostArguments, ou
     if topic.is_some() && !skip {
         return Err(CliError::usage("a topic is only for --skip. To list what is lost in all topics, leave it out"));
     }
-    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let address = node.address(Preferred::Trader)?;
+    let runtime = runtime()?;
     let Some(topic) = topic else {
         let path = format!("{}?format={}", GivingUp::PATH, out.format());
         return out.document(runtime.block_on(get_text(&address, &path))?);
@@ -84,7 +85,8 @@ fn erase(arguments: EraseArguments, out: &Output) -> Result<(), CliError> {
     if by_key.is_given()? {
         return runtime()?.block_on(by_key::erase((&topic, &by_key), &reason.unwrap_or_default(), yes, &node, out));
     }
-    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let address = node.address(Preferred::Trader)?;
+    let runtime = runtime()?;
     let (Some(partition), Some((first, last)), Some(reason)) = (partition, offsets, reason) else {
         let path = format!("{PATH}/{topic}?format={}", out.format());
         let answer = runtime.block_on(get_text(&address, &path))?;

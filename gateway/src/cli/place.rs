@@ -59,7 +59,8 @@ impl NodeArguments {
         };
         let remote = connect_anonymously(get_json::<Status>(&port, Status::PATH).await?.listeners, purpose).await?;
         // Through a tunnel, the address that a node advertises may be that of another node on this machine.
-        let (named, reached) = (identity(&port).await?, identity(&Target::User(remote.another())).await.ok());
+        let named = identity(&port).await?;
+        let reached = identity(&Target::User(remote.another())).await.ok();
         if reached != Some(named) {
             return Err(CliError::Usage(format!(
                 "the node at {port} sends clients to {}, where it cannot be recognised: name its listener with --bootstrap-server",

@@ -231,7 +231,8 @@ fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> 
     match &verdict {
         Ok(()) => writeln!(out, r#"],"valid":true}}"#)?,
         Err(error) => {
-            let (reason, message) = (error.code(), json!(error.to_string()));
+            let reason = error.code();
+            let message = json!(error.to_string());
             writeln!(out, r#"],"valid":false,"reason":"{reason}","message":{message}}}"#)?;
         }
     }
@@ -245,8 +246,10 @@ fn export(arguments: &ExportArguments, out: &Output) -> Result<(), CliError> {
         return runtime()?.block_on(content::of_records(arguments, out));
     }
     let address = arguments.node.address(Preferred::Trader)?;
-    let ((path, what), name) = (arguments.request(), arguments.output.display());
-    let (mut file, mut size) = (None, 0);
+    let (path, what) = arguments.request();
+    let name = arguments.output.display();
+    let mut file = None;
+    let mut size = 0;
     let mut write = |bytes: &[u8]| {
         let file = match &mut file {
             Some(file) => file,
@@ -257,7 +260,8 @@ fn export(arguments: &ExportArguments, out: &Output) -> Result<(), CliError> {
     };
     // The file may be /dev/stdout.
     let failed = |error| CliError::file(&arguments.output, unwritten(error));
-    let (runtime, deadline) = (runtime()?, Instant::now() + EXPORT_TIMEOUT);
+    let runtime = runtime()?;
+    let deadline = Instant::now() + EXPORT_TIMEOUT;
     loop {
         match runtime.block_on(get(&address, &path, |bytes| write(bytes).map_err(failed))) {
             Ok(()) => return saved(&format!("receipt for {what}"), size as u64, &arguments.output, out),
@@ -292,7 +296,8 @@ impl ExportArguments {
             let path = format!("/v1/receipts/{topic}/{partition}/{offset}?format={format}");
             return (path, format!("{topic}-{partition} offset {offset}"));
         }
-        let (mut path, mut what) = (format!("/v1/receipts/{topic}?"), topic.clone());
+        let mut path = format!("/v1/receipts/{topic}?");
+        let mut what = topic.clone();
         let offset = |bound: Option<u64>| self.offset.map(|it| it.to_string()).or(bound.map(|it| it.to_string()));
         for (name, value) in [
             ("partition", self.partition.map(|it| it.to_string())),

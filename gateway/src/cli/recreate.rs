@@ -48,11 +48,15 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments, out: &Out
     }
     let Takeover { successor, last, without, .. } = step.clone();
     let without: String = without.iter().map(|org| format!(", without {org}")).collect();
-    let (id, org, height, time) = (successor.node, &successor.org, last.height, utc(last.time_ms));
+    let id = successor.node;
+    let org = &successor.org;
+    let height = last.height;
+    let time = utc(last.time_ms);
     say!(out, "Node {id} of {org} continues the system ledger alone, from its block {height} of {time}{without}.");
     out.fields(json!({ "node": id.0, "organisation": org.as_str(), "height": height, "time": time, "done": false }));
     let Some(root) = root else { return Ok(()) };
-    let (ours, signature) = (&root.part().org, root.sign(&step.signed().0));
+    let ours = &root.part().org;
+    let signature = root.sign(&step.signed().0);
     let is_successor = (org, step.root) == (&ours.id, ours.root_key);
     if is_successor {
         step.signature = signature;

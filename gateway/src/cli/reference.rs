@@ -11,7 +11,8 @@ const WORDS_MAX: usize = 3500;
 
 #[test]
 fn the_page_says_what_the_help_says() {
-    let (all, mut of_node) = (manual::commands(), NodeArguments::augment_args(Command::new("node")));
+    let all = manual::commands();
+    let mut of_node = NodeArguments::augment_args(Command::new("node"));
     of_node.build();
     let mut generated = format!("\n## {}\n\n", place::HEADING);
     for option in of_node.get_arguments().filter(|it| it.get_help_heading() == Some(place::HEADING)) {
@@ -20,7 +21,8 @@ fn the_page_says_what_the_help_says() {
     for job in JOBS {
         generated += &format!("\n## {}\n", job.title);
         for command in job.commands.iter().map(|entry| all.find_subcommand(entry.name).unwrap()) {
-            let (name, purpose) = (command.get_name(), prose(command.get_about()));
+            let name = command.get_name();
+            let purpose = prose(command.get_about());
             generated += &format!("\n### waybill {name}\n\n{purpose}\n\n{}", items(command, ""));
         }
     }

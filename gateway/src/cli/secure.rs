@@ -30,8 +30,8 @@ pub(super) fn tell(dir: &NodeDir, secured: &Secured, out: &Output) {
     let Secured { server, page, user, new_password, closed, others_lack_ca, denies_by_default } = secured;
     let client = dir.client_properties(server.clone());
     let login = Login { user: user.clone(), password: new_password.clone().unwrap_or_else(|| "PASSWORD".into()) };
-    let (properties, file) =
-        (client.for_librdkafka(&login), Some(dir.administrator_file()).filter(|file| file.exists()));
+    let properties = client.for_librdkafka(&login);
+    let file = Some(dir.administrator_file()).filter(|file| file.exists());
     out.fields(json!({
         "dir": path(dir.path()),
         "bootstrap_server": server.to_string(),

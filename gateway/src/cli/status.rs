@@ -24,7 +24,8 @@ pub(super) struct Arguments {
 
 /// Fails if the node does not answer.
 pub(super) fn run(Arguments { node }: &Arguments, out: &Output) -> Result<(), CliError> {
-    let (address, dir) = (node.address(Preferred::Trader)?, node.found_dir()?);
+    let address = node.address(Preferred::Trader)?;
+    let dir = node.found_dir()?;
     let asked = runtime()?.block_on(get_json::<Status>(&address, Status::PATH));
     let status = match &dir {
         Some(dir) => of_dir(dir, &address.to_string(), asked),
@@ -96,7 +97,8 @@ impl Report {
             Some(_) => "a member",
             None => "no longer part",
         };
-        let (ready, clients) = (if status.ready { "ready" } else { "NOT READY" }, status.listeners.join(", "));
+        let ready = if status.ready { "ready" } else { "NOT READY" };
+        let clients = status.listeners.join(", ");
         let page =
             if let Target::Port(port, None) = address { format!(" Web page: http://{port}/") } else { String::new() };
         let is_removed = status.problems.iter().any(|problem| problem.kind == "removed");
@@ -315,7 +317,8 @@ mod tests {
 
     #[test]
     fn a_suggested_command_is_safe_to_paste() {
-        let (partner, owner) = ("globex".into(), "acme".into());
+        let partner = "globex".into();
+        let owner = "acme".into();
         let asked = Request { partner, owner, topics: "lab-*".into(), write: true, purpose: "study 17".into() };
         let flags = format!(" --dir {}", word("Bob's node"));
         assert!(

@@ -39,7 +39,8 @@ pub(super) fn run(
 ) -> Result<(), CliError> {
     let root = root.as_deref().map(Root::load).transpose()?;
     without.iter().try_for_each(|name| organisation(name).map(drop))?;
-    let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
+    let address = node.address(Preferred::Trader)?;
+    let runtime = super::runtime()?;
     let parse = |text: String| {
         serde_json::from_str::<Vec<Planned>>(&text)
             .map_err(|error| AskError::InvalidResponse(address.to_string(), error.into()))
@@ -70,7 +71,8 @@ pub(super) fn run(
             Err(obstacle) => format!("is NOT taken over: {obstacle}"),
         };
         out.say(format_args!("{topic}, partition {partition}, {outcome}"))?;
-        let (is_taken_over, obstacle) = (root.is_some() && step.is_ok(), step.as_ref().err());
+        let is_taken_over = root.is_some() && step.is_ok();
+        let obstacle = step.as_ref().err();
         out.push(
             "partitions",
             json!({ "topic": topic, "partition": partition, "taken_over": is_taken_over, "obstacle": obstacle }),
@@ -83,7 +85,8 @@ pub(super) fn run(
 }
 
 fn sign(root: &Root, step: &str) -> Result<String, CliError> {
-    let (mut takeover, org) = (Planned::decode(step)?, &root.part().org);
+    let mut takeover = Planned::decode(step)?;
+    let org = &root.part().org;
     if (&takeover.successor.org, takeover.root) != (&org.id, org.root_key) {
         return Err(CliError::Usage(format!(
             "this is not the current root of {}: check --root and --node",
@@ -95,7 +98,8 @@ fn sign(root: &Root, step: &str) -> Result<String, CliError> {
 }
 
 fn describe(takeover: &Takeover, verb: &str) -> String {
-    let (node, gap) = (takeover.successor.node, takeover.gap());
+    let node = takeover.successor.node;
+    let gap = takeover.gap();
     let without: Vec<_> = takeover.without.iter().map(|org| format!(", without {org}")).collect();
     format!(
         "{verb} taken over by node {node}{}: offsets {} to {} are skipped",

@@ -20,8 +20,10 @@ pub(super) fn with_topic_in_place(tree: &Command, words: Vec<OsString>) -> Vec<O
 
 fn rearranged(tree: &Command, words: &[OsString]) -> Option<Vec<OsString>> {
     let mut words = words.iter().map(OsString::as_os_str);
-    let (mut path, mut kept) = (vec![tree], vec![words.next()?]);
-    let (mut topic, mut arguments) = (None, Vec::new());
+    let mut path = vec![tree];
+    let mut kept = vec![words.next()?];
+    let mut topic = None;
+    let mut arguments = Vec::new();
     while let Some(word) = words.next() {
         let is_option = |word: &OsStr| word.len() > 1 && word.as_bytes().starts_with(b"-");
         if word == "--" {

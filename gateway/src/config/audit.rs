@@ -19,7 +19,8 @@ pub(super) fn read(values: &mut Values, dir: &Path) -> Option<Settings> {
     let segment_bytes = values.read("audit.log.segment.bytes", "104857600", |text| number(text, 4096..=1 << 40));
     let retention_bytes = values.read("audit.log.retention.bytes", "1073741824", |text| number(text, -1..=i64::MAX));
     let fold_ms = values.read("audit.log.fold.ms", "60000", |text| number(text, 1_000..=WEEK_MS));
-    let (segment_bytes, retention_bytes) = (segment_bytes?.unsigned_abs(), u64::try_from(retention_bytes?));
+    let segment_bytes = segment_bytes?.unsigned_abs();
+    let retention_bytes = u64::try_from(retention_bytes?);
     if retention_bytes.is_ok_and(|kept| kept < segment_bytes) {
         let what = format!("is less than audit.log.segment.bytes ({segment_bytes}), so no full file would be kept");
         values.mistaken("audit.log.retention.bytes", "audit.log.segment.bytes", what);

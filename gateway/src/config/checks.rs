@@ -112,7 +112,8 @@ impl ProcessConfig {
     /// another `data.dir` in its environment.
     pub fn doubts(&self, prepared: &Prepared) -> Vec<String> {
         let mut doubts = Vec::new();
-        let (dir, journal) = (self.data_dir.display(), data_dir::journal(&self.data_dir));
+        let dir = self.data_dir.display();
+        let journal = data_dir::journal(&self.data_dir);
         if Journal::id_in(&journal).is_ok_and(|id| prepared.identity.check_journal(&journal, id).is_err()) {
             doubts.push(format!(
                 "these keys were used with different data from that in {dir}, and will not start there. If the service sets \
@@ -124,7 +125,8 @@ impl ProcessConfig {
             && ![0, data.uid()].contains(&keys.uid())
             && data.mode() & 0o022 == 0
         {
-            let (user, keys) = (keys.uid(), self.keys.display());
+            let user = keys.uid();
+            let keys = self.keys.display();
             doubts.push(format!("user {user}, who owns {keys}, cannot write to {dir}: `chown -R {user} {dir}`"));
         }
         doubts.into_iter().map(|doubt| self.wrong("data.dir", doubt).to_string()).collect()

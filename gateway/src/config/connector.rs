@@ -60,7 +60,8 @@ impl ConnectorConfig {
     pub fn prepare(&self) -> Result<Prepared, Mistakes> {
         let prepared = self.process.prepare(&[])?;
         if !prepared.has_connector {
-            let (path, id) = (self.process.genesis(), prepared.identity.node);
+            let path = self.process.genesis();
+            let id = prepared.identity.node;
             let what = format!("{path} has no connector address of node {id}: `waybill node init` takes it");
             return Err(self.process.wrong("genesis", what));
         }
@@ -102,7 +103,8 @@ mod tests {
     #[test]
     fn the_defaults_are_those_of_the_connector() {
         let none = parse("").unwrap();
-        let (ours, mut defaults) = (none.settings().payloads, waybill_connector::Options::default());
+        let ours = none.settings().payloads;
+        let mut defaults = waybill_connector::Options::default();
         defaults.serve.connections_limit = CONNECTIONS_MAX + waybill_broker::server::further_partner_connections();
         assert_eq!(format!("{ours:?}"), format!("{defaults:?}"));
     }

@@ -39,7 +39,10 @@ impl Example {
 
     /// Its settings, in order.
     pub fn settings(&self) -> Vec<Described> {
-        let (mut settings, mut section, mut comment, mut in_comment) = (Vec::new(), "", Vec::new(), false);
+        let mut settings = Vec::new();
+        let mut section = "";
+        let mut comment = Vec::new();
+        let mut in_comment = false;
         let mut table = None;
         for line in self.text.lines() {
             let setting = |prefix| line.strip_prefix(prefix)?.split_once(" = ");

@@ -19,7 +19,8 @@ type Own<'a> = [(&'static str, Option<&'a Path>)];
 
 /// `None` if a setting is invalid. `values` records which.
 pub(super) fn read(values: &mut Values, dir: &Path, own: &Own, genesis: Option<&Path>) -> Option<Settings> {
-    let (mut settings, mut is_valid) = (Settings::default(), true);
+    let mut settings = Settings::default();
+    let mut is_valid = true;
     for name in tables(values, "source") {
         let source = Table { values, name, dir, own }.source(&settings);
         is_valid &= source.is_some();
@@ -139,9 +140,11 @@ impl<'a> Table<'a> {
     }
 
     fn sink(mut self, earlier: &Settings) -> Option<SinkSettings> {
-        let (medium_of, topic) = (self.parser(), self.read("topic", "", topic));
+        let medium_of = self.parser();
+        let topic = self.read("topic", "", topic);
         let place = self.read("path", "", |text| {
-            let (medium, sinks) = (medium_of(text)?, earlier.sinks.iter().map(|it| (&it.topic, &it.medium)));
+            let medium = medium_of(text)?;
+            let sinks = earlier.sinks.iter().map(|it| (&it.topic, &it.medium));
             let mut others = earlier.sources.iter().map(|it| (&it.topic, &it.medium)).chain(sinks);
             match others.any(|other| Some(other.0) == topic.as_ref() && overlap(other.1, &medium)) {
                 true => Err("it overlaps a source or another sink of the same topic".into()),
@@ -272,7 +275,9 @@ impl<'a> Table<'a> {
     }
 
     fn parser(&mut self) -> impl Fn(&str) -> Result<Medium, String> + use<'a> {
-        let (dir, own, environment) = (self.dir, self.own, self.environment());
+        let dir = self.dir;
+        let own = self.own;
+        let environment = self.environment();
         move |text| {
             let medium = Medium::new(text, dir, environment.as_ref())?;
             match own.iter().find(|(_, path)| path.is_some_and(|path| overlap(&medium, &Medium::folder(path)))) {
@@ -364,7 +369,8 @@ mod tests {
 
     #[test]
     fn a_source_belongs_to_the_process_that_has_the_connector() {
-        let (source, sink) = (parse(SOURCE).unwrap(), parse(&SOURCE.replace("source", "sink")).unwrap());
+        let source = parse(SOURCE).unwrap();
+        let sink = parse(&SOURCE.replace("source", "sink")).unwrap();
         let told = check_connector(&source, false, Some(NodeId(5))).unwrap_err().to_string();
         assert!(told.ends_with("move [[source]] to the connector.toml of node 5"), "{told}");
         assert!(check_connector(&sink, false, Some(NodeId(5))).is_ok() && check_connector(&sink, false, None).is_err());

@@ -25,7 +25,8 @@ impl HttpPort {
     pub fn find(file: &Path) -> Result<(Address, Option<String>), Mistakes> {
         let mut values = Values::load(file)?;
         let port = Self::read(&mut values, file.parent().unwrap_or(Path::new(""))).ok_or_else(|| values.mistakes())?;
-        let (token, mut address) = (port.token(values.origins())?, port.listener);
+        let token = port.token(values.origins())?;
+        let mut address = port.listener;
         if address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
             address.host = Ipv4Addr::LOCALHOST.to_string();
         }

@@ -33,7 +33,8 @@ pub(super) fn read_command(values: &mut Values) -> u64 {
 fn foreign_owner(file: &Path) -> Option<String> {
     let owner = file.metadata().ok()?.uid();
     (![0, rustix::process::geteuid().as_raw()].contains(&owner)).then(|| {
-        let (file, variable) = (file.display(), key_file::VARIABLE);
+        let file = file.display();
+        let variable = key_file::VARIABLE;
         format!(
             "{KEY_COMMAND} is not run, since {file} belongs to user {owner}: run this as that user, or set {variable}"
         )
@@ -52,7 +53,8 @@ pub struct KeyFiles {
 impl KeyFiles {
     /// Reads only the settings about keys, and opens none of these: they may be half-way between two secrets.
     pub fn named_in(config: &Path) -> Result<Self, Mistakes> {
-        let (mut values, dir) = (Values::load(config)?, config.parent().unwrap_or(Path::new("")));
+        let mut values = Values::load(config)?;
+        let dir = config.parent().unwrap_or(Path::new(""));
         let timeout_ms = read_command(&mut values);
         let singles: Vec<_> = values.lines().into_keys().filter(|setting| names_key_file(setting)).collect();
         let mut path = |setting: &str, default: &str| {

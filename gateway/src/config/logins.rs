@@ -39,7 +39,8 @@ pub(super) fn read(values: &mut Values, dir: &Path) -> Option<LoginSettings> {
     };
     let mechanisms = values.read(MECHANISMS, "", |text| list(text).map(named).collect::<Result<Vec<_>, _>>());
     let session_ms = values.read("connections.max.reauth.ms", "0", |text| number(text, 0..=52 * WEEK_MS));
-    let (provider, mut mechanisms) = (provider(values, dir)?, mechanisms?);
+    let provider = provider(values, dir)?;
+    let mut mechanisms = mechanisms?;
     if mechanisms.is_empty() {
         mechanisms.extend(Mechanism::PASSWORDS.into_iter().chain(provider.as_ref().map(|_| Mechanism::OAuthBearer)));
     } else if provider.is_none() && mechanisms.contains(&Mechanism::OAuthBearer) {
@@ -87,7 +88,8 @@ fn provider(values: &mut Values, dir: &Path) -> Option<Option<oidc::Settings>> {
     });
     let skew_s = values.read("sasl.oauthbearer.clock.skew.seconds", "30", |text| number(text, 0..=3600));
     let Some(source) = source? else { return Some(None) };
-    let (issuer, audiences) = (issuer?, audiences?);
+    let issuer = issuer?;
+    let audiences = audiences?;
     if issuer.is_empty() {
         values.mistaken(ISSUER, KEYS_URL, "is missing: set it to the `iss` of the provider's tokens".into());
     }
@@ -131,7 +133,8 @@ pub(super) fn certificates(values: &mut Values, dir: &Path) -> Option<certificat
             "is missing: a PEM file with the authorities of clients' certificates".into(),
         );
     }
-    let (authorities, revocations) = (authorities?, revocations?);
+    let authorities = authorities?;
+    let revocations = revocations?;
     Some(certificates::Settings {
         on_ssl: on_ssl?,
         on_sasl_ssl: on_sasl_ssl?,
@@ -160,7 +163,9 @@ impl NodeConfig {
 
     /// What leaves a listener more open than it looks, or keeps all tokens out.
     pub(super) fn login_warnings(&self, trust: &Trust) -> Vec<String> {
-        let (process, certificates, mut warnings) = (&self.process, &self.certificates, Vec::new());
+        let process = &self.process;
+        let certificates = &self.certificates;
+        let mut warnings = Vec::new();
         let lacks = |protocol| !self.listeners.iter().any(|it: &ClientListener| it.protocol == protocol);
         if lacks(SecurityProtocol::Ssl) {
             let reason = format!("no listener is SSL. For SASL_SSL, set {ON_SASL_SSL}");
@@ -191,7 +196,8 @@ impl NodeConfig {
     }
 
     fn provider_warnings(&self) -> Vec<String> {
-        let (process, mut warnings) = (&self.process, Vec::new());
+        let process = &self.process;
+        let mut warnings = Vec::new();
         let Some(provider) = &self.logins.provider else {
             let details = [ISSUER, AUDIENCE, AUDIENCE_FALLBACK, KEYS_TOKEN];
             return process.without_effect(&details, &format!("{KEYS_URL} is not set"));

@@ -164,7 +164,8 @@ impl NodeConfig {
             number(text, 0..=i64::from(i32::MAX)).map(|id| u32::try_from(id).ok().filter(|id| *id > 0).map(NodeId))
         });
         let tls = tls::read(values, &dir);
-        let (logins, certificates) = (logins::read(values, &dir), logins::certificates(values, &dir));
+        let logins = logins::read(values, &dir);
+        let certificates = logins::certificates(values, &dir);
         let web = web::read(values, &dir, tls == Some(None), logins.as_ref());
         let listeners = values.read("listeners", DEFAULT_LISTENERS, listeners);
         let advertised = values.read("advertised.listeners", "", |text| match text {
@@ -277,7 +278,8 @@ impl NodeConfig {
 
     /// Settings of the gateway that have no effect.
     fn warnings(&self, prepared: &Prepared) -> Vec<String> {
-        let (process, mut warnings) = (&self.process, Vec::new());
+        let process = &self.process;
+        let mut warnings = Vec::new();
         if self.web.listener.is_none() {
             warnings.extend(process.without_effect(&["web.hosts", "web.oidc.client.id"], "web.listener is not set"));
         }
@@ -304,7 +306,8 @@ impl NodeConfig {
             let reason = "without a connector address or connector.node, this node is a witness and creates no topics";
             warnings.extend(process.without_effect(&["default.ordering", "default.readers", "num.partitions"], reason));
         }
-        let (own, lacks_address) = (&prepared.identity.org, |org: &OrgId| lacks_address(&prepared.roster, org));
+        let own = &prepared.identity.org;
+        let lacks_address = |org: &OrgId| lacks_address(&prepared.roster, org);
         for org in self.default_readers.iter().filter(|org| *org != own && lacks_address(own) && lacks_address(org)) {
             let what = format!(
                 "default.readers names {org}, but it and {own} both have a node without an address that partners can dial: new \
@@ -319,7 +322,8 @@ impl NodeConfig {
         {
             // Not a mistake: it may be about to join, or have joined since the file was last synced.
             for org in named.iter().filter(|org| !members.contains(&org.as_str()) && !prepared.roster.is_alone()) {
-                let (genesis, members) = (process.genesis(), members.join(", "));
+                let genesis = process.genesis();
+                let members = members.join(", ");
                 let what = format!(
                     "{setting} names {org}, which is not in the network of {genesis} ({members}). It has no effect until \
                      {org} joins: check the spelling"
@@ -331,7 +335,8 @@ impl NodeConfig {
     }
 
     fn check_connector(&self, connector: NodeId, prepared: &Prepared) -> Result<(), String> {
-        let (genesis, org) = (self.process.genesis(), &prepared.identity.org);
+        let genesis = self.process.genesis();
+        let org = &prepared.identity.org;
         if prepared.has_connector {
             return Err(format!("connector.node is {connector}, but {genesis} gives this node a connector of its own"));
         }

@@ -68,7 +68,8 @@ pub fn named_paths(text: &str) -> Vec<NamedPath> {
 
 /// The configuration in `file` under this name, and what it names apart from keys and data.
 pub(super) fn own_files(file: &Path, name: &str, genesis: &Path) -> Vec<OwnFile> {
-    let (dir, text) = (file.parent().unwrap_or(Path::new("")), text_file::read(file).unwrap_or_default());
+    let dir = file.parent().unwrap_or(Path::new(""));
+    let text = text_file::read(file).unwrap_or_default();
     // Something else keeps these fresh. A restored node must go on reading them there, and not from a copy.
     let is_copied =
         |named: &NamedPath| named.purpose == Purpose::File && ![KEYS_TOKEN, KEYS_URL].contains(&&*named.setting);
@@ -81,7 +82,8 @@ pub(super) fn own_files(file: &Path, name: &str, genesis: &Path) -> Vec<OwnFile>
 /// The text with other values for these settings. Comments and all else stay. One that the text does not have is added if
 /// `is_added` says so.
 pub fn with_settings(text: &str, wanted: &BTreeMap<String, String>, is_added: impl Fn(&str) -> bool) -> String {
-    let (given, mut text) = (settings(text), text.to_owned());
+    let given = settings(text);
+    let mut text = text.to_owned();
     let mut places: Vec<_> =
         wanted.iter().filter_map(|(name, value)| Some((given.get(name)?.1.clone(), value))).collect();
     places.sort_by_key(|(place, _)| std::cmp::Reverse(place.start));

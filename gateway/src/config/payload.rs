@@ -11,7 +11,9 @@ pub(super) fn read(values: &mut Values) -> Option<Choice> {
     let wait = values.read("payload.bucket.wait", "false", flag);
     let backlog =
         values.read("payload.bucket.max.backlog.bytes", "10737418240", |text| number(text, 1 << 28..=1 << 50));
-    let (mut store, wait, backlog) = (store?, wait?, backlog?);
+    let mut store = store?;
+    let wait = wait?;
+    let backlog = backlog?;
     match &mut store {
         Choice::Bucket(options) => {
             options.wait_for_bucket = wait;

@@ -194,9 +194,11 @@ impl ProcessConfig {
     fn find_keys_and_network(&self) -> Result<Prepared, Mistakes> {
         let (agreement, identity) = both(self.agreement(), self.check_keys_open().and_then(|()| self.identity()))?;
         let agreement = self.seen_by(agreement, &identity.org).map_err(|error| self.wrong("data.dir", error))?;
-        let (genesis, roster) = (agreement.genesis.clone(), agreement.roster().clone());
+        let genesis = agreement.genesis.clone();
+        let roster = agreement.roster().clone();
         self.check_network(&genesis)?;
-        let (org, id) = (identity.org.clone(), identity.node);
+        let org = identity.org.clone();
+        let id = identity.node;
         let node = roster.node(id).filter(|node| node.org == org);
         let missing = || self.wrong("genesis", format!("node {id} of {org} is not in {}: {ADD_NODE}", self.genesis()));
         let node = node.ok_or_else(missing)?;
@@ -204,7 +206,8 @@ impl ProcessConfig {
         directory.update(roster.parts());
         identity.follow(&directory);
         if node.key != identity.public_key() {
-            let (path, keys) = (self.genesis(), self.keys.display());
+            let path = self.genesis();
+            let keys = self.keys.display();
             let what =
                 format!("{path} lists a different key for node {id} of {org} from the one in {keys}: {ADD_NODE}");
             return Err(self.wrong("keys", what));
@@ -264,7 +267,8 @@ impl ProcessConfig {
         if missing.is_empty() {
             return Ok(agreement);
         }
-        let (path, missing) = (self.genesis(), missing.join(", "));
+        let path = self.genesis();
+        let missing = missing.join(", ");
         Err(self.wrong("genesis", format!("{path} is not signed by {missing}: `waybill network sign` does that")))
     }
 

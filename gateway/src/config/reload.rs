@@ -49,7 +49,8 @@ pub fn reload_folders(config_file: &Path, is_connector: bool, broker: &Broker, r
     };
     match loaded {
         Ok(config) => {
-            let (sources, sinks) = (config.folders.sources.len(), config.folders.sinks.len());
+            let sources = config.folders.sources.len();
+            let sinks = config.folders.sinks.len();
             running.reload(config.folders);
             tracing::info!(sources, sinks, "the sources and sinks were reloaded");
         }

@@ -79,7 +79,8 @@ fn registry(values: &mut Values, dir: &Path) -> Option<Option<Source>> {
     let identity = values.read(KEYSTORE, "", |file| (!file.is_empty()).then(|| identity(&dir.join(file))).transpose());
     let proxies = ports::proxies(values, PROXY, urls.as_deref().unwrap_or_default());
     let partner_subjects = values.read(PARTNER_SUBJECTS, "", |text| Ok(list(text).map(str::to_owned).collect()));
-    let (user_info, token) = (user_info?, token?);
+    let user_info = user_info?;
+    let token = token?;
     let credentials = match (user_info.split_once(':'), token.as_str()) {
         (None, _) if !user_info.is_empty() => Err((USER_INFO, "must be USER:PASSWORD".into())),
         (None, "") => Ok(None),
@@ -91,7 +92,10 @@ fn registry(values: &mut Values, dir: &Path) -> Option<Option<Source>> {
         (Some(_), _) => Err((TOKEN, format!("cannot be set together with {USER_INFO}"))),
     };
     let credentials = credentials.map_err(|(setting, what)| values.mistaken(setting, URL, what)).ok()?;
-    let (urls, authorities, identity, partner_subjects) = (urls?, authorities?, identity?, partner_subjects?);
+    let urls = urls?;
+    let authorities = authorities?;
+    let identity = identity?;
+    let partner_subjects = partner_subjects?;
     if urls.is_empty() {
         return Some(None);
     }

@@ -249,7 +249,8 @@ impl Values {
 
     /// To be called when all settings have been read: what is left in the file, or misspelt in the environment, is a mistake.
     pub(super) fn finish(&self) -> Result<Origins, Mistakes> {
-        let (mut origins, mut found) = (self.origins.clone(), self.mistakes.clone());
+        let mut origins = self.origins.clone();
+        let mut found = self.mistakes.clone();
         for (name, given) in self.given.iter().filter(|(name, _)| !self.asked.contains(*name)) {
             found.push(Mistake { line: Some(given.line), what: format!("{name} is not a setting{}", self.hint(name)) });
         }

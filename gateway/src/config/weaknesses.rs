@@ -63,8 +63,8 @@ impl NodeConfig {
         if !self.listeners.iter().all(|listener| is_loopback(&listener.advertised.host)) {
             return None;
         }
-        let (agreement, (org, _)) =
-            (Agreement::load(&self.process.genesis).ok()?, NodeKeys::owner(&self.process.keys).ok()?);
+        let agreement = Agreement::load(&self.process.genesis).ok()?;
+        let (org, _) = NodeKeys::owner(&self.process.keys).ok()?;
         let nodes = agreement.roster().nodes_of(&org);
         let mut hosts = nodes.iter().filter_map(|node| super::host_of(&node.peer_address));
         let first = hosts.next()?;
@@ -113,7 +113,8 @@ impl Review for ProcessConfig {
 impl ProcessConfig {
     fn missing_backup(&self) -> Option<Weakness> {
         // A gateway without a connector has no payloads: its connector is backed up.
-        let (agreement, (_, id)) = (Agreement::load(&self.genesis).ok()?, NodeKeys::owner(&self.keys).ok()?);
+        let agreement = Agreement::load(&self.genesis).ok()?;
+        let (_, id) = NodeKeys::owner(&self.keys).ok()?;
         agreement.roster().node(id)?.connector_address.as_ref()?;
         let text = match LastBackup::open(&self.data_dir).get() {
             Some(last) if wall_ms().saturating_sub(last.time_ms) < BACKUP_AGE_MS_MAX => return None,
@@ -129,8 +130,8 @@ impl ProcessConfig {
 
     /// Those that exist and those that do not.
     pub fn files_with_secrets(&self) -> Vec<PathBuf> {
-        let (dir, text) =
-            (self.file.parent().unwrap_or(Path::new("")), text_file::read(&self.file).unwrap_or_default());
+        let dir = self.file.parent().unwrap_or(Path::new(""));
+        let text = text_file::read(&self.file).unwrap_or_default();
         let value = |setting: &str| setting_in(&text, setting).unwrap_or_default();
         let has_secret = |setting: &str| match setting {
             KEYSTORE => value(KEY).is_empty(),

@@ -65,7 +65,9 @@ fn client(values: &mut Values, dir: &Path) -> Option<Option<ProviderClient>> {
         if scopes.contains(&"openid") { Ok(scopes.join(" ")) } else { Err("it must have openid".into()) }
     });
     let name_claim = values.read(PAGE_NAME_CLAIM, "", optional);
-    let (secret, scope, name_claim) = (secret?, scope?, name_claim?);
+    let secret = secret?;
+    let scope = scope?;
+    let name_claim = name_claim?;
     Some(id?.map(|id| ProviderClient { id, secret, scope, name_claim }))
 }
 

@@ -132,7 +132,8 @@ impl Certificates {
         if !expiry_unix_s(&self.identity.certificate()).is_some_and(renewal::is_due) {
             return false;
         }
-        let (roster, is_certain) = (self.consensus.roster(), self.consensus.time().certain_ms().is_some());
+        let roster = self.consensus.roster();
+        let is_certain = self.consensus.time().certain_ms().is_some();
         let renewed = Current::find(keys, &roster).and_then(|current| match is_certain {
             true => current.renew(&Root::load(root)?).map(|()| true),
             false if current.has_expired() => current.renew_provisionally(&Root::load(root)?).map(|()| true),

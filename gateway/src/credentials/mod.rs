@@ -129,7 +129,8 @@ pub struct Authority {
 impl Authority {
     /// Generates a CA.
     pub fn make(org: &OrgId) -> Result<Self, CredentialsError> {
-        let (mut params, key) = (Self::params(org)?, generate_key()?);
+        let mut params = Self::params(org)?;
+        let key = generate_key()?;
         limit_validity(&mut params, from_now(365 * CA_YEARS));
         let certificate = params.self_signed(&key).map_err(failed)?.der().to_vec();
         Ok(Authority { certificate, issuer: Issuer::new(params, key) })
@@ -226,13 +227,15 @@ impl NodeKeys {
 
     /// Creates a node's keys in a directory, or loads them if the same node already has keys there.
     pub fn make(dir: &Path, org: OrgId, node: NodeId) -> Result<Self, CredentialsError> {
-        let (path, tls_path) = (dir.join("signing.pk8"), dir.join(Self::TLS_KEY));
+        let path = dir.join("signing.pk8");
+        let tls_path = dir.join(Self::TLS_KEY);
         if path.exists() {
             let is_same = Self::owner(dir)? == (org, node);
             return Self::find(dir)?.filter(|_| is_same).ok_or_else(|| CredentialsError::Exists(dir.to_owned()));
         }
         fs::create_dir_all(dir).map_err(file_error(dir))?;
-        let (signing, tls) = (SigningKey::make()?, make_tls_key(&tls_path)?);
+        let signing = SigningKey::make()?;
+        let tls = make_tls_key(&tls_path)?;
         let name = format!("{org} {node}\n");
         files::replace(&dir.join("node"), name.as_bytes(), Readers::All).map_err(file_error(dir))?;
         // Written last: if it is missing, the keys are generated again.
@@ -246,7 +249,8 @@ impl NodeKeys {
         if !path.exists() {
             return Ok(None);
         }
-        let (signing, tls) = (SigningKey::load(&path)?, load_key_pair(&dir.join(Self::TLS_KEY))?);
+        let signing = SigningKey::load(&path)?;
+        let tls = load_key_pair(&dir.join(Self::TLS_KEY))?;
         Ok(Some(NodeKeys { dir: dir.to_owned(), signing, tls: TlsKey(tls.der_bytes().to_vec()) }))
     }
 
@@ -285,7 +289,8 @@ impl NodeKeys {
             _ => file_error(&path)(error),
         })?;
         let owner = text.trim_end().split_once(' ').and_then(|(org, node)| {
-            let (org, node) = (OrgId::new(org).ok()?, node.parse().ok()?);
+            let org = OrgId::new(org).ok()?;
+            let node = node.parse().ok()?;
             Some((org, NodeId(node)))
         });
         owner.ok_or_else(|| file_error(&path)(io::Error::other("not an organisation and a node's number")))

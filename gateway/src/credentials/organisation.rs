@@ -128,7 +128,8 @@ impl Root {
             return Err(CredentialsError::Exists(dir.to_owned()));
         }
         fs::create_dir_all(dir).map_err(file_error(dir))?;
-        let (key, authority) = (SigningKey::make()?, Authority::make(&org)?);
+        let key = SigningKey::make()?;
+        let authority = Authority::make(&org)?;
         write_private(&dir.join("ca.key.der"), &authority.issuer.key().serialize_der())?;
         let ca_certificate = authority.certificate.clone().into();
         let part = OrganisationNodes {
@@ -214,7 +215,8 @@ impl Root {
         change: &NetworkChange,
         admission: Option<&Admission>,
     ) -> Result<Approval, CredentialsError> {
-        let (ours, is_about_us) = (&self.part.org, change.part.org.id == self.part.org.id);
+        let ours = &self.part.org;
+        let is_about_us = change.part.org.id == self.part.org.id;
         if roster.part(&ours.id).is_none_or(|known| known.org != *ours) {
             return Err(CredentialsError::Unsigned("the network knows another root for this organisation"));
         }
@@ -345,11 +347,14 @@ mod tests {
             fs::write(place.join("node-1").join(NodeKeys::CERTIFICATE), certificate).unwrap();
             (place.join("node-1"), root.part.clone())
         };
-        let ((first, before), (second, after)) = (admitted("first"), admitted("second"));
+        let (first, before) = admitted("first");
+        let (second, after) = admitted("second");
         let directory = Directory::from_genesis(&Genesis::of_parts("trade".into(), 1, vec![before], true, 50).unwrap());
         let load = || Identity::load(&first, acme.clone(), NodeId(1)).unwrap();
-        let (identity, late) = (load(), load());
-        let (old, shown) = (identity.public_key(), identity.certificate());
+        let identity = load();
+        let late = load();
+        let old = identity.public_key();
+        let shown = identity.certificate();
 
         fs::rename(&second, first.join("next")).unwrap();
         identity.reload(&directory).unwrap();
@@ -413,7 +418,8 @@ mod tests {
             let certificate = root.admit(&request(dir.path(), name, id)).unwrap();
             (root.part, certificate)
         };
-        let ((honest, certificate), (mut liar, _)) = (part("globex", 1), part("acme", 2));
+        let (honest, certificate) = part("globex", 1);
+        let (mut liar, _) = part("acme", 2);
         liar.org.ca_certificate = honest.org.ca_certificate.clone();
         let genesis = Genesis::of_parts("trade".into(), 1, vec![liar, honest], true, 50).unwrap();
         let peer = Directory::from_genesis(&genesis).peer(&[certificate.into()]).unwrap();

@@ -43,7 +43,8 @@ impl Certificates {
     fn make(&self) -> Result<(), NetworkError> {
         let authority = ListenerAuthority::make()?;
         let (key, certificate) = authority.certify_for_ever(&[])?;
-        let (certificate, ca) = (certificate.pem(), authority.certificate_pem());
+        let certificate = certificate.pem();
+        let ca = authority.certificate_pem();
         write_private(&self.files.private_key, key.serialize_pem().as_bytes())?;
         for (path, text) in [(&self.files.certificate_chain, certificate), (&self.ca, ca)] {
             // World-readable, for clients that other users of this machine run.

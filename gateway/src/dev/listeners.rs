@@ -35,7 +35,8 @@ impl KafkaListeners {
         let bound = |socket: &TcpListener| socket.local_addr().map_err(|source| file_error(&org.dir, source));
         let plain_address = bound(&plain)?;
         let at = |wanted| secured.iter().find(|(protocol, _)| *protocol == wanted).map(|(_, socket)| bound(socket));
-        let (mut tls, mut described) = (None, None);
+        let mut tls = None;
+        let mut described = None;
         if let (Some(ssl), Some(sasl_plaintext), Some(sasl_ssl)) =
             (at(SecurityProtocol::Ssl), at(SecurityProtocol::SaslPlaintext), at(SecurityProtocol::SaslSsl))
         {
@@ -45,7 +46,8 @@ impl KafkaListeners {
             let web = web.as_ref().map(bound).transpose()?;
             described = Some(Secured { ssl: ssl?, sasl_plaintext: sasl_plaintext?, sasl_ssl: sasl_ssl?, web, ca });
         }
-        let (mut all, mut listeners) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut listeners = Vec::new();
         for (protocol, socket) in std::iter::once((SecurityProtocol::Plaintext, plain)).chain(secured) {
             let listener = Arc::new(Listener::new(protocol, Address::from(bound(&socket)?)));
             for socket in with_ipv6(socket) {

@@ -298,14 +298,17 @@ impl Dev {
         let DevNetwork { agreement, organisations } = DevNetwork::open(&data_dir, wall_ms())?;
         let agreement = Arc::new(agreement);
         let mut ports = Ports::load(&data_dir, options.port);
-        let (mut bound, mut addresses) = (Vec::new(), Vec::new());
+        let mut bound = Vec::new();
+        let mut addresses = Vec::new();
         for (index, org) in organisations.into_iter().enumerate() {
-            let (node, trades) = (org.identity.node, org.trades);
+            let node = org.identity.node;
+            let trades = org.trades;
             if hosts.run(org.id.as_str()) {
                 let sockets = ports.bind(index, hosts.alone(), secure).await?;
                 let Sockets { kafka, http, peers, connector, secured, web, s3, schemas } = sockets;
                 let kafka = KafkaListeners::new(&org, kafka, secured, web)?;
-                let (s3, connector) = (s3.filter(|_| trades), trades.then_some(connector));
+                let s3 = s3.filter(|_| trades);
+                let connector = trades.then_some(connector);
                 bound.push(Bound { kafka, http, s3, schemas: schemas.filter(|_| trades), peers, connector, org });
             } else {
                 ports.reserve(index).await?;
@@ -316,7 +319,8 @@ impl Dev {
         }
         ports.save(&data_dir)?;
         drop(lock);
-        let (tasks, mut starting) = (Tasks::default(), FuturesUnordered::new());
+        let tasks = Tasks::default();
+        let mut starting = FuturesUnordered::new();
         for bound in bound {
             let directory = Directory::from_genesis(&agreement.genesis);
             directory.accept_expired();

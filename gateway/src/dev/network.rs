@@ -76,11 +76,14 @@ impl DevNetwork {
 
     /// Writes all keys first and the genesis last: without a genesis, the network is created again.
     fn make(data_dir: &Path, genesis_path: &Path, now_ms: u64) -> Result<(), NetworkError> {
-        let (mut organisations, mut nodes, mut roots) = (Vec::new(), Vec::new(), Vec::new());
+        let mut organisations = Vec::new();
+        let mut nodes = Vec::new();
+        let mut roots = Vec::new();
         for (index, (name, trades)) in ORGANISATIONS.into_iter().enumerate() {
             let id = organisation(name)?;
             // Both root keys are discarded, so no one can join a throw-away network.
-            let (authority, root) = (Authority::make(&id)?, SigningKey::make()?);
+            let authority = Authority::make(&id)?;
+            let root = SigningKey::make()?;
             // An earlier attempt that failed before the genesis may have left keys.
             let keys = NodeKeys::make(&data_dir.join(name).join("keys"), id.clone(), node_id(index))?;
             keys.certify(&authority.certify((&id, node_id(index)), &keys.public_key(), keys.tls_key())?)?;
@@ -108,7 +111,8 @@ impl DevNetwork {
             approval_percent: 50,
             rules: Rules::NEWEST,
         };
-        let (parts, mut agreement) = (genesis.founding().parts, Agreement::new(genesis));
+        let parts = genesis.founding().parts;
+        let mut agreement = Agreement::new(genesis);
         for (part, root) in parts.iter().zip(roots) {
             agreement.sign(part, false, |message| root.sign(message))?;
         }

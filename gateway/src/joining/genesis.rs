@@ -26,7 +26,8 @@ impl Current {
 
     /// Reads the system ledger if the network has changed since the last call.
     pub async fn agreement(&self) -> Result<Arc<Agreement>, String> {
-        let (mut known, global) = (self.agreement.lock().await, self.node.global().clone());
+        let mut known = self.agreement.lock().await;
+        let global = self.node.global().clone();
         if known.roster().revision() != global.system().roster().revision() {
             let mut next = Agreement::clone(&known);
             let read = blocking(move || {
@@ -48,7 +49,8 @@ impl Current {
 
     /// The same with only the changes that an organisation may know. It need not have joined.
     pub async fn shown_to(&self, org: &OrgId) -> Result<Arc<Agreement>, String> {
-        let (global, org) = (self.node.global().clone(), org.clone());
+        let global = self.node.global().clone();
+        let org = org.clone();
         if !global.system().is_hidden(&org) {
             return self.agreement().await;
         }
@@ -62,12 +64,14 @@ impl Current {
 
     /// Adds each change to a genesis file, until the node stops.
     pub async fn follow(self: Arc<Self>, file: PathBuf) {
-        let (mut changes, mut written) = (self.node.system_changed(), None::<Written>);
+        let mut changes = self.node.system_changed();
+        let mut written = None::<Written>;
         loop {
             changes.borrow_and_update();
             let followed = match self.agreement().await {
                 Ok(current) if written.as_ref().is_none_or(|written| !Arc::ptr_eq(&written.agreement, &current)) => {
-                    let (file, before) = (file.clone(), written.take());
+                    let file = file.clone();
+                    let before = written.take();
                     blocking(move || update(&file, before, current).map(Some)).await
                 }
                 unchanged_or_failed => unchanged_or_failed.map(|_| written.take()),

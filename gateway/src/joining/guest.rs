@@ -133,7 +133,9 @@ impl Guest {
     pub async fn join(&self, tell: &mut dyn FnMut(Progress)) -> Result<Joined, JoinError> {
         self.dir.check_unfinished()?;
         self.listening.choose()?;
-        let (mut pause, mut is_waiting, mut admissions) = (PAUSES.0, false, 0);
+        let mut pause = PAUSES.0;
+        let mut is_waiting = false;
+        let mut admissions = 0;
         loop {
             let talked = timeout(TALK_TIMEOUT, self.talk(tell)).await;
             match talked.unwrap_or_else(|_| Err(self.failed(io::ErrorKind::TimedOut.into()))) {
@@ -212,7 +214,8 @@ impl Guest {
 
     /// Connects, and makes sure that the other end is the pinned node.
     async fn greet(&self, keys: Option<&NodeKeys>) -> Result<(TlsStream<TcpStream>, Session, Welcome), JoinError> {
-        let (address, is_internal) = (self.inviter(), NodeEntry::internal(&self.code.address).is_some());
+        let address = self.inviter();
+        let is_internal = NodeEntry::internal(&self.code.address).is_some();
         let socket = dial(address, if is_internal { Route::Direct } else { Route::Environment }, DIAL_TIMEOUT).await?;
         let greeted = async {
             let mut stream = wire::connect(ALPN, split_address(address).map_err(io::Error::other)?.0, socket).await?;
@@ -231,7 +234,8 @@ impl Guest {
 
     /// Makes the keys that are missing.
     fn application(&self, agreement: &Agreement, invitation: &Invitation) -> Result<Application, JoinError> {
-        let (roster, Invitation { org, role, .. }) = (agreement.roster(), invitation);
+        let roster = agreement.roster();
+        let Invitation { org, role, .. } = invitation;
         let is_further_node = roster.part(org).is_some();
         let role = roster.role(org).unwrap_or(*role);
         if role != Role::Member && !self.has_public_address() {
@@ -343,7 +347,8 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
 
 fn check_clock(inviter_ms: u64) -> Result<(), JoinError> {
     let now_ms = wall_ms();
-    let (offset_ms, relation) = (now_ms.abs_diff(inviter_ms), if now_ms < inviter_ms { "behind" } else { "ahead of" });
+    let offset_ms = now_ms.abs_diff(inviter_ms);
+    let relation = if now_ms < inviter_ms { "behind" } else { "ahead of" };
     let seconds = offset_ms.saturating_add(500) / 1000;
     if offset_ms > CLOCK_OFFSET_MS_MAX { Err(JoinError::Clock { seconds, relation }) } else { Ok(()) }
 }

@@ -48,7 +48,8 @@ struct Fitting {
 
 impl Host {
     pub fn serve(self, tasks: &Tasks) {
-        let (port, host) = (self.broker.ledgers.consensus.port().clone(), Arc::new(self));
+        let port = self.broker.ledgers.consensus.port().clone();
+        let host = Arc::new(self);
         let talk = move |stream| {
             let host = host.clone();
             async move { host.talk(stream).await }
@@ -60,7 +61,8 @@ impl Host {
     }
 
     async fn talk(&self, mut stream: TlsStream<TcpStream>) -> io::Result<()> {
-        let (ledgers, session) = (&self.broker.ledgers, Session::of(stream.get_ref().1).map_err(io::Error::other)?);
+        let ledgers = &self.broker.ledgers;
+        let session = Session::of(stream.get_ref().1).map_err(io::Error::other)?;
         let hello: Hello = wire::receive(&mut stream, GUEST_BYTES_MAX).await?;
         if !hello.has_code(&session) {
             return wire::send(&mut stream, &Greeting::Intercepted).await;
@@ -94,7 +96,8 @@ impl Host {
 
     /// How things stand for a guest that has the code.
     async fn standing(&self, issued: &Issued, has_key: impl Fn(&PublicKey) -> bool) -> Answer {
-        let (inviter, expires_ms) = (&self.broker.ledgers.org, issued.invitation.expires_ms);
+        let inviter = &self.broker.ledgers.org;
+        let expires_ms = issued.invitation.expires_ms;
         let refusal = match issued.usage {
             Usage::Withdrawn => format!("{inviter} has withdrawn this code, or replaced it with a newer one"),
             Usage::Unused if !issued.is_open(self.broker.ledgers.access_ms()) => {
@@ -116,9 +119,11 @@ impl Host {
 
     /// What has become of a guest's application. If another change has overtaken it, the guest may apply again.
     async fn outcome(&self, guest: &OrgId, node: NodeId, key: PublicKey, change: Digest) -> Answer {
-        let (proposals, ledgers) = (&self.broker.proposals, &self.broker.ledgers);
+        let proposals = &self.broker.proposals;
+        let ledgers = &self.broker.ledgers;
         // In this order, or a change that comes into force in between would seem to have vanished.
-        let (all, roster) = (proposals.all(), ledgers.system().roster().clone());
+        let all = proposals.all();
+        let roster = ledgers.system().roster().clone();
         let its = all.into_iter().filter(|filed| roster.to_sign(&filed.proposal.change) == change);
         let filed =
             its.filter(|filed| filed.proposal.sponsor == ledgers.node).max_by_key(|filed| filed.proposal.made_ms);
@@ -149,7 +154,8 @@ impl Host {
         if !self.broker.health.has_joined() {
             return Answer::Later("the inviter's node is still starting, or cannot reach the core".into());
         }
-        let (ledgers, hides_members) = (&self.broker.ledgers, self.broker.ledgers.system().hides_members());
+        let ledgers = &self.broker.ledgers;
+        let hides_members = self.broker.ledgers.system().hides_members();
         if self.broker.settings.hides_members && !hides_members && *guest != ledgers.org {
             return Answer::Later("the core has yet to decide that members do not see each other".into());
         }
@@ -208,7 +214,8 @@ impl Host {
 
     /// Checks that a guest asks for exactly what it is invited to, since the root may sign it unseen.
     fn fit(&self, roster: &Roster, invitation: &Invitation, application: Application) -> Result<Fitting, Answer> {
-        let (ledgers, org) = (&self.broker.ledgers, &invitation.org);
+        let ledgers = &self.broker.ledgers;
+        let org = &invitation.org;
         let misfit = || Answer::Refused("the request to join does not match the invitation".into());
         let fitting = match application {
             Application::Organisation { .. } if roster.part(org).is_some() => {

@@ -138,7 +138,8 @@ mod tests {
     }
 
     fn quoted_printable(text: &str) -> String {
-        let (mut encoded, mut column) = (String::new(), 0);
+        let mut encoded = String::new();
+        let mut column = 0;
         for byte in text.bytes() {
             let is_literal = byte == b'\n' || byte.is_ascii_graphic() && byte != b'=';
             let piece = if is_literal { char::from(byte).to_string() } else { format!("={byte:02X}") };

@@ -58,7 +58,8 @@ pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl 
 
 /// Memory grows with the bytes that arrive, not with the length that is announced.
 pub(crate) async fn receive<T: Codec>(stream: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<T> {
-    let (length, mut bytes) = (stream.read_u32().await?, Vec::new());
+    let length = stream.read_u32().await?;
+    let mut bytes = Vec::new();
     if length > bytes_max {
         return Err(io::Error::other("the message is too long"));
     }

@@ -78,7 +78,8 @@ impl NodeDir {
             copies.push(named.setting.as_str());
         }
         if !copies.is_empty() {
-            let (folder, copies) = (self.0.join(super::NAMED_FILES), copies.join(", "));
+            let folder = self.0.join(super::NAMED_FILES);
+            let copies = copies.join(", ");
             further
                 .notes
                 .push(format!("{} has copies of the files of {copies}. Renew them here too.", folder.display()));

@@ -13,7 +13,8 @@ pub(super) fn all() -> Vec<PathBuf> {
 
 /// Adds one, and forgets those that are gone.
 pub(super) fn remember(dir: &Path) -> io::Result<()> {
-    let (folder, dir) = (folder().ok_or(io::ErrorKind::NotFound)?, dir.canonicalize()?);
+    let folder = folder().ok_or(io::ErrorKind::NotFound)?;
+    let dir = dir.canonicalize()?;
     fs::create_dir_all(&folder)?;
     links().iter().filter(|link| link.try_exists().is_ok_and(|exists| !exists)).try_for_each(fs::remove_file)?;
     let name = Hasher::digest(b"waybill-dir", dir.as_os_str().as_encoded_bytes()).to_string();

@@ -52,7 +52,8 @@ impl Move {
     /// operator has given a place of its own stays there, if a service can see it.
     pub fn plan(dir: &NodeDir, to: &Path, data: &Path) -> Result<Self, SetupError> {
         let from = dir.0.canonicalize().map_err(failed(&dir.0))?;
-        let (to, file) = (resolved(to), from.join(CONFIG));
+        let to = resolved(to);
+        let file = from.join(CONFIG);
         if to != from && to.join(CONFIG).exists() {
             return Err(SetupError::Refused(format!(
                 "{} has another node: give this one a service of its own with --name, such as that of its network",
@@ -61,7 +62,8 @@ impl Move {
         }
         let text = text_file::read(&file).map_err(failed(&file))?;
         let process = NodeConfig::load(&file)?.process;
-        let (old_data, data) = (resolved(&process.data_dir), resolved(data));
+        let old_data = resolved(&process.data_dir);
+        let data = resolved(data);
         let has_own_place = !old_data.starts_with(&from) || is_mount_point(&old_data);
         let stays = has_own_place
             && hidden_above(&old_data).is_none()
@@ -141,7 +143,8 @@ impl Move {
             return Ok(());
         }
         if from != to && has_journal(to) {
-            let (from, to) = (from.display(), to.display());
+            let from = from.display();
+            let to = to.display();
             return refused(match (is_ours(&self.data.0), is_ours(&self.data.1)) {
                 (_, true) => {
                     format!("this node has run with the data in {to}, and {from} has some too: move the older one away")
@@ -219,7 +222,9 @@ impl Move {
 
 /// Moves paths below `from`, of which `last` is the one that no node starts without.
 fn move_entries(from: &Path, to: &Path, entries: &BTreeSet<PathBuf>, last: &str) -> Result<(), SetupError> {
-    let (stage, hidden, note) = (to.join(STAGE), from.join(moved(last)), from.join(DESTINATION));
+    let stage = to.join(STAGE);
+    let hidden = from.join(moved(last));
+    let note = from.join(DESTINATION);
     if !is_leaving(from, last) {
         remove(&stage)?;
         // A full disk must not stay full.
@@ -230,7 +235,8 @@ fn move_entries(from: &Path, to: &Path, entries: &BTreeSet<PathBuf>, last: &str)
         fs::rename(from.join(last), &hidden).map_err(failed(&hidden))?;
         sync(from)?;
     } else if note.read_link().ok().as_deref() != Some(to) {
-        let (from, to) = (from.display(), to.display());
+        let from = from.display();
+        let to = to.display();
         return Err(SetupError::Refused(format!(
             "{from} was being moved, and not to {to}: repeat the earlier command as it was"
         )));
@@ -264,7 +270,8 @@ fn copy_entries(from: &Path, stage: &Path, entries: &BTreeSet<PathBuf>) -> Resul
     if device(from) != device(stage) {
         let needed: u64 = entries.clone().map(|entry| size(&from.join(entry))).sum();
         if needed > DiskSpace::of(stage).map_err(failed(stage))?.usable_bytes {
-            let (to, megabytes) = (stage.parent().unwrap_or(stage).display(), needed.div_ceil(1_000_000));
+            let to = stage.parent().unwrap_or(stage).display();
+            let megabytes = needed.div_ceil(1_000_000);
             return Err(SetupError::Refused(format!("{to} has no room for {megabytes} MB: mount a larger disk there")));
         }
     }
@@ -413,7 +420,9 @@ mod tests {
     fn only_the_nodes_files_move_and_its_settings_name_the_same_ones_afterwards() {
         let home = tempfile::tempdir().unwrap();
         let home = home.path().canonicalize().unwrap();
-        let (from, to, data) = (home.join("node"), home.join("etc"), home.join("var"));
+        let from = home.join("node");
+        let to = home.join("etc");
+        let data = home.join("var");
         tree(&from, &["genesis.json", "keys/signing.pk8", "pki/own.pem", "pki/notes.txt", "in/order.csv"]);
         let text = format!(
             "ssl.keystore.location = '{}/pki/own.pem'\nssl.truststore.location = '../ca.pem'\n[[sink]]\ntopic = 'a'\npath = 'in'\n",
@@ -443,7 +452,8 @@ mod tests {
         ];
         for (left, arrived) in states {
             let home = tempfile::tempdir().unwrap();
-            let (from, to) = (home.path().join("from"), home.path().join("to"));
+            let from = home.path().join("from");
+            let to = home.path().join("to");
             tree(&from, left);
             tree(&to, arrived);
             symlink(&to, from.join(DESTINATION)).unwrap();

@@ -13,7 +13,8 @@ use std::path::Path;
 pub fn become_owner(dir: &Path) -> io::Result<()> {
     let found = dir.metadata().ok().filter(|found| found.uid() != 0 && geteuid().is_root());
     let Some(found) = found else { return Ok(()) };
-    let (user, group) = (Uid::from_raw(found.uid()), Gid::from_raw(found.gid()));
+    let user = Uid::from_raw(found.uid());
+    let group = Gid::from_raw(found.gid());
     let kept = thread::capabilities(None)?.permitted & CapabilitySet::DAC_OVERRIDE;
     thread::set_keep_capabilities(true)?;
     thread::set_thread_groups(&[])?;

@@ -100,10 +100,11 @@ impl Securing {
     pub fn apply(&self, dir: &NodeDir, keeps_choices: bool) -> Result<Secured, SetupError> {
         let _lock = NodeDir::lock_known();
         dir.load()?;
-        let (file, text) = (dir.config(), text_file::read(&dir.config()).map_err(failed(&dir.config()))?);
+        let file = dir.config();
+        let text = text_file::read(&dir.config()).map_err(failed(&dir.config()))?;
         let before = NodeConfig::of_text(&file, &text)?;
-        let (agreement, (org, id)) =
-            (Agreement::load(&before.process.genesis)?, NodeKeys::owner(&before.process.keys)?);
+        let agreement = Agreement::load(&before.process.genesis)?;
+        let (org, id) = NodeKeys::owner(&before.process.keys)?;
         let address = agreement.roster().node(id).map(|node| node.peer_address.as_str()).unwrap_or_default();
 
         let has_others = agreement.roster().nodes_of(&org).len() > 1;
@@ -253,7 +254,8 @@ impl Securing {
         let none = Path::new("");
         let files = match (&self.keystore, &before.tls) {
             (Some(chain), _) => {
-                let (chain, key) = (absolute(chain)?, self.key.as_ref().map(absolute).transpose()?);
+                let chain = absolute(chain)?;
+                let key = self.key.as_ref().map(absolute).transpose()?;
                 set([&chain, key.as_deref().unwrap_or(none), none]);
                 TlsFiles { private_key: key.unwrap_or_else(|| chain.clone()), certificate_chain: chain }
             }

@@ -199,8 +199,8 @@ impl Service {
             lines += "AmbientCapabilities=CAP_LEASE\n";
         }
         if data != self.data_dir() {
-            let (variable, path) =
-                (word(&format!("WAYBILL_DATA_DIR={}", data.display())), word(&data.to_string_lossy()));
+            let variable = word(&format!("WAYBILL_DATA_DIR={}", data.display()));
+            let path = word(&data.to_string_lossy());
             lines += &format!("Environment={variable}\nReadWritePaths={path}\n\n[Unit]\nRequiresMountsFor={path}\n");
         }
         let text =
@@ -222,7 +222,9 @@ impl Service {
     /// Writes the units of a daily backup into a bucket, or into a folder with an absolute path. One that `has_backup` already is
     /// given to the service.
     pub fn set_up_backup(&self, account: Account, destination: &str, has_backup: bool) -> Result<(), SetupError> {
-        let (unit, node, folder) = (self.backup_unit(), self.unit(), Path::new(destination));
+        let unit = self.backup_unit();
+        let node = self.unit();
+        let folder = Path::new(destination);
         let mut mounts = String::new();
         if folder.is_absolute() {
             let give = || {
@@ -238,9 +240,11 @@ impl Service {
             mounts = format!("ReadWritePaths={}\n", word(destination));
         }
         let needs_mount = mounts.replace("ReadWritePaths", "RequiresMountsFor");
-        let (dir, environment) = (self.dir(), self.environment_file());
-        let (dir, environment, argument) =
-            (dir.display(), environment.display(), word(&destination.replace('$', "$$")));
+        let dir = self.dir();
+        let environment = self.environment_file();
+        let dir = dir.display();
+        let environment = environment.display();
+        let argument = word(&destination.replace('$', "$$"));
         let service = format!(
             "{HEADER}[Unit]\nDescription=Backup of {node}\nAfter={node}.service\n{needs_mount}\n\
              [Service]\nType=oneshot\nExecStart=waybill backup {argument} --dir {dir}\nUser={USER}\nEnvironmentFile=-{environment}\n\

@@ -104,7 +104,8 @@ pub fn expect_lines_of(api: Api) {
 
 #[test]
 fn reads_writes_and_denials_name_their_user_and_a_listing_is_none_of_them() {
-    let (name, (user, password)) = ("audit-guarded", USERS[1]);
+    let name = "audit-guarded";
+    let (user, password) = USERS[1];
     let mut owner = acme_with_topic(name);
     // Topic, literal, Write, allow.
     let acl = AclCreation::default().with_resource_type(2).with_resource_name(text(name)).with_resource_pattern_type(3);

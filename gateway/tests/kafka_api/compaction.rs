@@ -20,7 +20,8 @@ fn keyed(records: Records) -> Builder {
 
 /// Offsets and keys as a consumer finds them, and where it goes on.
 fn consumed(client: &mut Client) -> (Vec<(i64, String)>, i64) {
-    let (mut records, mut next) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut next = 0;
     for batch in batch::split(records_from(client, NAME, 0)) {
         let batch = batch.expect("a batch");
         batch.check_crc().expect("whole");

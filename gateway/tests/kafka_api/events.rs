@@ -32,7 +32,8 @@ fn the_topic_of_events_can_only_be_read() {
     for hook in ["check", "transform"] {
         assert_eq!(create(&mut acme, creatable(hook)).error_code, 0);
         let module = wat::parse_str(QUOTING.replace("HOOK", hook)).expect("a module");
-        let (topics, deadline) = (&dev.brokers()[0].topics, Instant::now() + Duration::from_secs(60));
+        let topics = &dev.brokers()[0].topics;
+        let deadline = Instant::now() + Duration::from_secs(60);
         runtime.block_on(install(topics, hook.into(), module.into(), &[hook.into()], deadline)).expect("installed");
     }
     denials_are_folded_and_stay_with_the_sender(&mut acme, &mut globex);

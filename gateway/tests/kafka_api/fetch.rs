@@ -38,7 +38,8 @@ fn a_waiting_fetch_is_woken_by_enough_bytes_here_and_at_another_organisation() {
     let mut producer = acme_with_topic(name);
     let mut readers = [Client::connect(acme()), Client::connect(globex())];
     wait_until_known(&mut readers[1], name);
-    let (one, two) = (batch(&["one"]), batch(&["two"]));
+    let one = batch(&["one"]);
+    let two = batch(&["two"]);
     let both: Bytes = [at_offset(0, &one), at_offset(1, &two)].concat().into();
     let wait = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(LONG_WAIT_MS);
     let wait = wait.with_min_bytes(both.len() as i32);
@@ -72,7 +73,8 @@ fn limits_cut_between_batches_and_never_the_first_one() {
         let bytes = answer.responses[0].partitions.iter().map(|partition| partition.records.as_ref().map(Bytes::len));
         bytes.map(|bytes| bytes.expect("records") as i32).collect::<Vec<_>>()
     };
-    let (first, rest) = (size(1), other.len() as i32);
+    let first = size(1);
+    let rest = other.len() as i32;
     assert_eq!(counts(1, 1), [first, 0], "the first batch of the answer is whole");
     assert_eq!(counts(0, 0), [first, 0]);
     assert_eq!(counts(-1, -1), [first, 0]);
@@ -143,7 +145,8 @@ fn a_fetch_that_waits_is_told_when_its_topic_is_deleted() {
 
 #[test]
 fn a_topic_of_zstd_is_kept_from_clients_that_may_not_know_it() {
-    let (any, zstd_only) = ("fetch-any-codec", "fetch-zstd");
+    let any = "fetch-any-codec";
+    let zstd_only = "fetch-zstd";
     let mut client = acme_with_topic(any);
     let setting = vec![config("compression.type", "zstd")];
     assert_eq!(create(&mut client, creatable(zstd_only).with_configs(setting)).error_code, 0);

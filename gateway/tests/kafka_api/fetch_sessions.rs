@@ -44,7 +44,8 @@ fn a_session_remembers_its_partitions_and_answers_those_that_have_news() {
 #[test]
 fn a_session_is_its_connections_until_it_is_closed_or_replaced() {
     let name = "sessions-lifetime";
-    let (client, other) = (&mut acme_with_topic(name), &mut Client::connect(acme()));
+    let client = &mut acme_with_topic(name);
+    let other = &mut Client::connect(acme());
     let ask = |client: &mut Client, id, epoch| {
         let request = fetch_request(name, vec![fetch_partition(0, 0)]).with_session_id(id).with_session_epoch(epoch);
         let response = client.ask(12, &request);

@@ -177,7 +177,8 @@ fn committed(client: &mut Client, name: &str) -> Vec<(String, i64)> {
 
 #[test]
 fn two_members_share_rebalance_and_commit() {
-    let (topic, name) = ("groups-shared", "groups-two");
+    let topic = "groups-shared";
+    let name = "groups-two";
     let mut first = acme_with_topic(topic);
     let mut second = Client::connect(acme());
     let mut leader = Member::join(&mut first, name);
@@ -232,7 +233,8 @@ fn two_members_share_rebalance_and_commit() {
 #[test]
 fn a_member_that_falls_silent_is_dropped_and_the_other_goes_on() {
     let name = "groups-silent";
-    let (mut first, mut second) = (Client::connect(acme()), Client::connect(acme()));
+    let mut first = Client::connect(acme());
+    let mut second = Client::connect(acme());
     let shortest = |request: JoinGroupRequest| request.with_session_timeout_ms(6_000);
     let id = Member::id_for(&mut first, name);
     let joined = first.ask(9, &shortest(join_request(name, 9)).with_member_id(id));
@@ -257,7 +259,8 @@ fn a_member_that_falls_silent_is_dropped_and_the_other_goes_on() {
 #[test]
 fn a_static_member_comes_back_to_its_assignment_and_fences_its_former_self() {
     let name = "groups-static";
-    let (mut before, mut after) = (Client::connect(acme()), Client::connect(acme()));
+    let mut before = Client::connect(acme());
+    let mut after = Client::connect(acme());
     let join = join_request(name, 9).with_group_instance_id(Some(text("desk-1")));
     let mut old = Member::joined(name, Some("desk-1"), &before.ask(9, &join));
     assert_eq!(old.sync(&mut before, &[(old.id.clone(), "its share")]), (0, "its share".into()));
@@ -283,7 +286,8 @@ fn a_static_member_comes_back_to_its_assignment_and_fences_its_former_self() {
 
 #[test]
 fn a_group_that_was_deleted_begins_anew_at_once() {
-    let (topic, name) = ("groups-deleted", "groups-deleted");
+    let topic = "groups-deleted";
+    let name = "groups-deleted";
     let mut client = acme_with_topic(topic);
     let mut member = Member::join(&mut client, name);
     assert_eq!(member.sync(&mut client, &[(member.id.clone(), "all")]).0, 0);
@@ -300,7 +304,8 @@ fn a_group_that_was_deleted_begins_anew_at_once() {
 
 #[test]
 fn offsets_without_members_make_a_group_that_can_be_deleted() {
-    let (topic, name) = ("groups-simple", "groups-simple");
+    let topic = "groups-simple";
+    let name = "groups-simple";
     let mut client = acme_with_topic(topic);
     assert_eq!(commit(&mut client, name, -1, text(""), topic, 3), 0);
     assert_eq!(commit(&mut client, name, -1, text(""), topic, 2), 0, "a reset goes back");
@@ -328,7 +333,9 @@ fn a_member_of_another_kind_or_without_a_common_protocol_is_kept_out() {
 
 #[test]
 fn offsets_go_with_their_topic_at_every_organisation() {
-    let (topic, kept, name) = ("groups-forgotten", "groups-kept", "groups-forgetful");
+    let topic = "groups-forgotten";
+    let kept = "groups-kept";
+    let name = "groups-forgetful";
     let mut owner = acme_with_topic(topic);
     assert_eq!(create(&mut owner, creatable(kept)).error_code, 0);
     let mut reader = Client::connect(globex());

@@ -33,7 +33,8 @@ fn the_idle_are_cut_off_and_nobody_else() {
 
     std::thread::scope(|scope| {
         scope.spawn(|| a_client_that_never_reads_is_cut_off(acme));
-        let (mut silent, mut halting) = (Client::connect(acme), Client::connect(acme));
+        let mut silent = Client::connect(acme);
+        let mut halting = Client::connect(acme);
         halting.send_bytes(&[0, 0, 0]);
         a_busy_client_stays(acme);
         assert_eq!((silent.frame(), halting.frame()), (None, None));

@@ -53,7 +53,8 @@ fn records_are_found_inside_batches_of_every_codec_by_both_organisations() {
             (found.error_code, found.offset, found.timestamp)
         };
         for batch in 0..5 {
-            let (base_ms, base) = (10_000 * batch, 5 * batch);
+            let base_ms = 10_000 * batch;
+            let base = 5 * batch;
             for (timestamp, delta, time) in [(1_000, 0, 1_000), (1_001, 1, 1_010), (1_006, 1, 1_010), (1_011, 3, 1_020)]
             {
                 assert_eq!(find(base_ms + timestamp), (0, base + delta, base_ms + time), "batch {batch}");

@@ -21,12 +21,14 @@ fn delete(client: &mut Client, name: &str) -> i16 {
 #[test]
 fn two_organisations_have_private_topics_of_one_name() {
     let name = "names-private";
-    let (mut ours, mut theirs) = (Client::connect(acme()), Client::connect(globex()));
+    let mut ours = Client::connect(acme());
+    let mut theirs = Client::connect(globex());
     for client in [&mut ours, &mut theirs] {
         let created = create(client, private(name));
         assert_eq!(created.error_code, 0, "{:?}", created.error_message);
     }
-    let (one, other) = (batch(&["acme's"]), batch(&["globex's"]));
+    let one = batch(&["acme's"]);
+    let other = batch(&["globex's"]);
     assert_eq!((append(&mut ours, name, one.clone()), append(&mut theirs, name, other.clone())), (0, 0));
     assert_eq!(records_from(&mut ours, name, 0), at_offset(0, &one));
     assert_eq!(records_from(&mut theirs, name, 0), at_offset(0, &other));
@@ -36,7 +38,8 @@ fn two_organisations_have_private_topics_of_one_name() {
 #[test]
 fn a_consumer_that_comes_first_reads_what_a_partner_sends_later() {
     let name = "names-early";
-    let (mut sender, mut reader) = (Client::connect(acme()), Client::connect(globex()));
+    let mut sender = Client::connect(acme());
+    let mut reader = Client::connect(globex());
     let awaited = reader.ask(12, &named(name)).topics[0].clone();
     assert_eq!((awaited.error_code, awaited.partitions.len(), awaited.partitions[0].error_code), (0, 1, 0));
     assert_eq!(listed(&mut reader, 7, &list_offsets_request(name, 0, -1)).offset, 0);
@@ -64,7 +67,8 @@ fn a_consumer_that_comes_first_reads_what_a_partner_sends_later() {
 #[test]
 fn the_first_batch_makes_an_awaited_topic_ones_own_with_what_groups_have_committed() {
     let name = "names-awaited";
-    let (mut client, mut partner) = (Client::connect(acme()), Client::connect(globex()));
+    let mut client = Client::connect(acme());
+    let mut partner = Client::connect(globex());
     let awaited = client.ask(12, &named(name)).topics[0].clone();
     let position = OffsetCommitRequestPartition::default().with_committed_offset(0);
     let positions = OffsetCommitRequestTopic::default().with_name(topic(name)).with_partitions(vec![position]);

@@ -40,7 +40,8 @@ fn forget(client: &mut Client, name: &str, topics: &[&str]) -> (i16, Vec<i16>) {
 
 #[test]
 fn a_group_with_members_forgets_only_topics_that_none_subscribes_to() {
-    let (read, left) = ("forget-read", "forget-left");
+    let read = "forget-read";
+    let left = "forget-left";
     let name = "forget";
     let mut client = acme_with_topic(read);
     acme_with_topic(left);
@@ -60,7 +61,8 @@ fn a_group_with_members_forgets_only_topics_that_none_subscribes_to() {
 
 #[test]
 fn a_group_that_is_none_of_consumers_has_to_be_empty() {
-    let (topic, name) = ("forget-connect", "forget-connect");
+    let topic = "forget-connect";
+    let name = "forget-connect";
     let mut client = acme_with_topic(topic);
     joined(&mut client, name, "connect", Bytes::from_static(b"a worker's address"));
     assert_eq!(forget(&mut client, name, &[topic]), (code::NON_EMPTY_GROUP, vec![]));

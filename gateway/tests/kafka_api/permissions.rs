@@ -85,7 +85,9 @@ fn fetch_code(client: &mut Client, name: &str) -> i16 {
 #[test]
 fn users_do_what_rules_allow_and_the_rest_is_as_if_there_were_none() {
     let name = "permissions-users";
-    let (mut operator, mut alice, mut bob) = (acme_with_topic(name), user(0), user(1));
+    let mut operator = acme_with_topic(name);
+    let mut alice = user(0);
+    let mut bob = user(1);
     assert_eq!(append(&mut bob, name, batch(&["before there are rules"])), 0);
     add(&mut operator, creation("User:alice", name, WRITE, ALLOW));
     assert_eq!(append(&mut alice, name, batch(&["allowed"])), 1);
@@ -104,7 +106,8 @@ fn users_do_what_rules_allow_and_the_rest_is_as_if_there_were_none() {
 #[test]
 fn a_rule_for_a_range_of_hosts_holds_for_the_addresses_in_it() {
     let name = "permissions-ranges";
-    let (mut operator, mut alice) = (acme_with_topic(name), user(0));
+    let mut operator = acme_with_topic(name);
+    let mut alice = user(0);
     let from = |hosts: &str, permission| creation("User:alice", name, WRITE, permission).with_host(text(hosts));
     for (hosts, permission, expected) in [
         ("10.0.0.0/8", ALLOW, code::TOPIC_AUTHORIZATION_FAILED),
@@ -122,7 +125,8 @@ fn a_rule_for_a_range_of_hosts_holds_for_the_addresses_in_it() {
 #[test]
 fn a_consumer_at_the_end_of_a_partition_notices_a_new_rule_and_a_new_record() {
     let name = "permissions-idle";
-    let (mut operator, mut bob) = (acme_with_topic(name), user(1));
+    let mut operator = acme_with_topic(name);
+    let mut bob = user(1);
     let look =
         |bob: &mut Client| fetched(bob, 12, &fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(0));
     assert_eq!([(); 3].map(|()| look(&mut bob).error_code), [0; 3]);
@@ -137,7 +141,9 @@ fn a_consumer_at_the_end_of_a_partition_notices_a_new_rule_and_a_new_record() {
 #[test]
 fn a_group_is_its_users_alone() {
     let name = "permissions-group";
-    let (mut operator, mut alice, mut bob) = (Client::connect(acme()), user(0), user(1));
+    let mut operator = Client::connect(acme());
+    let mut alice = user(0);
+    let mut bob = user(1);
     add(&mut operator, creation("User:alice", name, READ, ALLOW).with_resource_type(GROUP));
     let positions = |client: &mut Client| {
         let request = OffsetFetchRequest::default().with_group_id(group(name)).with_topics(Some(Vec::new()));

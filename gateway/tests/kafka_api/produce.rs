@@ -13,10 +13,12 @@ use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 
 #[test]
 fn a_topic_can_limit_the_size_of_a_record_after_decompression() {
-    let (mut client, name) = (Client::connect(acme()), "produce-decompressed");
+    let mut client = Client::connect(acme());
+    let name = "produce-decompressed";
     let limit = vec![config("max.decompressed.message.bytes", "100")];
     assert_eq!(create(&mut client, creatable(name).with_configs(limit)).error_code, 0);
-    let (small, large) = (batch_from(1, &["small"]), batch_from(1, &["small", &"x".repeat(100)]));
+    let small = batch_from(1, &["small"]);
+    let large = batch_from(1, &["small", &"x".repeat(100)]);
     assert_eq!(append(&mut client, name, small.compress(Codec::Zstd, zstd).build()), 0);
     let refused = produce(&mut client, name, large.clone().compress(Codec::Zstd, zstd).build());
     assert_eq!((refused.error_code, refused.record_errors[0].batch_index), (code::INVALID_RECORD, 1));
@@ -153,7 +155,8 @@ fn what_only_brokers_may_write_is_refused() {
 
 #[test]
 fn a_topic_stores_batches_in_its_own_codec_and_partners_get_the_same() {
-    let (plain, partner) = (batch_from(1, &["some", "values"]), &mut Client::connect(globex()));
+    let plain = batch_from(1, &["some", "values"]);
+    let partner = &mut Client::connect(globex());
     let keys = |batch: &Canonical| {
         let records = WholeRecords::of(batch).expect("readable");
         records.map(|record| record.expect("readable").key().map(<[u8]>::to_vec)).collect::<Vec<_>>()
@@ -171,8 +174,8 @@ fn a_topic_stores_batches_in_its_own_codec_and_partners_get_the_same() {
         for sent in [plain.clone().build(), plain.clone().compress(Codec::Zstd, zstd).build()] {
             let offset = append(owner, name, sent.clone());
             let stored = records_from(owner, name, offset);
-            let (read, given) =
-                (batch::produced(stored.clone()).expect("whole"), batch::produced(sent.clone()).expect("whole"));
+            let read = batch::produced(stored.clone()).expect("whole");
+            let given = batch::produced(sent.clone()).expect("whole");
             assert_eq!((read.facts().codec, keys(&read)), (codec, keys(&given)));
             assert_eq!(stored == at_offset(offset, &sent), given.facts().codec == codec);
             let waiting = fetch_request(name, vec![fetch_partition(0, offset)]).with_max_wait_ms(30_000);
@@ -185,7 +188,8 @@ fn a_topic_stores_batches_in_its_own_codec_and_partners_get_the_same() {
 #[ignore = "slow: moves batches of 100 MiB"]
 fn the_largest_request_reaches_a_partner_and_a_larger_one_is_told_the_limit() {
     let of_bytes = |bytes: usize| batch_from(1, &[&"x".repeat(bytes)]).build();
-    let (largest, partner) = (of_bytes(REQUEST_BYTES_MAX - 300), &mut Client::connect(globex()));
+    let largest = of_bytes(REQUEST_BYTES_MAX - 300);
+    let partner = &mut Client::connect(globex());
     for sealing in ["none", "key-on-receipt"] {
         let name = &format!("produce-largest-{sealing}");
         let settings = vec![config("max.message.bytes", "2000000000"), config("waybill.sealing", sealing)];

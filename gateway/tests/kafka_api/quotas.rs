@@ -42,7 +42,8 @@ fn who_sends_or_gets_more_than_the_quota_waits_and_nobody_else_does() {
     // A share fetch counts against the same quota, of which the fetch has left little.
     set_group_config(&mut greedy, "quotas", "share.auto.offset.reset", "earliest");
     let mut worker = Worker::join_with(greedy, "quotas", "a", "quotas");
-    let (since, request) = (Instant::now(), worker.fetch_request(1, &[]).with_max_wait_ms(LONG_WAIT_MS));
+    let since = Instant::now();
+    let request = worker.fetch_request(1, &[]).with_max_wait_ms(LONG_WAIT_MS);
     let told_ms = worker.client.ask(2, &request).throttle_time_ms;
     assert_eq!(worker.client.ask(3, &ApiVersionsRequest::default()).error_code, 0);
     assert!(told_ms >= 300 && since.elapsed().as_millis() >= told_ms as u128, "{told_ms}");

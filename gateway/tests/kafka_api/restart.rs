@@ -85,7 +85,9 @@ fn nodes_that_are_killed_forget_nothing_that_they_have_answered() {
 }
 
 fn remembers_all(dir: &str, end: End) {
-    let (topic, dynamic, fixed) = ("restart-topic", "restart-dynamic", "restart-static");
+    let topic = "restart-topic";
+    let dynamic = "restart-dynamic";
+    let fixed = "restart-static";
     let network = Network::start(dir);
     let mut client = Client::connect(network.acme());
     assert_eq!(create(&mut client, creatable(topic)).error_code, 0);

@@ -90,7 +90,8 @@ fn a_node_that_has_just_started_deletes_nothing_beyond_the_end(owner: &mut Clien
 }
 
 fn a_partition_keeps_as_many_bytes_as_its_topic_says(clients: &mut Clients, batch: &Bytes) {
-    let (name, first) = ("retention-bytes", (BATCHES - KEPT) as i64);
+    let name = "retention-bytes";
+    let first = (BATCHES - KEPT) as i64;
     fill(clients, batch, name);
     set_config(&mut clients[0], name, "retention.bytes", &(KEPT * batch.len()).to_string());
     wait_for_first_offset(clients, name, first);
@@ -105,7 +106,8 @@ fn a_partition_keeps_as_many_bytes_as_its_topic_says(clients: &mut Clients, batc
 }
 
 fn a_partition_keeps_nothing_longer_than_its_topic_says(clients: &mut Clients, batch: &Bytes) {
-    let (name, end) = ("retention-time", BATCHES as i64);
+    let name = "retention-time";
+    let end = BATCHES as i64;
     fill(clients, batch, name);
     set_config(&mut clients[0], name, "retention.ms", "1");
     wait_for_first_offset(clients, name, end);

@@ -170,7 +170,8 @@ fn only_more_partitions_can_be_had_each_with_replicas_if_any_are_named() {
 #[test]
 fn a_further_partition_carries_records_and_the_first_keeps_its_own() {
     let name = "topics-enlarged";
-    let (mut owner, mut reader) = (acme_with_topic(name), Client::connect(globex()));
+    let mut owner = acme_with_topic(name);
+    let mut reader = Client::connect(globex());
     let kept = batch(&["kept"]);
     assert_eq!(append(&mut owner, name, kept.clone()), 0);
     assert_eq!(add_partitions(&mut owner, vec![enlarged(name, 3)]), [0]);
@@ -201,7 +202,8 @@ fn by_id(id: Uuid) -> DeleteTopicState {
 #[test]
 fn only_the_owner_deletes_by_name_or_by_id() {
     let names = ["topics-delete-a", "topics-delete-b", "topics-delete-c"];
-    let (mut owner, mut other) = (Client::connect(acme()), Client::connect(globex()));
+    let mut owner = Client::connect(acme());
+    let mut other = Client::connect(globex());
     let ids = names.map(|name| create(&mut owner, creatable(name)).topic_id);
     names.iter().for_each(|name| wait_until_known(&mut other, name));
     let denied = vec![by_name(names[0]), by_id(ids[1])];

@@ -17,7 +17,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Err("name one or more .wasm files".into());
     }
     for file in std::env::args().skip(1) {
-        let (bytes, started) = (std::fs::read(&file)?, Instant::now());
+        let bytes = std::fs::read(&file)?;
+        let started = Instant::now();
         let module = Module::load(Runtime::default(), &bytes)?;
         println!("{file}: {} bytes, loaded in {:.1?}", bytes.len(), started.elapsed());
         if module.has(Hook::OnProduce) {
@@ -60,6 +61,7 @@ fn measure(what: &str, mut call: impl FnMut() -> u64) {
     };
     let mut samples: Vec<_> = (0..CALLS).map(timed).collect();
     samples.sort();
-    let ((median, fuel), (p99, _)) = (samples[CALLS / 2], samples[CALLS * 99 / 100]);
+    let (median, fuel) = samples[CALLS / 2];
+    let (p99, _) = samples[CALLS * 99 / 100];
     println!("  {what}: median {median:.1?}, p99 {p99:.1?}, {fuel} fuel");
 }

@@ -47,7 +47,10 @@ struct Survey<'a> {
 }
 
 fn survey(bytes: &[u8]) -> Result<Survey<'_>, BinaryReaderError> {
-    let (mut survey, mut float_types, mut type_of_function, mut next) = (Survey::default(), Vec::new(), Vec::new(), 0);
+    let mut survey = Survey::default();
+    let mut float_types = Vec::new();
+    let mut type_of_function = Vec::new();
+    let mut next = 0;
     for payload in Parser::new(0).parse_all(bytes) {
         match payload? {
             Payload::TypeSection(types) => {

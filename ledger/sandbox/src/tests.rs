@@ -63,7 +63,8 @@ fn produce(body: &str) -> Run<Verdict> {
 }
 
 fn fault(module: &Module, hook: Hook) -> Option<Fault> {
-    let (state, record) = (&mut State::default(), &mut Record::default());
+    let state = &mut State::default();
+    let record = &mut Record::default();
     match hook {
         Hook::OnProduce => module.on_produce(&CALL, &BATCH, state).result.err(),
         Hook::OnDecide => module.on_decide(&CALL, &DECISION, state).result.err(),

@@ -45,7 +45,8 @@ pub fn answers(
     offsets: RangeInclusive<Offset>,
     erased_ms: u64,
 ) -> Result<Vec<Answer>, SourceError> {
-    let (first, last) = (*offsets.start(), *offsets.end());
+    let first = *offsets.start();
+    let last = *offsets.end();
     let Some(mut all) = global.sent_from(ledger, first)? else { return Ok(Vec::new()) };
     all.base_offset = first;
     all.send.record_count = u32::try_from(last - first + 1).unwrap_or(u32::MAX);

@@ -201,7 +201,8 @@ impl Delivery {
         let recorded = steps.each_ref().map(|step| step.as_ref().map(|event| event.time_ms));
         for (step, time_ms) in steps.into_iter().zip(reconcile(recorded, self.disputed.is_some())) {
             if let Some((event, time_ms)) = step.zip(time_ms) {
-                (event.time_ms, event.time) = (time_ms, utc(time_ms));
+                event.time_ms = time_ms;
+                event.time = utc(time_ms);
             }
         }
     }
@@ -311,7 +312,8 @@ impl<'a> Rows<'a> {
     }
 
     fn is_under_first_rules(&self, ledger: LedgerId, batch: &SentBatch) -> bool {
-        let (known, founders) = (self.global.topic_by_id(ledger.topic), self.global.genesis().founders());
+        let known = self.global.topic_by_id(ledger.topic);
+        let founders = self.global.genesis().founders();
         let first = known.map(|known| known.topic.founders(ledger.partition, &founders).rules);
         let begun = self.global.epochs_of(ledger).into_iter().filter(|epoch| epoch.leaf_index < batch.leaf_index);
         begun.filter_map(|epoch| wanted_rules(&epoch.term.left)).chain(first).all(|rules| rules == Rules::FIRST)
@@ -321,7 +323,8 @@ impl<'a> Rows<'a> {
         let ledger = walk.ledger();
         // Release 0.1 showed the recorded times, and an upgrade must not change an audit.
         let reconciles_times = !self.is_under_first_rules(ledger, batch);
-        let (mut organisations, drops) = (BTreeMap::new(), self.global.drops(ledger, batch)?);
+        let mut organisations = BTreeMap::new();
+        let drops = self.global.drops(ledger, batch)?;
         for org in self.system.roster().organisations_ever() {
             let mut event = |level| -> Result<Option<Event>, AuditError> {
                 Ok(summary(batch, level, &walk.covered(batch, level, org, REPORTS_PER_BATCH_MAX)?))
@@ -384,7 +387,8 @@ impl<'a> Rows<'a> {
 fn summary(batch: &SentBatch, level: Level, reports: &[Covered]) -> Option<Event> {
     let offsets = batch.offsets();
     let records = reports.iter().map(|report| {
-        let (first, last) = (report.first.max(*offsets.start()), report.last.min(*offsets.end()));
+        let first = report.first.max(*offsets.start());
+        let last = report.last.min(*offsets.end());
         u32::try_from(last - first + 1).unwrap_or(0)
     });
     let records = records.fold(0, u32::saturating_add);

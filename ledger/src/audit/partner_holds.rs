@@ -87,9 +87,11 @@ impl HoldHistory {
 
     fn close(&mut self, key: &(TopicId, OrgId), time_ms: u64, how: &'static str, reason: Option<String>) {
         let Some((_, until, row)) = self.open.remove(key).and_then(|place| self.rows.get_mut(place)) else { return };
-        (*until, row.until) = (Some(time_ms), Some(utc(time_ms)));
+        *until = Some(time_ms);
+        row.until = Some(utc(time_ms));
         if let Some(story) = &mut row.hold {
-            (story.ended, story.end_reason) = (Some(how), reason);
+            story.ended = Some(how);
+            story.end_reason = reason;
         }
     }
 }

@@ -64,7 +64,9 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
     };
     let is_asked =
         |topic: &Topic| asked.as_ref().is_none_or(|(owner, name)| (&topic.owner, &topic.name) == (owner, name));
-    let (mut state, mut open, mut told) = (None, BTreeMap::<Key, Since>::new(), Vec::new());
+    let mut state = None;
+    let mut open = BTreeMap::<Key, Since>::new();
+    let mut told = Vec::new();
     let mut names: BTreeMap<TopicId, (String, OrgId)> = BTreeMap::new();
     let mut holds = HoldHistory::default();
     for leaves in global.system_leaves() {
@@ -130,7 +132,8 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
             Some(PartnerOperation::Read) => "read",
             Some(PartnerOperation::Write) => "write",
         };
-        let (from, until) = (utc(from), until.map(utc));
+        let from = utc(from);
+        let until = until.map(utc);
         Some(Permission {
             topic,
             owner: owner.to_string(),

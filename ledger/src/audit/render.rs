@@ -8,7 +8,8 @@ use waybill_types::plural::count;
 /// Writes rows as a table: one line per batch, followed by its events for each organisation. Returns the number of
 /// batches.
 pub fn write_table(rows: Rows<'_>, out: &mut dyn Write) -> Result<u64, io::Error> {
-    let (mut count, is_cut) = (0, rows.is_cut());
+    let mut count = 0;
+    let is_cut = rows.is_cut();
     for row in rows {
         let row = row.map_err(io::Error::other)?;
         if count == 0 {

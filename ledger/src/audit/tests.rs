@@ -132,7 +132,8 @@ fn times_and_organisations_narrow_an_audit() {
     let expected = |wanted: &dyn Fn(&Row) -> bool| {
         rows.iter().filter(|row| wanted(row)).map(|row| row.first_offset).collect::<Vec<_>>()
     };
-    let (first, last) = (rows[0].sent_ms, rows[rows.len() - 1].sent_ms);
+    let first = rows[0].sent_ms;
+    let last = rows[rows.len() - 1].sent_ms;
     assert!(first < last, "the story takes a while");
     assert_eq!(offsets(Query { sent_ms: first..=last - 1, ..all.clone() }), expected(&|row| row.sent_ms < last));
     assert_eq!(offsets(Query { sent_ms: first + 1..=last, ..all.clone() }), expected(&|row| row.sent_ms > first));
@@ -169,9 +170,11 @@ fn a_walk_finds_what_single_lookups_find() {
     let confirmed = [(16, 16), (18, 18), (20, 33), (34, 34), (35, 35), (36, 36), (37, 37), (40, 41), (60, 70)];
     orders.execute(START_MS + 6_000, vec![(2, confirmed.map(|(first, last)| receive(first, last)).into())]);
     orders.certify(&[0, 1, 2]);
-    let (global, globex) = (global(&[&system, &orders]), OrgId::new("globex").unwrap());
+    let global = global(&[&system, &orders]);
+    let globex = OrgId::new("globex").unwrap();
     for (from, ranges_max) in (0..78).flat_map(|from| [1, 2, 3, 64].map(|ranges_max| (from, ranges_max))) {
-        let (mut walk, mut next) = (global.walk(ORDERS_0, from), from);
+        let mut walk = global.walk(ORDERS_0, from);
+        let mut next = from;
         while let Some(batch) = global.sent_from(ORDERS_0, next).unwrap() {
             assert_eq!(walk.next_batch().unwrap().as_ref(), Some(&batch));
             let expected = global.covered(ORDERS_0, &batch, Level::Received, &globex, ranges_max).unwrap();
@@ -195,7 +198,8 @@ fn a_topic_without_batches_says_so() {
 /// The standard story, and two replicas that signed twice: one on `orders-0`, one on the system ledger.
 fn with_evidence() -> GlobalLedger {
     let (mut system, mut orders) = story(&four());
-    let (on_orders, on_system) = (equivocation(&orders, 2), equivocation(&system, 3));
+    let on_orders = equivocation(&orders, 2);
+    let on_system = equivocation(&system, 3);
     let twice = vec![(4, vec![on_orders.clone()]), (1, vec![on_orders])];
     let recorded_before = Outcome::Rejected(Rejection::AlreadyRecorded);
     assert_eq!(orders.execute(START_MS + 5_000, twice), [Outcome::Recorded, recorded_before]);
@@ -245,7 +249,8 @@ fn evidence_as_json_verifies_with_nothing_but_what_it_says_and_the_network() {
         first: vote(0),
         second: vote(1),
     };
-    let (cluster, key) = (ClusterId(Digest(bytes(&row["cluster"]))), PublicKey(bytes(&row["accused"]["key"])));
+    let cluster = ClusterId(Digest(bytes(&row["cluster"])));
+    let key = PublicKey(bytes(&row["accused"]["key"]));
     assert!(proof.verifies(four().network_id(), cluster, &key));
 }
 

@@ -116,7 +116,8 @@ impl Ledger {
             exponent => self.partition.tip().time_ms.saturating_add(1 << (exponent % 40)),
         };
         let origin = NodeId(u32::from(choices.below(6)));
-        let (count, flags) = (choices.below(8), choices.byte());
+        let count = choices.below(8);
+        let flags = choices.byte();
         let mut understood = true;
         let mut entries = Vec::new();
         let rules = self.partition.rules().unwrap_or(Rules::FIRST);
@@ -195,7 +196,8 @@ impl Ledger {
 
     /// What gateways, connectors and auditors ask for.
     fn read(&self, first: u64, second: u64) {
-        let (offset, time_ms) = (first as i64, second as i64);
+        let offset = first as i64;
+        let time_ms = second as i64;
         let near = offset.rem_euclid(self.reader.high_watermark().max(1));
         for offset in [offset, near] {
             let found =

@@ -41,7 +41,9 @@ fn run_commands(input: &[u8]) -> bool {
 
 /// Whether all of them were commands.
 fn apply_commands(story: &(Chain, Chain), archive: Archive, mut choices: Choices<'_>) -> bool {
-    let (global, mut index, mut understood) = (open(archive), 0_u64, true);
+    let global = open(archive);
+    let mut index = 0_u64;
+    let mut understood = true;
     apply(&global, index, &whole(&story.0));
     while !choices.is_empty() {
         index += 1;
@@ -109,11 +111,13 @@ fn command_seeds() -> Vec<Vec<u8>> {
 
 /// What is said to everybody of a topic that is for its parties.
 fn told_to_all(orders: &Chain) -> Vec<Bytes> {
-    let (mut commands, mut from) = (Vec::new(), 0);
+    let mut commands = Vec::new();
+    let mut from = 0;
     for certificate in &orders.certificates {
         let end = certificate.checkpoint.height as usize;
         let headers = orders.blocks[from..end].iter().map(|block| block.header.clone()).collect();
-        let (ledger, certificate) = (orders.ledger, certificate.clone());
+        let ledger = orders.ledger;
+        let certificate = certificate.clone();
         commands.push(Command::Headers(Headers { ledger, headers, certificate }).to_bytes());
         let last = &orders.blocks[end - 1];
         if last.outcomes.contains(&Outcome::Reconfigured) {
@@ -157,9 +161,11 @@ fn run_snapshot(input: &[u8]) -> bool {
 
 /// Adds the checksums, and the digest in the last frame.
 fn framed(frames: &[u8]) -> Vec<u8> {
-    let (mut stream, mut choices) = (Vec::new(), Choices::new(frames));
+    let mut stream = Vec::new();
+    let mut choices = Choices::new(frames);
     while !choices.is_empty() {
-        let (kind, mut content) = (choices.byte(), choices.bytes().to_vec());
+        let kind = choices.byte();
+        let mut content = choices.bytes().to_vec();
         if kind == END {
             content = waybill_types::digest::Hasher::digest(b"waybill-global-snapshot-v1", &stream).0.to_vec();
         }

@@ -100,7 +100,8 @@ fn receipt_seeds() -> Vec<Vec<u8>> {
     let (_, later) = handed_over(&four());
     let bundle = with_archive(|archive| bundle(&anchored(archive, &[system, &later]), 0..=Offset::MAX));
     let mut rival = Chain::partition(&four(), system, orders.ledger);
-    let (earlier, later) = (rival.certify(&[0, 1, 2]), orders.certificates[0].clone());
+    let earlier = rival.certify(&[0, 1, 2]);
+    let later = orders.certificates[0].clone();
     let earlier = rival.signed(Checkpoint { time_ms: 1, ..earlier.checkpoint }, &[0, 1, 2]);
     let fork = Fork { earlier, headers: Vec::new(), later };
     let fork = with_archive(|archive| export_fork(&anchored(archive, &[system]), &fork)).unwrap_or_default();

@@ -454,7 +454,8 @@ mod tests {
 
     #[test]
     fn a_part_is_taken_with_the_signature_of_its_root_only() {
-        let (dir, root) = (tempfile::tempdir().unwrap(), Root::new());
+        let dir = tempfile::tempdir().unwrap();
+        let root = Root::new();
         let path = dir.path().join("acme.json");
         let part = root.part("acme", &[1, 2]);
         save_part(&part, &path, |bytes| root.sign(bytes)).unwrap();
@@ -467,7 +468,8 @@ mod tests {
 
     #[test]
     fn a_part_that_no_node_could_use_or_that_speaks_for_others_is_refused() {
-        let (dir, root) = (tempfile::tempdir().unwrap(), Root::new());
+        let dir = tempfile::tempdir().unwrap();
+        let root = Root::new();
         let path = dir.path().join("acme.json");
         let refused = |part: &OrganisationNodes| {
             save_part(part, &path, |bytes| root.sign(bytes)).unwrap();
@@ -511,7 +513,8 @@ mod tests {
 
     #[test]
     fn a_genesis_has_the_consent_of_those_whose_root_has_signed_it_as_it_is() {
-        let (dir, roots) = (tempfile::tempdir().unwrap(), [Root::new(), Root::new()]);
+        let dir = tempfile::tempdir().unwrap();
+        let roots = [Root::new(), Root::new()];
         let globex = OrgId::new("globex").unwrap();
         let own = [roots[0].part("acme", &[1]), roots[1].part("globex", &[2])];
         let mut agreement = Agreement::new(Genesis::of_parts("trade".into(), 1, own.to_vec(), true, 50).unwrap());

@@ -190,7 +190,9 @@ impl GlobalLedger {
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Decided {
-        let (ledger, shared, system) = (new.ledger, row.shared(), self.memory.read().shared.clone());
+        let ledger = new.ledger;
+        let shared = row.shared();
+        let system = self.memory.read().shared.clone();
         let headers: Vec<&Header> = new.blocks.iter().map(|block| &block.header).collect();
         let blocks = match self.known_already(ledger, shared, &headers)? {
             Ok(known) => &new.blocks[known..],
@@ -202,7 +204,8 @@ impl GlobalLedger {
         if let Some(end) = terms.end_of(shared.height + 1).filter(|end| *end < last.height) {
             return unproved(VerifyError::CrossesEpoch(end));
         }
-        let (has_newer_rules, scrutiny) = (system.rules() < self.system().rules(), self.shared_scrutiny(ledger));
+        let has_newer_rules = system.rules() < self.system().rules();
+        let scrutiny = self.shared_scrutiny(ledger);
         let has_newer_keys = system.roster().revision() < self.system().roster().revision();
         for block in fed {
             let height = block.header.height;

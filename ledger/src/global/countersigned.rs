@@ -30,7 +30,8 @@ impl GlobalLedger {
     pub fn keep_countersigned(&self, new: Countersigned) -> Result<Countersigned, StoreError> {
         let _one_at_a_time = self.countersigning.lock();
         let checkpoint = &new.certificate.checkpoint;
-        let (key, mut stage) = (Key::Countersigned(checkpoint.ledger, checkpoint.height), Stage::new(&self.archive));
+        let key = Key::Countersigned(checkpoint.ledger, checkpoint.height);
+        let mut stage = Stage::new(&self.archive);
         let known = stage.get::<Countersigned>(&key)?.filter(|known| known.certificate.checkpoint == *checkpoint);
         // No block is left that could show it to be false, and it would replace the record that our evidence needs.
         if checkpoint.height <= self.cut_at(checkpoint.ledger).height && known.is_none() {

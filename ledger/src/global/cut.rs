@@ -90,7 +90,8 @@ impl GlobalLedger {
             Sift { global: self, ledger, org, from: row.sifted, to: row.cut }.run()?;
             self.update(ledger, stage, |now| now.sifted = row.cut);
         } else if let Some(VerifiedCut { cut, .. }) = self.next_cut(&row, &terms, limits)? {
-            let (_no_snapshots, _one_at_a_time) = (self.cutting.lock(), self.writer.lock());
+            let _no_snapshots = self.cutting.lock();
+            let _one_at_a_time = self.writer.lock();
             // A snapshot may have installed a later cut in the meantime.
             if let Some((now, _)) = self.known(ledger).filter(|(now, _)| now.cut == row.cut) {
                 stage.put(&Key::Cut(ledger), &cut);
@@ -140,14 +141,16 @@ impl GlobalLedger {
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Result<(), CutError> {
-        let (ledger, cut) = (row.tip.ledger, self.verify_foreign(cut, row, terms)?);
+        let ledger = row.tip.ledger;
+        let cut = self.verify_foreign(cut, row, terms)?;
         let before = stage.at_or_before(&Key::Certificate(ledger, row.tip.height))?.map(|(_, certificate)| certificate);
         stage.put(&Key::Gap(ledger, cut.tip.tree.size()), &Gap { before, tree: cut.tip.tree.clone() });
         stage.put(&Key::Cut(ledger), &cut);
         stage.put(&Key::Certificate(ledger, cut.height()), &cut.certificate);
         change.epochs.extend(cut.ended().filter_map(|end| stage_epoch(stage, ledger, end.index, &end.signed.leaf)));
         tracing::info!(%ledger, first = row.tip.height + 1, last = cut.height(), "skipping blocks that another node has cut off");
-        (row.cut, row.tip) = (cut.tip.boundary(), cut.tip);
+        row.cut = cut.tip.boundary();
+        row.tip = cut.tip;
         Ok(())
     }
 
@@ -192,7 +195,8 @@ impl GlobalLedger {
         terms: &Terms,
         limits: CutLimits,
     ) -> Result<Option<(Header, Certificate)>, StoreError> {
-        let (ledger, mut found) = (row.tip.ledger, None);
+        let ledger = row.tip.ledger;
+        let mut found = None;
         // Blocks that all nodes are to get stay until they have. That they do not know the ledger yet does not make it private: Raft
         // may be behind.
         let may_be_private = !self.is_known_to_all(ledger) && may_be_shared_from_a_cut(terms);
@@ -241,7 +245,8 @@ impl GlobalLedger {
     }
 
     fn remove_blocks(&self, row: &LedgerRow, terms: &Terms) -> Result<(), StoreError> {
-        let (ledger, cut) = (row.tip.ledger, row.cut);
+        let ledger = row.tip.ledger;
+        let cut = row.cut;
         let remove = |first: Key, end: Key| self.archive.remove(first.encode()..end.encode());
         remove(Key::Block(ledger, 0), Key::Block(ledger, cut.height + 1))?;
         remove(Key::Excess(ledger, 0), Key::Excess(ledger, cut.height + 1))?;

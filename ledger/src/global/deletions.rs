@@ -81,7 +81,8 @@ impl GlobalLedger {
 
     /// Verifies an answer, and returns what has been heard with it. From then on [`erasures`](Self::erasures) has those too.
     pub fn hear(&self, ledger: LedgerId, deletions: &Deletions, before: &Heard) -> Result<Heard, CutError> {
-        let (Deletions { epoch_ends, leaves }, mut heard) = (deletions, before.clone());
+        let Deletions { epoch_ends, leaves } = deletions;
+        let mut heard = before.clone();
         if leaves.is_empty() {
             return Ok(heard);
         }

@@ -117,13 +117,17 @@ impl<'a> Indexer<'a> {
         }
         match (&leaf.entry, leaf.outcome) {
             (LedgerEntry::Send(send), Outcome::Appended { base_offset }) => {
-                let (sender, node, time_ms) = (actor.clone(), header.origin, leaf.time_ms);
+                let sender = actor.clone();
+                let node = header.origin;
+                let time_ms = leaf.time_ms;
                 let batch = SentBatch { leaf_index, time_ms, sender, node, base_offset, send: send.clone() };
                 self.add(stage, &batch);
                 Ok(())
             }
             (LedgerEntry::Rewrite(rewrite), Outcome::Recorded) => {
-                let (org, node, rewrite) = (actor.clone(), header.origin, rewrite.clone());
+                let org = actor.clone();
+                let node = header.origin;
+                let rewrite = rewrite.clone();
                 let track = Track { level: Level::Rewritten, org: actor, by: Some(actor) };
                 for claim in (Recorded { height: leaf.height, leaf_index, org, node, rewrite }).claims() {
                     stage.put(&Key::Rewritten(self.ledger, claim.batch.first, leaf_index), &claim);
@@ -427,7 +431,8 @@ impl GlobalLedger {
         ledger: LedgerId,
         offsets: RangeInclusive<Offset>,
     ) -> Result<Vec<(Erasure, Leaf)>, SourceError> {
-        let (view, mut erasures) = (self.view(ledger), Vec::new());
+        let view = self.view(ledger);
+        let mut erasures = Vec::new();
         for (index, sender) in self.erasing_leaves(ledger, offsets)? {
             if let Some(leaf) = view.signed_leaf(index)?.map(|signed| signed.leaf)
                 && let LedgerEntry::Erase(erase) = &leaf.entry
@@ -444,7 +449,8 @@ impl GlobalLedger {
         ledger: LedgerId,
         offsets: RangeInclusive<Offset>,
     ) -> Result<BTreeMap<u64, Option<OrgId>>, StoreError> {
-        let (system, mut leaves) = (self.system(), BTreeMap::new());
+        let system = self.system();
+        let mut leaves = BTreeMap::new();
         let owner = self.topic_by_id(ledger.topic).map(|known| known.topic.owner.clone());
         for org in system.roster().organisations_ever() {
             for by in [Some(org)].into_iter().chain((owner.as_ref() == Some(org)).then_some(None)) {

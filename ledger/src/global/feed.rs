@@ -44,7 +44,8 @@ impl GlobalLedger {
         {
             return rejected((Reason::Conflict, format!("another header of height {} is here", header.height)));
         }
-        let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+        let mut stage = Stage::new(&self.archive);
+        let mut change = Change::default();
         row.headers = Some(row.shared());
         if let Err(reason) = self.append(
             (blocks, &new.certificate),
@@ -85,7 +86,8 @@ impl GlobalLedger {
         let _one_at_a_time = self.writer.lock();
         let (row, terms) = self.known(ledger).ok_or(SnapshotError::OtherLedger)?;
         if cut.height() > row.tip.height {
-            let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+            let mut stage = Stage::new(&self.archive);
+            let mut change = Change::default();
             let mut row = LedgerRow { headers: Some(row.shared()), ..row };
             self.stage_cut((cut, &self.scrutiny), (&mut row, &terms), &mut stage, &mut change)?;
             self.commit_locally(row, stage, change);

@@ -94,7 +94,8 @@ impl GlobalLedger {
 
     /// What stays once the batches from `first` up to `end` are removed too.
     fn next_remnants(&self, ledger: LedgerId, first: Offset, end: Offset) -> Result<Vec<Remnant>, StoreError> {
-        let (mut walk, mut newest) = (self.walk(ledger, first), VecDeque::new());
+        let mut walk = self.walk(ledger, first);
+        let mut newest = VecDeque::new();
         while let Some(batch) = walk.next_batch()?.filter(|it| it.base_offset < end) {
             if newest.len() == BatchesRoot::COUNT_MAX {
                 newest.pop_front();
@@ -117,7 +118,8 @@ impl GlobalLedger {
         sifted: Boundary,
         time_ms: u64,
     ) -> Result<Forgotten, StoreError> {
-        let (mut walk, mut newest_ms) = (self.walk(ledger, before.next_offset), None);
+        let mut walk = self.walk(ledger, before.next_offset);
+        let mut newest_ms = None;
         let mut next = walk.next_batch()?;
         while let Some(batch) = next.take_if(|it| it.base_offset < sifted.next_offset && it.time_ms <= time_ms) {
             newest_ms = newest_ms.max(Some(batch.time_ms));
@@ -125,10 +127,12 @@ impl GlobalLedger {
         }
         let Some(newest_ms) = newest_ms else { return Ok(before) };
         // A file's receipt needs all its pieces.
-        let (mut next_offset, mut looked_at) = (next.as_ref().map_or(Offset::MAX, |it| it.base_offset), 0);
+        let mut next_offset = next.as_ref().map_or(Offset::MAX, |it| it.base_offset);
+        let mut looked_at = 0;
         while let Some(file) = next.and_then(|it| it.send.file(it.base_offset)).filter(|_| looked_at < PIECES_AHEAD_MAX)
         {
-            (next_offset, looked_at) = (next_offset.min(file), looked_at + 1);
+            next_offset = next_offset.min(file);
+            looked_at = looked_at + 1;
             next = walk.next_batch()?;
         }
         let next_offset = next_offset.min(sifted.next_offset);
@@ -144,7 +148,8 @@ impl GlobalLedger {
     }
 
     fn forget_batches(&self, ledger: LedgerId, end: Offset) -> Result<(), StoreError> {
-        let (archive, stage) = (&self.archive, Stage::new(&self.archive));
+        let archive = &self.archive;
+        let stage = Stage::new(&self.archive);
         let remove = |first: Key, end: Key| archive.remove(first.encode()..end.encode());
         if let Some((first, SentRun(mut batches))) = stage.at_or_before(&Key::Sent(ledger, end - 1))? {
             let key = Key::Sent(ledger, first as Offset);
@@ -162,7 +167,8 @@ impl GlobalLedger {
     }
 
     fn forget_tracks(&self, ledger: LedgerId, end: Offset) -> Result<(), StoreError> {
-        let (archive, all) = (&self.archive, tracks_prefix(ledger));
+        let archive = &self.archive;
+        let all = tracks_prefix(ledger);
         let mut before = [&all[..], &[u8::MAX]].concat();
         while let Some((last, _)) = archive.range(all.clone()..before).next_back().transpose()? {
             let track = last[..last.len() - size_of::<Offset>()].to_vec();
@@ -183,7 +189,8 @@ impl GlobalLedger {
         remove(Key::Excerpt(ledger, 0), Key::Excerpt(ledger, end))?;
         remove(Key::Hashes(ledger, 0, 0), Key::Hashes(ledger, 0, end / TILE_WIDTH * TILE_WIDTH))?;
         // That of the cut itself may be needed for the cut's next step.
-        let (key, cut) = (|height| Key::Countersigned(ledger, height), self.cut_at(ledger).height);
+        let key = |height| Key::Countersigned(ledger, height);
+        let cut = self.cut_at(ledger).height;
         let mut first_kept = cut;
         for row in stored::<Countersigned>(&self.archive, &key(0), &key(cut)) {
             let (height, record) = row?;

@@ -52,7 +52,8 @@ impl Tiles for StoredTiles<'_> {
 
     fn hashes(&self, tile: TileId, places: Range<usize>, out: &mut Vec<Digest>) -> Result<(), StoreError> {
         let start = tile.index * TILE_WIDTH;
-        let (mut at, end) = (start + places.start as u64, start + places.end as u64);
+        let mut at = start + places.start as u64;
+        let end = start + places.end as u64;
         while at < end {
             let key = Key::Hashes(self.ledger, tile.level, at);
             let row = self.stage.at_or_before::<Vec<Digest>>(&key)?;

@@ -213,12 +213,14 @@ impl GlobalLedger {
             watchers: Mutex::new(Vec::new()),
             findings: Findings::default(),
         };
-        let (first, shared_height) = (ledger.system(), ledger.shared_height(LedgerId::SYSTEM));
+        let first = ledger.system();
+        let shared_height = ledger.shared_height(LedgerId::SYSTEM);
         let shared = ledger.replay_system(&first, 1..=shared_height)?;
         let ledgered = ledger.replay_system(&shared, shared_height + 1..=ledger.whole_height(LedgerId::SYSTEM))?;
         ledger.scrutiny.follow(ledgered.rules());
         let mut memory = ledger.memory.write();
-        (memory.shared, memory.ledgered) = (shared, ledgered);
+        memory.shared = shared;
+        memory.ledgered = ledgered;
         memory.renew_directory();
         memory.load_living(&Stage::new(&ledger.archive))?;
         drop(memory);

@@ -53,7 +53,9 @@ impl GlobalLedger {
         if end <= after {
             return Ok(None);
         }
-        let (mut blocks, mut headers, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut headers = Vec::new();
+        let mut bytes = 0;
         let mut certified: Option<Certificate> = None;
         for found in stored(&self.archive, &Key::Certificate(ledger, after + 1), &Key::Certificate(ledger, end)) {
             let (last, certificate) = found?;
@@ -97,7 +99,8 @@ impl GlobalLedger {
         let Command::Succession(succession) = &command else { return self.note_shared(command.ledger(), height) };
         let _one_at_a_time = self.writer.lock();
         let Some((row, terms)) = self.known_to_core(succession.ledger) else { return Ok(()) };
-        let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+        let mut stage = Stage::new(&self.archive);
+        let mut change = Change::default();
         if self.succeed(succession, (&row, &terms), &mut stage, &mut change)?.is_ok() {
             self.commit_locally(row, stage, change);
         }

@@ -43,7 +43,8 @@ impl Sift<'_> {
 
     /// Notes the offsets of our own batches, and drops the others from the index.
     fn batches(&self) -> Result<(), StoreError> {
-        let (archive, key) = (&self.global.archive, |offset| Key::Sent(self.ledger, offset));
+        let archive = &self.global.archive;
+        let key = |offset| Key::Sent(self.ledger, offset);
         let first = Stage::new(archive)
             .at_or_before::<SentRun>(&key(self.from.next_offset))?
             .map_or(0, |(first, _)| first as Offset);
@@ -116,7 +117,8 @@ impl Sift<'_> {
         if !self.is_own(0, Offset::MAX)? && self.global.archive.scan(&txn_ends_prefix(self.ledger)).next().is_none() {
             return Ok(());
         }
-        let (archive, key) = (&self.global.archive, |height| Key::Block(self.ledger, height));
+        let archive = &self.global.archive;
+        let key = |height| Key::Block(self.ledger, height);
         let system = self.global.system();
         for row in stored::<BlockRow>(archive, &key(self.from.height + 1), &key(self.to.height)) {
             let mut stage = Stage::new(archive);
@@ -152,7 +154,8 @@ impl Sift<'_> {
             }
             // Only an organisation's first commit of an offset is in its receipt.
             (LedgerEntry::Commit(commit), Outcome::Recorded) if commit.offset > 0 => {
-                let (track, passed) = (Track { level: Level::Committed, org, by: None }, commit.offset - 1);
+                let track = Track { level: Level::Committed, org, by: None };
+                let passed = commit.offset - 1;
                 match self.global.ranges(self.ledger, track, passed..=passed, 1)?.first() {
                     Some(covered) if covered.leaf_index == index => (covered.first, covered.last),
                     _ => return Ok(false),
@@ -169,7 +172,8 @@ impl Sift<'_> {
 
     /// Drops from every track the ranges that have only others' batches.
     fn tracks(&self) -> Result<(), StoreError> {
-        let (archive, all) = (&self.global.archive, tracks_prefix(self.ledger));
+        let archive = &self.global.archive;
+        let all = tracks_prefix(self.ledger);
         // Scan backwards: previously deleted rows sit at the front of each track, and are slow to skip.
         let mut end = [&all[..], &[u8::MAX]].concat();
         while let Some((last, _)) = archive.range(all.clone()..end).next_back().transpose()? {
@@ -191,7 +195,8 @@ impl Sift<'_> {
 
     /// Drops the countersigned checkpoints that are not the first after any excerpt. That of the cut itself waits for the next cut.
     fn countersignatures(&self) -> Result<(), StoreError> {
-        let (archive, key) = (&self.global.archive, |height| Key::Countersigned(self.ledger, height));
+        let archive = &self.global.archive;
+        let key = |height| Key::Countersigned(self.ledger, height);
         let stage = Stage::new(archive);
         let before = self.from.height.checked_sub(1).map(|height| stage.at_or_before::<Countersigned>(&key(height)));
         let mut covered = before.transpose()?.flatten().map_or(0, |(_, kept)| kept.certificate.checkpoint.tree_size);
@@ -212,7 +217,8 @@ impl Sift<'_> {
 
     /// Drops the rewrites of others' batches. Those of our own say which commitments a receiver's root has.
     fn rewrites(&self) -> Result<(), StoreError> {
-        let (archive, key) = (&self.global.archive, |offset| Key::Rewritten(self.ledger, offset, 0).encode());
+        let archive = &self.global.archive;
+        let key = |offset| Key::Rewritten(self.ledger, offset, 0).encode();
         for row in archive.range(key(self.from.next_offset)..key(self.to.next_offset)) {
             let (key, row) = row?;
             let Claim { batch, .. } = decode(&key, &row)?;
@@ -240,7 +246,8 @@ impl Sift<'_> {
 
     /// Drops the leaf hashes of full tiles that no inclusion path needs any more.
     fn tiles(&self) -> Result<(), StoreError> {
-        let (archive, key) = (&self.global.archive, |leaf| Key::Hashes(self.ledger, 0, leaf));
+        let archive = &self.global.archive;
+        let key = |leaf| Key::Hashes(self.ledger, 0, leaf);
         let stage = Stage::new(archive);
         let mut next = self.from.tree_size / TILE_WIDTH * TILE_WIDTH;
         let countersigned = self.countersigned_sizes(next)?;

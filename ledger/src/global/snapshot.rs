@@ -155,7 +155,8 @@ impl GlobalLedger {
         let _between_commands = self.writer.lock();
         let rows = Stage::new(&self.archive).each(super::keys::LEDGER);
         let part = |row: LedgerRow| {
-            let (ledger, shared) = (row.tip.ledger, row.shared().height);
+            let ledger = row.tip.ledger;
+            let shared = row.shared().height;
             // A private topic may have been cut further here than where it was shared from.
             let is_cut = shared > 0 && self.visibility(ledger) == Visibility::Network;
             LedgerHeading {
@@ -220,7 +221,8 @@ impl GlobalLedger {
                 height = cut.height();
                 let unknown = SnapshotError::Damaged("it has a cut of an unknown ledger");
                 let (mut row, terms) = self.known_to_all(part.ledger).ok_or(unknown)?;
-                let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+                let mut stage = Stage::new(&self.archive);
+                let mut change = Change::default();
                 self.share_cut(cut, (&mut row, &terms), &mut stage, &mut change)?;
                 self.commit_locally(row, stage, change);
                 continue;
@@ -246,8 +248,12 @@ impl GlobalLedger {
         first: (u8, Bytes),
         frames: &mut FrameReader<'_>,
     ) -> Result<Range, SnapshotError> {
-        let (mut blocks, mut headers, mut succession, mut bytes) = (Vec::new(), Vec::new(), None, 0);
-        let ((mut kind, mut content), mut takeover) = (first, None);
+        let mut blocks = Vec::new();
+        let mut headers = Vec::new();
+        let mut succession = None;
+        let mut bytes = 0;
+        let (mut kind, mut content) = first;
+        let mut takeover = None;
         loop {
             let has_room = blocks.len() + headers.len() < BLOCKS_PER_ANCHOR_MAX && bytes <= ANCHOR_BYTES_MAX;
             bytes += content.len();

@@ -36,7 +36,8 @@ impl LedgerView<'_> {
         // No inclusion path crosses a gap.
         let leaves_end = self.gap_after(first.leaf_index)?.map_or(u64::MAX, |gap| gap.tree.size());
         let system = self.global.system();
-        let (mut spans, mut by_sender) = (Vec::new(), BTreeMap::new());
+        let mut spans = Vec::new();
+        let mut by_sender = BTreeMap::new();
         for batch in batches.iter().take_while(|batch| batch.leaf_index < leaves_end) {
             next = next.max(batch.base_offset);
             while next <= last.min(*batch.offsets().end()) && spans.len() < count {
@@ -87,7 +88,8 @@ impl LedgerView<'_> {
         positions: &mut [Position<'_>],
         offsets: RangeInclusive<Offset>,
     ) -> Result<Span, StoreError> {
-        let (first, mut last) = (*offsets.start(), *offsets.end().min(batch.offsets().end()));
+        let first = *offsets.start();
+        let mut last = *offsets.end().min(batch.offsets().end());
         let drops = self.global.drops(self.ledger, batch)?;
         let mut evidence = BTreeMap::from([((Level::Sent, &batch.sender), batch.leaf_index)]);
         for (level, index) in self.global.txn_end(self.ledger, batch)? {

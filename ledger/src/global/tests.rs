@@ -119,7 +119,8 @@ fn blocks_in_pieces_repeated_and_overlapping_give_the_same_ledger() {
 fn what_is_not_proved_is_rejected_alike_everywhere() {
     let genesis = four();
     let (system, orders) = story(&genesis);
-    let (here, there) = (Archive::temporary(), Archive::temporary());
+    let here = Archive::temporary();
+    let there = Archive::temporary();
     let both = [open(&here, &genesis), open(&there, &genesis)];
     let mut index = 0;
     let mut ask = |anchor: &Anchor| {
@@ -271,8 +272,10 @@ fn watchers_see_each_change_once() {
     let genesis = four();
     let (system, orders) = story(&genesis);
     let global = open(&Archive::temporary(), &genesis);
-    let (calls, topics) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(9)));
-    let (counted, seen) = (calls.clone(), topics.clone());
+    let calls = Arc::new(AtomicUsize::new(0));
+    let topics = Arc::new(AtomicUsize::new(9));
+    let counted = calls.clone();
+    let seen = topics.clone();
     global.subscribe(Box::new(move |system, _| {
         counted.fetch_add(1, Ordering::SeqCst);
         seen.store(system.topics().count(), Ordering::SeqCst);
@@ -527,7 +530,8 @@ fn the_partition_that_replicas_run_makes_the_same_blocks_and_receipts() {
 /// A replica's partition over its own database. Nothing is flushed here.
 fn partition(chain: &Chain) -> (Partition, Reader) {
     let network = chain.genesis.network_id();
-    let (cluster, membership): (ClusterId, Membership) = (chain.cluster, chain.membership.clone());
+    let cluster: ClusterId = chain.cluster;
+    let membership: Membership = chain.membership.clone();
     let tree = Archive::temporary();
     Partition::open(tree, network, chain.ledger, cluster, membership, 64).unwrap()
 }

@@ -158,7 +158,8 @@ mod tests {
         let key =
             [&b"\0\0\0\x01a\0\0\0\x09ANONYMOUS\0\0\0\0\0\0\0\x05\0\0\0\x01"[..], &[7; 32], b"\0\0\0\x01s"].concat();
         assert_eq!(Command::AccessKeys(create("a", ANONYMOUS)).to_bytes(), [b"\x1f\x01", &key[..]].concat());
-        let (ledger, later) = (Organisation::new(1).unwrap(), Organisation::new(1).unwrap());
+        let ledger = Organisation::new(1).unwrap();
+        let later = Organisation::new(1).unwrap();
         apply(&ledger, create("a", ANONYMOUS));
         let snapshot = ledger.snapshot();
         assert!(snapshot.starts_with(b"WB-ORG\0\x0c") && snapshot.ends_with(&[&key[..], &[0; 4]].concat()));

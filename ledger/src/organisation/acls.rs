@@ -283,7 +283,8 @@ impl Acls {
 
     /// Checks one operation on one resource.
     pub fn decide(&self, actor: &Actor, operation: AclOperation, resource: ResourceKind, name: &str) -> Verdict {
-        let (mut known, mut allowed) = (false, false);
+        let mut known = false;
+        let mut allowed = false;
         for entry in self.about(resource, name) {
             known = true;
             if entry.denies(actor, operation) {
@@ -333,7 +334,9 @@ mod tests {
     use Verdict::{Allowed, Denied, NoRule, OnlyWildcard};
 
     fn rule(pattern: PatternKind, name: &str, principal: &str, operation: AclOperation, allow: bool) -> Acl {
-        let (name, principal, host) = (name.into(), principal.into(), ACL_WILDCARD.into());
+        let name = name.into();
+        let principal = principal.into();
+        let host = ACL_WILDCARD.into();
         Acl { resource: ResourceKind::Topic, pattern, name, principal, host, operation, allow }
     }
 
@@ -399,7 +402,8 @@ mod tests {
 
     #[test]
     fn rules_come_and_go_and_are_stored() {
-        let (first, second) = (rule(Literal, "a", "User:x", Read, true), rule(Prefixed, "a", "User:x", Read, false));
+        let first = rule(Literal, "a", "User:x", Read, true);
+        let second = rule(Prefixed, "a", "User:x", Read, false);
         let mut acls = acls(vec![first.clone(), second.clone(), first.clone()]);
         assert_eq!(acls.iter().collect::<Vec<_>>(), [first.clone(), second.clone()]);
         assert_eq!(Acls::from_bytes(&acls.to_bytes()).as_ref(), Ok(&acls));

@@ -15,7 +15,8 @@ impl AddressRange {
     /// As in Kafka, an IPv4-mapped range such as `::ffff:10.0.0.0/104` is refused. Its clients count as IPv4, so it would match nobody.
     pub fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/').filter(|(_, bits)| !bits.starts_with('+'))?;
-        let (address, prefix_bits): (IpAddr, u32) = (address.parse().ok()?, bits.parse().ok()?);
+        let address: IpAddr = address.parse().ok()?;
+        let prefix_bits: u32 = bits.parse().ok()?;
         let bits_max = if address.is_ipv4() { 32 } else { 128 };
         (prefix_bits <= bits_max && address == address.to_canonical()).then_some(AddressRange { address, prefix_bits })
     }

@@ -115,7 +115,8 @@ impl AlertList {
         // The detector keeps quiet about what is expected, so what it still reports goes beyond that.
         let earlier = earlier.filter(|alert| alert.expected.is_none() || finding.unusual.is_none());
         if let Some(alert) = earlier.filter(|alert| time_ms.saturating_sub(alert.last_ms) < FOLD_WITHIN_MS) {
-            (alert.finding, alert.last_ms) = (finding, alert.last_ms.max(time_ms));
+            alert.finding = finding;
+            alert.last_ms = alert.last_ms.max(time_ms);
             alert.count = alert.count.saturating_add(count);
             return None;
         }
@@ -197,7 +198,8 @@ mod tests {
 
     #[test]
     fn the_first_mark_stays_and_is_in_a_snapshot() {
-        let (one, other) = (Organisation::new(1).unwrap(), Organisation::new(1).unwrap());
+        let one = Organisation::new(1).unwrap();
+        let other = Organisation::new(1).unwrap();
         for command in [raise(1, 7, unusual("alice", "bytes")), expect(1, "bob"), expect(1, "eve"), expect(2, "eve")] {
             one.apply(&Command::Alerts(command).to_bytes());
         }

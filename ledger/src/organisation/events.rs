@@ -219,7 +219,8 @@ impl Codec for EventLog {
         let mut log = EventLog::default();
         (log.started_ms, log.has_caught_up) = Codec::decode(input)?;
         (log.revision, log.retention_bytes) = Codec::decode(input)?;
-        (log.start, log.events) = (Codec::decode(input)?, Vec::decode(input)?.into());
+        log.start = Codec::decode(input)?;
+        log.events = Vec::decode(input)?.into();
         (log.cursors, (log.last_alert, log.webhooks)) = Codec::decode(input)?;
         log.bytes = log.events.iter().map(Event::size_bytes).sum();
         Ok(log)
@@ -278,7 +279,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_has_the_whole_log() {
-        let (one, other) = (Organisation::new(1).unwrap(), Organisation::new(1).unwrap());
+        let one = Organisation::new(1).unwrap();
+        let other = Organisation::new(1).unwrap();
         for command in [EventCommand::Start(7), EventCommand::Start(8), append(0, 5), set_webhooks(1, &["a"])] {
             one.apply(&Command::Events(command).to_bytes());
         }

@@ -66,10 +66,12 @@ mod tests {
 
     #[test]
     fn only_the_next_version_replaces_an_assignment_and_snapshots_keep_it() {
-        let (organisation, ledger) = (Organisation::new(3).unwrap(), LedgerId::new(TopicId([9; 16]), 2));
+        let organisation = Organisation::new(3).unwrap();
+        let ledger = LedgerId::new(TopicId([9; 16]), 2);
         let empty = organisation.snapshot();
         let to = |node, version| {
-            let (leader, preferred) = (NodeId(node), NodeId(1));
+            let leader = NodeId(node);
+            let preferred = NodeId(1);
             Some(Assignment { leader, former: None, preferred, since_ms: 7, stay_ms: 5, version })
         };
         let change = |assignments: &[Option<Assignment>]| {

@@ -154,7 +154,8 @@ mod tests {
             quotas.find(user, client_id, QuotaKey::ProducerByteRate).map(|quota| (quota.limit, quota.shared_by))
         };
         assert_eq!(find(&quotas, "alice", "etl"), None);
-        let (alice, etl) = (Some(Some("alice")), Some(Some("etl")));
+        let alice = Some(Some("alice"));
+        let etl = Some(Some("etl"));
         // From the least to the most specific.
         for (limit, (user, client_id)) in (1..).zip([
             (None, Some(None)),

@@ -39,7 +39,8 @@ impl Inheritance {
     /// Leaves out what concerns the lost nodes, and all transactional ids: their producers may have had later epochs since, so they
     /// get new producer ids.
     pub fn of(snapshot: &Bytes) -> Result<Self, DecodeError> {
-        let (mut state, mut committed) = (State::from_bytes(snapshot)?, BTreeSet::new());
+        let mut state = State::from_bytes(snapshot)?;
+        let mut committed = BTreeSet::new();
         for (_, txn) in std::mem::take(&mut state.txns).iter() {
             if matches!(txn.phase, TxnPhase::Prepare | TxnPhase::Complete) && txn.marker.ending == Ending::Commit {
                 committed.insert((txn.marker.producer_id, txn.marker.number));
@@ -52,7 +53,8 @@ impl Inheritance {
         let snapshot = state.to_bytes();
         let part = |offset: usize| {
             let end = snapshot.len().min(offset + PART_BYTES);
-            let (bytes, is_last) = (snapshot.slice(offset..end), end == snapshot.len());
+            let bytes = snapshot.slice(offset..end);
+            let is_last = end == snapshot.len();
             Command::Restore(RestorePart { offset: offset as u64, bytes, is_last })
         };
         Ok(Inheritance { commands: (0..snapshot.len()).step_by(PART_BYTES).map(part).collect(), committed })
@@ -118,8 +120,8 @@ mod tests {
         transact(&lost, "aborted", Some(Ending::Abort));
         transact(&lost, "open", None);
 
-        let (successor, inheritance) =
-            (Organisation::after_total_loss(3, 1).unwrap(), Inheritance::of(&lost.snapshot()));
+        let successor = Organisation::after_total_loss(3, 1).unwrap();
+        let inheritance = Inheritance::of(&lost.snapshot());
         let Inheritance { commands, committed } = inheritance.unwrap();
         assert_eq!(apply(&successor, &commands[0]), Answer::Restored(true));
         assert_eq!(committed, [(decided, 100)].into());
@@ -137,7 +139,8 @@ mod tests {
         }
         let commands = Inheritance::of(&lost.snapshot()).unwrap().commands;
         let [first, second, third] = &commands[..] else { panic!("{} parts", commands.len()) };
-        let (successor, later) = (Organisation::new(3).unwrap(), Organisation::new(3).unwrap());
+        let successor = Organisation::new(3).unwrap();
+        let later = Organisation::new(3).unwrap();
         assert_eq!(apply(&successor, second), Answer::Refused(Refusal::Malformed));
         for part in [first, second, second] {
             assert_eq!(apply(&successor, part), Answer::Restored(false));

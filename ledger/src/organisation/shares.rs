@@ -98,7 +98,8 @@ impl Organisation {
 
     /// The records that wait for a dead-letter topic, for each group and partition that has any.
     pub fn dead_letters(&self) -> Vec<(String, LedgerId, Vec<Outstanding>)> {
-        let (state, mut all) = (self.state.read(), Vec::new());
+        let state = self.state.read();
+        let mut all = Vec::new();
         for (name, group) in &state.groups {
             for (ledger, position) in &group.shares.positions {
                 let dead: Vec<_> = position.outstanding.iter().filter(|it| it.dead_letter.is_some()).copied().collect();
@@ -170,7 +171,8 @@ mod tests {
     }
 
     fn save(version: u64, positions: &[(LedgerId, SharePosition)]) -> SaveShareGroup {
-        let (members, positions) = (Some(Bytes::from_static(b"members")), positions.iter().cloned().collect());
+        let members = Some(Bytes::from_static(b"members"));
+        let positions = positions.iter().cloned().collect();
         SaveShareGroup { group: "workers".into(), version, members, positions, ..SaveShareGroup::default() }
     }
 

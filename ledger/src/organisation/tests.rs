@@ -208,7 +208,8 @@ fn gateways_know_each_other_and_have_one_secret() {
     let hosts: Vec<String> = organisation.gateways().iter().map(|node| node.listeners[0].host.clone()).collect();
     assert_eq!(hosts, ["a", "c"]);
 
-    let (first, second) = (Bytes::from(vec![1; 32]), Bytes::from(vec![2; 32]));
+    let first = Bytes::from(vec![1; 32]);
+    let second = Bytes::from(vec![2; 32]);
     assert_eq!(ask(&organisation, Command::ShareSecret(first.slice(1..))), Answer::Refused(Refusal::Malformed));
     for offered in [&first, &second] {
         assert_eq!(ask(&organisation, Command::ShareSecret(offered.clone())), Answer::Secret(first.clone()));
@@ -240,8 +241,10 @@ fn quotas_are_in_a_snapshot_if_there_are_any() {
 
 #[test]
 fn settings_of_groups_are_bounded_and_in_a_snapshot_if_there_are_any() {
-    let (organisation, restored) = (organisation(), organisation());
-    let (empty, settings) = (organisation.snapshot(), vec![("name".to_string(), "value".to_string())]);
+    let restored = organisation();
+    let organisation = organisation();
+    let empty = organisation.snapshot();
+    let settings = vec![("name".to_string(), "value".to_string())];
     let configure = |group: &str, settings| {
         ask(&organisation, Command::Configure(Configure { resource: Configured::Group(group.into()), settings }))
     };

@@ -213,7 +213,9 @@ impl Txn {
         if self.phase == TxnPhase::Prepare {
             return Err(TxnError::Prepared);
         }
-        (self.phase, self.timeout_ms, self.since_ms) = (TxnPhase::Empty, init.timeout_ms, time_ms);
+        self.phase = TxnPhase::Empty;
+        self.timeout_ms = init.timeout_ms;
+        self.since_ms = time_ms;
         Ok(())
     }
 
@@ -267,11 +269,14 @@ impl Txn {
             number: time_ms.max(self.marker.number + 1),
             ending: Ending::Abort,
         };
-        (self.phase, self.previous, self.since_ms) = (TxnPhase::Ongoing, None, time_ms);
+        self.phase = TxnPhase::Ongoing;
+        self.previous = None;
+        self.since_ms = time_ms;
     }
 
     fn prepare(&mut self, ending: Ending) {
-        (self.phase, self.marker.ending) = (TxnPhase::Prepare, ending);
+        self.phase = TxnPhase::Prepare;
+        self.marker.ending = ending;
     }
 
     /// Returns the offsets that are committed now.

@@ -170,7 +170,8 @@ impl Proved {
     ) -> Result<Terms, SnapshotError> {
         let mut terms = Terms::new(ordered_by.membership.clone());
         for end in ends {
-            let (leaf, current) = (&end.signed.leaf, terms.current());
+            let leaf = &end.signed.leaf;
+            let current = terms.current();
             if let Some(takeover) = taken_over(leaf) {
                 let follows =
                     takeover.follows(ordered_by.id, &current.membership) && takeover.certified >= current.base;

@@ -27,7 +27,8 @@ struct Node {
 impl Node {
     /// The smallest node that contains `first..=last`; none for an empty or negative range.
     fn of_range(first: Offset, last: Offset) -> Option<Node> {
-        let (first, last) = (u64::try_from(first).ok()?, u64::try_from(last).ok()?);
+        let first = u64::try_from(first).ok()?;
+        let last = u64::try_from(last).ok()?;
         (first <= last).then(|| {
             let level = bits(first ^ last);
             Node { level, index: first >> level }
@@ -69,7 +70,8 @@ pub(super) fn new_rows(
     ledger: LedgerId,
     deliveries: &[Delivery],
 ) -> Result<Vec<(Vec<u8>, u64)>, TableError> {
-    let (mut rows, mut reached) = (Vec::new(), BTreeMap::new());
+    let mut rows = Vec::new();
+    let mut reached = BTreeMap::new();
     for delivery in deliveries {
         let Some(node) = Node::of_range(delivery.first, delivery.last) else { continue };
         for (half, reach) in node.rows(delivery.first as u64, delivery.last as u64) {
@@ -97,7 +99,8 @@ pub(super) fn remove_before(archive: &Archive, ledger: LedgerId, end: u64) -> Re
     /// Index, half and reach.
     const BYTES_BEHIND_LEVEL: usize = 17;
     let all = keys::delivered_prefix(ledger);
-    let (mut from, behind_all) = (all.clone(), [&all[..], &[u8::MAX]].concat());
+    let mut from = all.clone();
+    let behind_all = [&all[..], &[u8::MAX]].concat();
     while let Some((key, _)) = archive.range(from..behind_all.clone()).next().transpose()? {
         let of_level = &key[..key.len().saturating_sub(BYTES_BEHIND_LEVEL)];
         let first_kept = of_level.last().and_then(|level| end.checked_shr((*level).into())).unwrap_or(0);
@@ -230,7 +233,8 @@ mod tests {
             reports in prop::collection::vec((0usize..2, 0usize..3, 0i64..70, 0i64..70), 1..60),
             flushes in prop::collection::vec(1usize..20, 1..8),
         ) {
-            let (archive, by) = (Archive::temporary(), [None, Some("sender")]);
+            let archive = Archive::temporary();
+            let by = [None, Some("sender")];
             let to = ["a", "ab", "b"];
             let deliveries: Vec<_> = (0..).zip(&reports)
                 .map(|(leaf, (said, whom, first, last))| delivery(by[*said], to[*whom], *first, *last, leaf))

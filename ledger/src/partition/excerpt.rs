@@ -35,7 +35,8 @@ impl Excerpt {
     }
 
     fn leaf(&self, place: usize) -> Option<Leaf> {
-        let (entry, outcome) = (self.envelope.entries.get(place)?.clone(), *self.outcomes.get(place)?);
+        let entry = self.envelope.entries.get(place)?.clone();
+        let outcome = *self.outcomes.get(place)?;
         let origin = Some((self.envelope.header, place as u32));
         Some(Leaf { height: self.height, time_ms: self.time_ms, origin, entry, outcome })
     }
@@ -51,8 +52,11 @@ impl BlockRow {
 
     /// The leaf of the first block's configuration, which is in no envelope, and the envelopes that executed.
     pub fn parts(&self) -> Result<(Option<Leaf>, Vec<Excerpt>), ReadError> {
-        let (Header { height, time_ms, tree_size, .. }, body) = (self.block.header.clone(), self.body()?);
-        let (mut rest, mut first, mut excerpts) = (&self.block.outcomes[..], None, Vec::new());
+        let Header { height, time_ms, tree_size, .. } = self.block.header.clone();
+        let body = self.body()?;
+        let mut rest = &self.block.outcomes[..];
+        let mut first = None;
+        let mut excerpts = Vec::new();
         if let Some(config) = body.config.filter(|_| height == 1) {
             let outcome = *rest.split_off_first().ok_or(MISFIT)?;
             first = Some(Leaf { height, time_ms, origin: None, entry: LedgerEntry::Config(config), outcome });

@@ -164,7 +164,8 @@ impl<'a> Executing<'a> {
 
     /// Records the entry, delivery or rewrite that a leaf represents, if any.
     fn note(&mut self, leaf_index: u64, leaf: Leaf, origin: &EnvelopeHeader) {
-        let (height, outcome) = (leaf.height, leaf.outcome);
+        let height = leaf.height;
+        let outcome = leaf.outcome;
         let org = || self.state_machine.org_of(origin.origin).cloned();
         let (kind, by, receiver, first, last) = match (leaf.entry, outcome) {
             (entry, Outcome::Appended { base_offset }) => {
@@ -212,7 +213,8 @@ impl<'a> Executing<'a> {
             }
             (LedgerEntry::DropFiles(drop), Outcome::Recorded) => {
                 let Some(org) = org() else { return };
-                let (by, reason) = (Some(org).filter(|org| *org != self.state_machine.config().owner), drop.reason);
+                let by = Some(org).filter(|org| *org != self.state_machine.config().owner);
+                let reason = drop.reason;
                 let dropped = |file| Dropped { file, reason, by: by.clone(), height, leaf_index };
                 return self.executed.drops.extend(drop.files.into_iter().map(dropped));
             }

@@ -60,7 +60,8 @@ impl Iterator for Pieces {
             Err(error) => return Some(Err(error)),
         };
         entries.retain(|entry| entry.height <= self.through);
-        (self.next, self.step) = (entries.last()?.last_offset() + 1, STEP_MAX.min(2 * self.step));
+        self.next = entries.last()?.last_offset() + 1;
+        self.step = STEP_MAX.min(2 * self.step);
         entries.retain(|entry| {
             if entry.file() != Some(entry.base_offset) {
                 // A drop can name any offset.
@@ -100,7 +101,8 @@ impl Reader {
             }
             overlay.drops.iter().filter(|dropped| dropped.height > height).cloned().collect()
         };
-        let (mut drops, key) = (Vec::<Dropped>::new(), |height| Key::Drops(self.ledger(), height).encode());
+        let mut drops = Vec::<Dropped>::new();
+        let key = |height| Key::Drops(self.ledger(), height).encode();
         for row in self.shared.archive.range(key(height + 1)..=key(Height::MAX)) {
             drops.extend(decode::<Vec<_>>(&row?.1)?);
             if drops.len() >= DROPS_AT_ONCE {

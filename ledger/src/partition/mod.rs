@@ -159,7 +159,8 @@ impl Partition {
         let terms = state_machine
             .as_ref()
             .map_or_else(|| Terms::new(membership.clone()), |state_machine| state_machine.terms().clone());
-        let (overlay, shown) = (RwLock::new(overlay), RwLock::new(terms.clone()));
+        let overlay = RwLock::new(overlay);
+        let shown = RwLock::new(terms.clone());
         let rewritten = AtomicU64::new(if is_stored && Claims::exist(&archive, ledger)? { tip.tree.size() } else { 0 });
         let saved = Mutex::default();
         let shared = Arc::new(Shared {
@@ -308,7 +309,8 @@ impl Partition {
     }
 
     fn flush_of(&self, applied: Arc<AppliedRow>) -> Flush {
-        let (height, tree_size) = (applied.tip.height, applied.tip.tree.size());
+        let height = applied.tip.height;
+        let tree_size = applied.tip.tree.size();
         let overlay = self.shared.overlay.read();
         let new_entries = overlay.entries.partition_point(|timed| timed.entry.height <= self.flushed_height);
         let tiles = tiles::tiles_between(self.flushed_tree_size, tree_size.min(overlay.tree_size)).filter_map(|tile| {

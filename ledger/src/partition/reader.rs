@@ -235,7 +235,8 @@ impl Reader {
         let mut entries: Vec<Arc<BatchEntry>> = Vec::new();
         let mut at = from_offset.max(0);
         while entries.len() < max_entries {
-            let (wanted, before) = (max_entries - entries.len(), entries.len());
+            let wanted = max_entries - entries.len();
+            let before = entries.len();
             {
                 let overlay = self.shared.overlay.read();
                 if at >= overlay.next_offset {
@@ -414,11 +415,14 @@ impl Reader {
             add(&run);
             return Ok(());
         }
-        let (mut next, mut is_full, mut ahead) = (from, false, 0);
+        let mut next = from;
+        let mut is_full = false;
+        let mut ahead = 0;
         if self.recent_run(from - 1).is_some_and(|run| run.last().is_some_and(|last| last.entry.last_offset() < from)) {
             ahead = RUNS_AHEAD;
         } else if let Some(run) = self.stored_run(from)? {
-            (next, is_full) = (run.last().map_or(from, |timed| timed.entry.base_offset + 1), add(&run));
+            next = run.last().map_or(from, |timed| timed.entry.base_offset + 1);
+            is_full = add(&run);
         }
         let [start, end] = [next, Offset::MAX].map(|offset| Key::Entries(self.shared.ledger, offset).encode());
         let mut rows = self.shared.archive.range(start..=end);
@@ -426,7 +430,8 @@ impl Reader {
             && let Some(row) = rows.next()
         {
             let (key, row) = row?;
-            (is_full, ahead) = (add(&self.shared.runs.keep(self.parse_run(&key, &row)?)), ahead.saturating_sub(1));
+            is_full = add(&self.shared.runs.keep(self.parse_run(&key, &row)?));
+            ahead = ahead.saturating_sub(1);
         }
         Ok(())
     }
@@ -454,7 +459,8 @@ impl Reader {
     /// Blocks from `first` up to at most `last`, stopping before their bodies and outcomes exceed `max_bytes`. Returns
     /// at least one if `first` exists.
     pub fn blocks(&self, first: Height, last: Height, max_bytes: usize) -> Result<Vec<Block>, ReadError> {
-        let (mut blocks, mut bytes) = (Vec::new(), 0usize);
+        let mut blocks = Vec::new();
+        let mut bytes = 0usize;
         for height in first..=last {
             let Some(block) = self.block(height)? else { break };
             bytes += block.body.len() + block.outcomes.len() * size_of::<waybill_types::Outcome>();

@@ -90,7 +90,8 @@ impl Reader {
 
     /// By how many bytes rewrites have shortened the batches from the log start on.
     pub(super) fn saved_bytes(&self) -> Result<u64, ReadError> {
-        let (log_start, rewritten) = (self.log_start_offset(), self.shared.rewritten.load(Ordering::Relaxed));
+        let log_start = self.log_start_offset();
+        let rewritten = self.shared.rewritten.load(Ordering::Relaxed);
         let known = *self.shared.saved.lock();
         if rewritten == 0 || (known.log_start, known.rewritten) == (log_start, rewritten) {
             return Ok(known.bytes);

@@ -113,7 +113,8 @@ pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Resul
     if !(1..=ENTRIES_PER_ROW).contains(&count) {
         return Err(DecodeError::Invalid("a row has no batches, or too many"));
     }
-    let (mut entries, mut base_offset) = (Vec::with_capacity(count), first);
+    let mut entries = Vec::with_capacity(count);
+    let mut base_offset = first;
     for _ in 0..count {
         let mut entry = BatchEntry {
             ledger,

@@ -30,7 +30,9 @@ impl RecentRuns {
     }
 
     pub fn keep(&self, run: Vec<TimedEntry>) -> Run {
-        let (run, mut ours, mut newest) = (Arc::new(run), self.0.lock(), NEWEST.lock());
+        let run = Arc::new(run);
+        let mut ours = self.0.lock();
+        let mut newest = NEWEST.lock();
         newest.truncate(RUNS_MAX - 1);
         newest.push_front(run.clone());
         ours.retain(|run| run.strong_count() > 0);

@@ -62,7 +62,9 @@ impl Partition {
         self.terms = head.state_machine.terms().clone();
         *self.shared.terms.write() = self.terms.clone();
         *self.shared.overlay.write() = overlay;
-        (self.tip, self.state_machine, self.stable_height) = (head.tip, Some(head.state_machine), height);
+        self.tip = head.tip;
+        self.state_machine = Some(head.state_machine);
+        self.stable_height = height;
         self.pending.clear();
         self.flushed(flushed);
         Ok(true)

@@ -85,7 +85,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn unwrapped(file: &[u8]) -> Result<(Vec<u8>, bool), VerifyError> {
-        let (Arrived { mut receipt, page }, mut bytes) = (Arrived::read(file)?, Vec::new());
+        let Arrived { mut receipt, page } = Arrived::read(file)?;
+        let mut bytes = Vec::new();
         receipt.read_to_end(&mut bytes).unwrap();
         Ok((bytes, page.is_some()))
     }

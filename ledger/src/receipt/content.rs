@@ -65,7 +65,8 @@ impl Opening {
     pub fn commitment(&self) -> Commitment {
         let Some(key) = &self.key else { return Commitment::new(&[&self.batch], &self.salt) };
         let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the key has 32 bytes"));
-        let (mut sealed, nonce) = (self.batch.to_vec(), Nonce::assume_unique_for_key([0; NONCE_LEN]));
+        let mut sealed = self.batch.to_vec();
+        let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
         let tag = cipher.seal_in_place_separate_tag(nonce, Aad::empty(), &mut sealed).expect("GCM takes 64 GiB");
         Commitment::new(&[&Hasher::digest(b"waybill-data-key-v1", key).0, &sealed, tag.as_ref()], &self.salt)
     }
@@ -81,7 +82,8 @@ impl Codec for Opening {
         (spaces as u16, *last).encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let ((salt, key), start) = (Codec::decode(input)?, Bytes::decode(input)?);
+        let (salt, key) = Codec::decode(input)?;
+        let start = Bytes::decode(input)?;
         let (spaces, last) = <(u16, u8)>::decode(input)?;
         if start.ends_with(b" ") && spaces < u16::MAX {
             return Err(DecodeError::Invalid("spaces at the end of a batch must be counted"));

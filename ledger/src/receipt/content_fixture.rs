@@ -27,7 +27,9 @@ impl Stocked {
         let erase =
             |first| LedgerEntry::Erase(Erase { first, last: first, reason: "asked".into(), records_only: true });
         let rewrite = |before: &Opening, after: &Opening| {
-            let (before, size_bytes, after) = (before.commitment(), after.batch.len() as u32, after.commitment());
+            let before = before.commitment();
+            let size_bytes = after.batch.len() as u32;
+            let after = after.commitment();
             let batches = vec![Rewritten { first: 4, last: 6, before, after, size_bytes }];
             LedgerEntry::Rewrite(Rewrite { erased_through: 4, batches })
         };
@@ -47,8 +49,8 @@ impl Stocked {
     pub fn files(archive: Archive) -> Self {
         let [_, _, other, manifest] = batches().map(|records| opening(&records));
         let manifest = Opening { key: Some([9; 32]), ..manifest };
-        let (guard, chunk) =
-            (Guard { slot: 5, seen: Some(2) }, Chunk { writer: 0, index: 0, size_bytes: 6, in_place: true });
+        let guard = Guard { slot: 5, seen: Some(2) };
+        let chunk = Chunk { writer: 0, index: 0, size_bytes: 6, in_place: true };
         let pieces = [
             (&other, None, PieceKind::Note),
             (&other, Some(0), PieceKind::Chunk(chunk)),
@@ -90,8 +92,9 @@ pub(crate) fn read(batch: &Bytes) -> Result<Vec<Record>, String> {
 pub(crate) fn manifest() -> Manifest {
     let mut hasher = Hasher::untagged();
     hasher.update(b"hello\n");
-    let (name, sha256, metadata) =
-        ("a/é.txt".into(), hasher.finish(), [("content-type".into(), "text/plain".into())].into());
+    let name = "a/é.txt".into();
+    let sha256 = hasher.finish();
+    let metadata = [("content-type".into(), "text/plain".into())].into();
     Manifest {
         name,
         size: 6,
@@ -107,7 +110,8 @@ pub(crate) fn manifest() -> Manifest {
 
 pub(super) fn batches() -> [Vec<Record>; 4] {
     let record = |offset, key: &[u8], value: Option<&[u8]>| {
-        let (key, value) = (Some(Bytes::copy_from_slice(key)), value.map(Bytes::copy_from_slice));
+        let key = Some(Bytes::copy_from_slice(key));
+        let value = value.map(Bytes::copy_from_slice);
         Record { offset, timestamp_ms: START_MS as i64 + offset, key, value, headers: Vec::new() }
     };
     let binary = Record { headers: vec![("unit".into(), None)], ..record(1, b"\x1b[2J\n", Some(b"\xff\0")) };
@@ -128,7 +132,8 @@ pub(super) fn opening(records: &[Record]) -> Opening {
         number(out, bytes.map_or(-1, |bytes| bytes.len() as i64));
         out.extend(bytes.unwrap_or_default());
     }
-    let (mut checked, count) = (Vec::new(), records.len() as u32);
+    let mut checked = Vec::new();
+    let count = records.len() as u32;
     ((0_u16, count - 1), (START_MS, START_MS + u64::from(count) - 1)).encode(&mut checked);
     ([0xff_u8; 14], count).encode(&mut checked);
     for Record { offset, key, value, headers, .. } in records {
@@ -149,12 +154,14 @@ pub(super) fn opening(records: &[Record]) -> Opening {
 pub(super) fn sent(opening: &Opening, records: u32, piece: Option<Piece>) -> LedgerEntry {
     let LedgerEntry::Send(send) = send(1, records) else { unreachable!("it is a batch") };
     let (attributes, extra) = opening.key.map_or((0, 0), |_| (SendEntry::SEALED, waybill_types::sealing::SEAL_BYTES));
-    let (commitment, size_bytes) = (opening.commitment(), opening.batch.len() as u32 + extra);
+    let commitment = opening.commitment();
+    let size_bytes = opening.batch.len() as u32 + extra;
     LedgerEntry::Send(SendEntry { commitment, size_bytes, attributes, piece: piece.map(Box::new), ..send })
 }
 
 fn executed(archive: Archive, content: &str, blocks: Vec<(u32, Vec<LedgerEntry>)>) -> GlobalLedger {
-    let (genesis, mut create) = (rooted(), create_orders(&[1, 2, 3, 4]));
+    let genesis = rooted();
+    let mut create = create_orders(&[1, 2, 3, 4]);
     if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.partitions.truncate(1);
         create.settings.push((crate::state_machine::CONTENT.into(), content.into()));

@@ -44,7 +44,8 @@ pub fn offsets(first: Offset, last: Offset) -> String {
 
 /// The sentences for one event. The first continues "By that time,". Text from other parties is quoted and escaped.
 fn sentences(event: &Event) -> Vec<String> {
-    let (org, actor) = (&event.org, &event.actor.org);
+    let org = &event.org;
+    let actor = &event.actor.org;
     let signers_word = || format!("This rests on the word of {actor}.");
     match (&event.leaf.entry, event.level) {
         (LedgerEntry::Send(send), _) => sending(event, send),
@@ -124,7 +125,9 @@ fn sentences(event: &Event) -> Vec<String> {
 }
 
 fn sending(event: &Event, send: &SendEntry) -> Vec<String> {
-    let (org, records, size) = (&event.org, count(send.record_count, "record"), send.size_bytes);
+    let org = &event.org;
+    let records = count(send.record_count, "record");
+    let size = send.size_bytes;
     let mut sentences = vec![
         format!("{org} had sent it, in a batch of {records} and {size} bytes."),
         format!("{org} signed the batch's commitment (a salted hash), {}.", send.commitment),

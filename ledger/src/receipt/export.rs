@@ -87,7 +87,8 @@ pub fn export(
     let index = system.topic_created(topic)?.ok_or_else(unknown)?;
     let (created, leaf, certificate) = prove_created(system, index, topic)?;
     let founders = genesis.founders();
-    let (mut nodes, mut carried) = (founders.nodes.clone(), Carried::new(system.keyring(), system.rules()));
+    let mut nodes = founders.nodes.clone();
+    let mut carried = Carried::new(system.keyring(), system.rules());
     let (system_steps, system_membership) =
         steps(system, genesis.system_membership(), &certificate, &mut nodes, &mut carried)?;
     carried.add_leaf(&leaf);
@@ -203,7 +204,8 @@ fn steps<S: LedgerSource + ?Sized>(
 ) -> Result<(Vec<Step>, Membership), ExportError> {
     let missing = |what| move || ExportError::Missing { ledger: source.ledger(), what };
     carried.add_replicas(&first);
-    let (mut steps, mut membership) = (Vec::new(), first);
+    let mut steps = Vec::new();
+    let mut membership = first;
     while membership.epoch < certificate.checkpoint.epoch {
         let epoch = membership.epoch + 1;
         let index = source.leaf_of_epoch(epoch)?.ok_or_else(missing("a change of replicas"))?;

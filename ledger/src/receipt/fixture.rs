@@ -246,7 +246,9 @@ impl Chain {
             return;
         }
         let signer = self.genesis.nodes.iter().find(|node| node.org == receiver).unwrap().id;
-        let (network, ledger, time_ms) = (self.genesis.network_id(), self.ledger, START_MS);
+        let network = self.genesis.network_id();
+        let ledger = self.ledger;
+        let time_ms = START_MS;
         let request =
             PullRequest { network, ledger, receiver, signer, connector, first, last, time_ms, nonce: [4; 16] };
         *entry = LedgerEntry::Retrieve(Retrieve::requested(first, last, &request.sign(|bytes| sign(signer, bytes))));
@@ -474,7 +476,8 @@ pub(crate) fn anchored(archive: Archive, chains: &[&Chain]) -> GlobalLedger {
     let global = GlobalLedger::open(archive, Arc::new(chains[0].genesis.clone())).unwrap();
     for chain in chains {
         for certificate in chain.certificates.iter().cloned() {
-            let (ledger, height) = (chain.ledger, certificate.checkpoint.height);
+            let ledger = chain.ledger;
+            let height = certificate.checkpoint.height;
             let blocks = chain.blocks[global.height(ledger) as usize..height as usize].to_vec();
             let answer = global.apply(&[], &Command::Anchor(Anchor { ledger, blocks, certificate }).to_bytes());
             assert_eq!(Answer::from_bytes(&answer.unwrap()), Ok(Answer::Anchored(height)));
@@ -583,7 +586,8 @@ pub(crate) fn refuse(to: &str, offset: Offset) -> LedgerEntry {
 /// The standard story goes on: acme has offsets 0 to 5 erased, destroys its copies, and globex keeps its own.
 pub(crate) fn erased(genesis: &Genesis) -> (Chain, Chain) {
     let (system, mut orders) = story(genesis);
-    let (first, last) = (0, 5);
+    let first = 0;
+    let last = 5;
     let erase = LedgerEntry::Erase(Erase { first, last, reason: "request 2041".into(), records_only: false });
     let destroy = |kept| LedgerEntry::Destroy(Destroy { first, last, kept });
     orders.execute(START_MS + 5_000, vec![(1, vec![erase])]);
@@ -601,7 +605,9 @@ pub(crate) fn equivocation(chain: &Chain, replica: u8) -> LedgerEntry {
         let digest = Digest([byte; 32]);
         (digest, sign(node, &preimage(Kind::Prepare, scope, 0, 2, &digest)))
     };
-    let (epoch, first, second) = (chain.membership.epoch, vote(1), vote(2));
+    let epoch = chain.membership.epoch;
+    let first = vote(1);
+    let second = vote(2);
     let proof = Equivocation { epoch, replica, kind: Kind::Prepare, view: 0, sequence: 2, first, second };
     LedgerEntry::Equivocation(Box::new(proof))
 }

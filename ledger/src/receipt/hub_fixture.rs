@@ -78,12 +78,14 @@ pub(crate) fn follow(core: &GlobalLedger, north: &GlobalLedger) {
 }
 
 fn grant(name: &str) -> Vec<Grant> {
-    let (topics, partner) = (format!("to-{name}").as_str().into(), Some(org(name)));
+    let topics = format!("to-{name}").as_str().into();
+    let partner = Some(org(name));
     vec![Grant { topics, partner, operation: PartnerOperation::Read, allow: true, until_ms: None }]
 }
 
 fn admit(system: &mut Chain, node: u32, name: &str) {
-    let (state, key) = (state_of(system), member(node, name).key);
+    let state = state_of(system);
+    let key = member(node, name).key;
     let part = OrganisationNodes {
         org: OrgEntry { id: org(name), root_key: root(name), ..system.genesis.organisations[0].clone() },
         nodes: vec![NodeEntry { id: NodeId(node), org: org(name), key, ..system.genesis.nodes[0].clone() }],

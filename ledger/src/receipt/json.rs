@@ -91,7 +91,8 @@ fn event(story: &Story, event: &Event) -> Value {
         details["commitment"] = event.received.map(|commitment| commitment.to_string()).into();
     }
     if let Some(piece) = event.send().and_then(|send| send.piece.as_ref()) {
-        let (kind, file) = (piece.kind, piece.file.unwrap_or(*event.offsets.start()));
+        let kind = piece.kind;
+        let file = piece.file.unwrap_or(*event.offsets.start());
         details["piece"] = json!({ "kind": kind.to_string(), "file": file, "in_place": kind.is_in_place() });
     }
     json!({

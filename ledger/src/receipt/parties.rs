@@ -90,7 +90,8 @@ pub struct RequiredRoots {
 impl RequiredRoots {
     /// Fails if the genesis names one of these roots without that root's signature, since anybody can write such a file.
     pub fn new(required: &[(OrgId, Fingerprint)], genesis: &Agreement) -> Result<Self, VerifyError> {
-        let (mut wanted, unsigned) = (BTreeMap::<_, (Vec<_>, _)>::new(), genesis.missing());
+        let mut wanted = BTreeMap::<_, (Vec<_>, _)>::new();
+        let unsigned = genesis.missing();
         for (org, fingerprint) in required {
             let founder = genesis.genesis.organisations.iter().find(|founder| founder.id == *org);
             if founder.is_some_and(|founder| founder.root_key.fingerprint() == *fingerprint) && unsigned.contains(org) {

@@ -41,7 +41,8 @@ pub(super) fn check(stories: &mut [Story], inclusions: &[Inclusion]) -> Result<(
     if inclusions.len() > wanted.len() {
         return Err(super::ParseError::NotCanonical.into());
     }
-    let (mut inclusions, mut commitments) = (inclusions.iter(), BTreeMap::new());
+    let mut inclusions = inclusions.iter();
+    let mut commitments = BTreeMap::new();
     for (leaf_index, (receiver, signed, batches)) in wanted {
         let inclusion = inclusions.next().filter(|inclusion| inclusion.leaf_index == leaf_index);
         let proved = inclusion.and_then(|inclusion| inclusion.verify(signed, batches));
@@ -55,7 +56,8 @@ pub(super) fn check(stories: &mut [Story], inclusions: &[Inclusion]) -> Result<(
 
 /// From the inclusions with which these stories have passed the [`check`], makes those for some of them.
 pub(super) fn narrow(stories: &[Story], inclusions: &[Inclusion], kept: &[Story]) -> Option<Vec<Inclusion>> {
-    let (all, kept) = (roots_in(stories).ok()?, roots_in(kept).ok()?);
+    let all = roots_in(stories).ok()?;
+    let kept = roots_in(kept).ok()?;
     let narrow = |((leaf_index, (_, signed, sent)), inclusion): ((u64, Root<'_>), &Inclusion)| {
         let (.., kept) = kept.get(&leaf_index)?;
         Some(inclusion.narrow(signed, sent, |first| kept.contains_key(&first)))

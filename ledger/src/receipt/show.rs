@@ -10,7 +10,8 @@ use waybill_types::{LedgerEntry, OrgId};
 impl Story {
     /// The records or the file, in lines. `None` if the receipt has no content for these offsets.
     pub fn show_content(&self) -> Option<String> {
-        let (sender, partition) = (&self.events.first()?.org, self.partition);
+        let sender = &self.events.first()?.org;
+        let partition = self.partition;
         let (records, how) = match self.content.as_ref()? {
             Content::Sent(records) => (records, "sent"),
             Content::Rewritten(records) => (records, "REWRITTEN"),
@@ -19,7 +20,9 @@ impl Story {
                     nobody if nobody.is_empty() => "NOT CHECKED: no receiver signs here for the whole file".to_owned(),
                     names => format!("The whole file was checked by {names}"),
                 };
-                let (name, size, sha256) = (&file.name, file.size, file.sha256);
+                let name = &file.name;
+                let size = file.size;
+                let sha256 = file.sha256;
                 let mut lines = vec![format!("File {name:?}, sent by {sender}\n  {size} bytes\n  SHA-256 {sha256}")];
                 lines.extend(file.metadata.iter().map(|(name, value)| format!("  {name:?}: {value:?}")));
                 lines.push(format!("  Its manifest is at offset {}.\n  {checked}.", self.offset));
@@ -88,6 +91,7 @@ fn quoted(bytes: Option<&Bytes>) -> String {
 fn record_json(Record { offset, timestamp_ms, key, value, headers }: &Record) -> Value {
     let text = |it: &Bytes| str::from_utf8(it).map_or_else(|_| json!({ "base64": STANDARD.encode(it) }), Value::from);
     let headers: Vec<_> = headers.iter().map(|(name, value)| json!([text(name), value.as_ref().map(text)])).collect();
-    let (key, value) = (key.as_ref().map(text), value.as_ref().map(text));
+    let key = key.as_ref().map(text);
+    let value = value.as_ref().map(text);
     json!({ "offset": offset, "timestamp_ms": timestamp_ms, "key": key, "value": value, "headers": headers })
 }

@@ -42,7 +42,8 @@ impl Signers {
         if self.rules.keys_need_roots() {
             self.vouched.clear();
         }
-        let (mut counting, mut others) = (Vec::new(), Vec::new());
+        let mut counting = Vec::new();
+        let mut others = Vec::new();
         for node in nodes {
             let may_vouch = orderers.organisations() > 1 || orderers.is_only_of(&node.org);
             if self.keyring.certifies(&node) {

@@ -355,9 +355,12 @@ impl Handover {
 impl fmt::Display for Handover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(takeover @ Takeover { successor: Member { node, org, .. }, without, .. }) = &self.takeover {
-            let (height, time, gap) = (self.height, utc(self.time_ms), takeover.gap());
+            let height = self.height;
+            let time = utc(self.time_ms);
+            let gap = takeover.gap();
             if takeover.set_back_to_ms.is_some() {
-                let (ledger, before) = (self.ledger_name(), utc(takeover.last.time_ms));
+                let ledger = self.ledger_name();
+                let before = utc(takeover.last.time_ms);
                 writeln!(f, "TIME SET BACK after block {height} of the {ledger}, from {before} to {time}.")?;
                 return write!(f, "    The root of {org} signed that its clock had run ahead.");
             }
@@ -402,8 +405,10 @@ impl fmt::Display for Event {
         let Event { org, actor, .. } = self;
         match &self.leaf.entry {
             LedgerEntry::Send(send) => {
-                let (first, last) = (self.offsets.start(), self.offsets.end());
-                let (records, size) = (count(send.record_count, "record"), send.size_bytes);
+                let first = self.offsets.start();
+                let last = self.offsets.end();
+                let records = count(send.record_count, "record");
+                let size = send.size_bytes;
                 write!(f, "by {org} (node {}): offsets {first} to {last}, ", actor.node)?;
                 write!(f, "{records}, {size} bytes,\n{:39}commitment {}", "", send.commitment)?;
                 if send.sealing().is_some() {
@@ -417,7 +422,8 @@ impl fmt::Display for Event {
                 declared.input.iter().try_for_each(|input| write!(f, "\n{:39}transformed from {input}", ""))
             }
             LedgerEntry::Retrieve(retrieve) => {
-                let (first, last) = (retrieve.first, retrieve.last);
+                let first = retrieve.first;
+                let last = retrieve.last;
                 write!(f, "by {org}: offsets {first} to {last}, served by {} (node {})", actor.org, actor.node)?;
                 self.requested_by().iter().try_for_each(|node| write!(f, " on the signed request of node {node}"))
             }
@@ -428,7 +434,8 @@ impl fmt::Display for Event {
                 write!(f, "by {org} (node {}): offsets {} to {}, as rewritten", actor.node, again.first, again.last)
             }
             LedgerEntry::Commit(commit) => {
-                let (node, next) = (actor.node, commit.offset);
+                let node = actor.node;
+                let next = commit.offset;
                 write!(f, "by {org} (node {node}): a consumer group will read offset {next} next")
             }
             LedgerEntry::Refuse(_) if self.level == Level::FailedCheck => {
@@ -438,7 +445,9 @@ impl fmt::Display for Event {
                 write!(f, "to {org}, by {} (node {}): {}", actor.org, actor.node, refusal(refuse.reason))
             }
             LedgerEntry::Erase(erase) => {
-                let (node, first, last) = (actor.node, erase.first, erase.last);
+                let node = actor.node;
+                let first = erase.first;
+                let last = erase.last;
                 write!(f, "by {org} (node {node}): offsets {first} to {last}, {:?}", erase.reason)
             }
             LedgerEntry::Destroy(destroy) => {
@@ -472,7 +481,8 @@ impl fmt::Display for Event {
                 write!(f, "by {} (node {}): what {org} signed for does not match the salts", actor.org, actor.node)
             }
             LedgerEntry::NotServed(claim) => {
-                let (node, demanded) = (actor.node, utc(claim.demanded_ms));
+                let node = actor.node;
+                let demanded = utc(claim.demanded_ms);
                 write!(f, "claimed by {org} (node {node}): demanded at {demanded}, due within {} ms", claim.deadline_ms)
             }
             LedgerEntry::Answer(answer) => {

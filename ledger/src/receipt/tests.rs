@@ -189,7 +189,8 @@ proptest! {
         let text = receipt.to_text();
         let mut lines: Vec<&str> = text.lines().collect();
         for (from, to, edit) in edits {
-            let (from, to) = (from % lines.len(), to % lines.len());
+            let from = from % lines.len();
+            let to = to % lines.len();
             match edit {
                 0 => lines.swap(from, to),
                 1 => lines.insert(to, lines[from]),

@@ -203,8 +203,8 @@ impl Created {
         let Created { topic, founders, system, .. } = self;
         let unknown = || evidence_error("created", &topic.owner, "the topic has no such partition");
         let membership = topic.first_membership(partition, founders).ok_or_else(unknown)?;
-        let (Founders { nodes, rules }, mut signers) =
-            (topic.founders(partition, founders), system.signers.of_new_ledger());
+        let Founders { nodes, rules } = topic.founders(partition, founders);
+        let mut signers = system.signers.of_new_ledger();
         signers.add(nodes.iter().cloned(), &system.membership, Some(*rules));
         let counted = membership.members.iter().try_for_each(|member| signers.check(member));
         counted.map_err(|reason| evidence_error("created", &topic.owner, reason))?;
@@ -331,7 +331,8 @@ impl Trusted {
     pub(super) fn check_request(&self, leaf: &Leaf, actor: &Member) -> Result<(), &'static str> {
         let LedgerEntry::Retrieve(retrieve) = &leaf.entry else { return Ok(()) };
         let Some(signed) = retrieve.signed_request(self.network, self.ledger, actor.node) else { return Ok(()) };
-        let (Retrieve { receiver, first, last, .. }, asked) = (retrieve, &signed.request);
+        let Retrieve { receiver, first, last, .. } = retrieve;
+        let asked = &signed.request;
         let has_signed =
             |member: &Member| member.node == asked.signer && member.org == *receiver && signed.verifies(&member.key);
         let signer = self.signers.named().iter().find(|member| has_signed(member));

@@ -13,7 +13,8 @@ impl Roster {
     /// must follow at least these rules.
     pub fn change_under(&self, rules: Rules, part: OrganisationNodes) -> NetworkChange {
         let knows_roles = rules.know_members() || !self.roles.is_empty();
-        let (role, change) = (self.role(&part.org.id), self.change_to(part));
+        let role = self.role(&part.org.id);
+        let change = self.change_to(part);
         // Whatever the counters are now, they may have moved when the change is submitted.
         match role.filter(|_| knows_roles && self.repeats_nodes(&change)) {
             Some(role) => self.change_with_role(change.part, role),

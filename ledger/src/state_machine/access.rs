@@ -292,7 +292,8 @@ impl Access {
                     PartnerOperation::Write => &topic.created_with.writers,
                 };
                 if first.contains(partner) {
-                    let (partner, operation) = (partner.clone(), *operation);
+                    let partner = partner.clone();
+                    let operation = *operation;
                     if self.withdrawn.insert(Withdrawn { topic: topic.id, partner, operation }) {
                         changed.insert(grant.topics.clone());
                     }
@@ -555,7 +556,8 @@ impl Codec for Access {
         let mut access = Access::default();
         let owners = u32::decode(input)?;
         for _ in 0..owners & !(PARTNER_HOLDS_FOLLOW | ADDRESSED_OFFERS_FOLLOW) {
-            let (owner, grants) = (OrgId::decode(input)?, BTreeMap::decode(input)?);
+            let owner = OrgId::decode(input)?;
+            let grants = BTreeMap::decode(input)?;
             if grants.is_empty() || access.grants.last_key_value().is_some_and(|(last, _)| *last >= owner) {
                 return Err(DecodeError::Invalid("owners are not in ascending order"));
             }

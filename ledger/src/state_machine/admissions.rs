@@ -78,7 +78,8 @@ pub struct Submitters {
 
 impl Submitters {
     pub(super) fn new(first: &[Member], terms: &Terms, admissions: &Admissions) -> Self {
-        let (mut present, mut ever) = (terms.origins(first), BTreeMap::<_, Vec<Member>>::new());
+        let mut present = terms.origins(first);
+        let mut ever = BTreeMap::<_, Vec<Member>>::new();
         let mut note = |member: Member| {
             let keys = ever.entry(member.node).or_default();
             if !keys.contains(&member) {

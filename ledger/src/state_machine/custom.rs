@@ -128,7 +128,8 @@ impl Hooks<'_> {
             return Err(Rejection::ContractChanged);
         }
         let Some(module) = module else { return Ok(()) };
-        let (first, sender) = (self.call.next_offset, &self.rights.org);
+        let first = self.call.next_offset;
+        let sender = &self.rights.org;
         let batch = sandbox::Batch { size_bytes, ..batch(first, sender, send) };
         let verdict = if self.custom.quarantine.are_full_for(sender) {
             Err(format!(
@@ -175,7 +176,9 @@ impl Hooks<'_> {
         if !expires {
             self.may_decide(decide, &quarantined)?;
         }
-        let (first, last, reason) = (decide.offset, quarantined.last, decide.reason.clone());
+        let first = decide.offset;
+        let last = quarantined.last;
+        let reason = decide.reason.clone();
         self.custom.quarantine.remove(first);
         self.note(match decide.ruling {
             Ruling::Release => NoticeKind::Released { first, last, reason },

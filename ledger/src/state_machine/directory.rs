@@ -32,7 +32,8 @@ impl SystemState {
     /// The same. A home keeps its published topics, and any earlier directory saves going over them.
     pub(crate) fn with_home_after(self: &Arc<Self>, home: &Arc<Home>, earlier: &SystemState) -> Arc<SystemState> {
         let Some(owner) = home.owner() else { return self.clone() };
-        let (mut directory, mut later) = ((**self).clone(), self.clone());
+        let mut directory = (**self).clone();
+        let mut later = self.clone();
         for Queued { numbered, node, time_ms, .. } in self.unforwarded(home) {
             let call = Call { origin: *node, height: self.last_numbered(owner).1, time_ms: *time_ms, next_offset: 0 };
             if later.check_change(owner, &call, &numbered.change).is_ok() {

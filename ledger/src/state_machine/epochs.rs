@@ -170,7 +170,8 @@ impl Codec for Snapshot {
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let length = u32::decode(input)?;
-        let (later, votes) = (decode_items(input, length & !ADMISSIONS_FOLLOW, Term::decode)?, Codec::decode(input)?);
+        let later = decode_items(input, length & !ADMISSIONS_FOLLOW, Term::decode)?;
+        let votes = Codec::decode(input)?;
         let admissions = if length & ADMISSIONS_FOLLOW == 0 { Admissions::default() } else { Codec::decode(input)? };
         if length & ADMISSIONS_FOLLOW != 0 && admissions.is_empty() {
             return Err(DecodeError::Invalid("empty admissions must be left out"));

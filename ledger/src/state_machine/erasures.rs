@@ -101,7 +101,8 @@ impl Erasures {
 
     /// Whether the sender has erased all of a batch's records from an offset on.
     pub fn cover_all(&self, batch: &BatchEntry, from: Offset) -> bool {
-        let (first, last) = (batch.base_offset.max(from), batch.last_offset());
+        let first = batch.base_offset.max(from);
+        let last = batch.last_offset();
         let erasures = self.overlapping(Some(&batch.sender), first, last).iter();
         erasures.map(|erasure| erasure.last.min(last) - erasure.first.max(first) + 1).sum::<Offset>()
             == last - first + 1

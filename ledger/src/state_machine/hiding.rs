@@ -173,7 +173,8 @@ impl SystemState {
         let mut newcomers = granted.iter().filter(|org| ***org != topic.owner && !self.hiding.has_party(topic.id, org));
         newcomers.find_map(|newcomer| {
             let parties = self.hiding.ever(topic.id).chain([&topic.owner]).chain(granted.iter().copied());
-            let (name, newcomer) = (topic.name.clone(), (*newcomer).clone());
+            let name = topic.name.clone();
+            let newcomer = (*newcomer).clone();
             if let Some(other) = parties.filter(is_member).find(|org| **org != newcomer) {
                 return Some(Meeting::Parties { topic: name, newcomer, other: other.clone() });
             }

@@ -196,7 +196,8 @@ impl StateMachine {
         if !config.rules.are_known() {
             return Err(BeginError::NewerRules(config.rules));
         }
-        let (config, epochs) = (Arc::new(config), Epochs::new(cluster.membership.clone()));
+        let config = Arc::new(config);
+        let epochs = Epochs::new(cluster.membership.clone());
         let submitters = Arc::new(epochs.submitters(&config.origins));
         let state = if ledger == LedgerId::SYSTEM {
             State::System(Box::new(SystemState::new(config)))

@@ -63,7 +63,8 @@ impl Moves {
         let length = u32::decode(input)?;
         let mut moves = BTreeMap::new();
         for _ in 0..length & !MORE_FOLLOWS {
-            let (ledger, nodes) = (LedgerId::decode(input)?, Codec::decode(input)?);
+            let ledger = LedgerId::decode(input)?;
+            let nodes = Codec::decode(input)?;
             if moves.last_key_value().is_some_and(|(last, _)| *last >= ledger) {
                 return Err(DecodeError::Invalid("moves are not in ascending order"));
             }

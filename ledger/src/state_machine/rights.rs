@@ -49,8 +49,8 @@ pub(super) struct Rights {
 /// Computes each origin's rights from a configuration.
 pub(super) fn rights_of(config: &Config, origins: &[Member]) -> BTreeMap<NodeId, Rights> {
     // Same result as `may_read` and `may_write`, without a linear search per origin.
-    let (readers, writers): (BTreeSet<_>, BTreeSet<_>) =
-        (config.readers.iter().collect(), config.writers.iter().collect());
+    let readers: BTreeSet<_> = config.readers.iter().collect();
+    let writers: BTreeSet<_> = config.writers.iter().collect();
     let rights = |org: &OrgId| {
         let owns = *org == config.owner;
         Rights { org: org.clone(), reads: owns || readers.contains(org), writes: owns || writers.contains(org) }

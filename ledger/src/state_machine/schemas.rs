@@ -58,7 +58,8 @@ impl SystemState {
         if !self.is_schema_topic(topic) {
             return self.withhold_unaccepted(topic);
         }
-        let (described, registry) = (self.described_topic(topic), registry_in(&topic.created_with.settings));
+        let described = self.described_topic(topic);
+        let registry = registry_in(&topic.created_with.settings);
         let mut policy = Policy { settings: topic.policy.settings.clone(), ..Policy::default() };
         (topic.ends, topic.partner_holds) = Default::default();
         if let Some(described) = described {
@@ -67,7 +68,8 @@ impl SystemState {
             policy.writers.extend(described.policy.writers.iter().filter(|org| fills(org)).cloned());
             let mut ends = (*described.ends).clone();
             ends.retain(|(org, operation), _| *operation == PartnerOperation::Read || fills(org));
-            (topic.ends, topic.partner_holds) = (Arc::new(ends), described.partner_holds.clone());
+            topic.ends = Arc::new(ends);
+            topic.partner_holds = described.partner_holds.clone();
         }
         topic.policy = if policy == *topic.created_with { topic.created_with.clone() } else { Arc::new(policy) };
     }

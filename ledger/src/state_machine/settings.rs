@@ -97,7 +97,8 @@ impl Settings {
                 "retention.bytes" => retention.bytes = value.parse().ok(),
                 "cleanup.policy" => {
                     let has = |policy| value.split(',').any(|given| given.trim() == policy);
-                    (deletes, parsed.compacted) = (has("delete"), has("compact"));
+                    deletes = has("delete");
+                    parsed.compacted = has("compact");
                 }
                 _ => {}
             }
@@ -160,7 +161,8 @@ mod tests {
             let given: Vec<_> = given.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
             Settings::parse(&given).unwrap().retention
         };
-        let (time, bytes) = (("retention.ms", "5"), ("retention.bytes", "7"));
+        let time = ("retention.ms", "5");
+        let bytes = ("retention.bytes", "7");
         assert_eq!(retention(&[time, bytes]), Some(Retention { time_ms: Some(5), bytes: Some(7) }));
         assert_eq!(
             retention(&[time, ("cleanup.policy", "compact, delete")]),

@@ -172,7 +172,8 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
 
 impl<K: ShardKey, V: PartialEq> PartialEq for Sharded<K, V> {
     fn eq(&self, other: &Self) -> bool {
-        let (left, right) = (self.shards.iter(), other.shards.iter());
+        let left = self.shards.iter();
+        let right = other.shards.iter();
         left.flat_map(|shard| shard.map.iter()).eq(right.flat_map(|shard| shard.map.iter()))
     }
 }
@@ -235,7 +236,8 @@ mod tests {
         fn it_is_a_map_and_its_root_tells_its_content_alone(
             steps in prop::collection::vec((0u8..8, any::<u8>(), prop::option::of(0u64..4)), 1..60),
         ) {
-            let (mut sharded, mut plain) = (Sharded::default(), BTreeMap::new());
+            let mut sharded = Sharded::default();
+            let mut plain = BTreeMap::new();
             let mut earlier = Vec::new();
             for (high, low, value) in steps {
                 let mut key = TopicId([low; 16]);
@@ -268,7 +270,8 @@ mod tests {
     #[test]
     fn emptied_is_as_good_as_never_filled() {
         let mut map = Sharded::default();
-        let (before, bytes) = (root(&mut map), map.to_bytes());
+        let before = root(&mut map);
+        let bytes = map.to_bytes();
         map.insert(TopicId([9; 16]), 1);
         assert_ne!(root(&mut map), before);
         map.remove(&TopicId([9; 16]));

@@ -816,14 +816,16 @@ impl SystemState {
             SystemChange::AddPartitions(add) => {
                 let mut topic = Topic::new(owner, &add.topic, add.created_ms, add.created_height);
                 self.apply_policy(&mut topic);
-                let (topic, topics) = (Arc::new(topic), Arc::make_mut(&mut self.topics));
+                let topic = Arc::new(topic);
+                let topics = Arc::make_mut(&mut self.topics);
                 topics.remove(topic.id);
                 topics.add(topic.clone());
                 self.renewed.push(topic.id);
                 Some(SystemEvent::PartitionsAdded(topic))
             }
             SystemChange::ChangeNetwork(change) => {
-                let (was_known, was_core) = (self.roster.has_known(&owner), self.roster.is_core(&owner));
+                let was_known = self.roster.has_known(&owner);
+                let was_core = self.roster.is_core(&owner);
                 Arc::make_mut(&mut self.roster).apply(change);
                 if was_core {
                     self.keep_accepting(&owner);
@@ -1039,7 +1041,8 @@ impl Codec for SystemState {
             self.sealing_keys.encode(out);
         }
         self.topics().for_each(|topic| topic.encode(out));
-        let (third, mark) = (self.encode_third(), if self.modules.is_empty() { 0 } else { MODULES_FOLLOW });
+        let third = self.encode_third();
+        let mark = if self.modules.is_empty() { 0 } else { MODULES_FOLLOW };
         let mark = if self.responses.is_empty() { mark } else { mark | RESPONSES_FOLLOW };
         let mark = if self.hiding.is_empty() { mark } else { mark | HIDING_FOLLOWS };
         (self.topics.deleted.len() as u32 | mark | if third.is_some() { THIRD_FOLLOWS } else { 0 }).encode(out);

@@ -98,7 +98,8 @@ impl Uploads {
 
     /// Takes note of a batch that was [admitted](Self::admit).
     pub(super) fn append(&mut self, call: &Call, org: &OrgId, piece: &Piece, is_quarantined: bool) {
-        let (file, open) = (piece.file.unwrap_or(call.next_offset), Arc::make_mut(&mut self.open));
+        let file = piece.file.unwrap_or(call.next_offset);
+        let open = Arc::make_mut(&mut self.open);
         let new = || Upload { sender: org.clone(), size_bytes: 0, touched_ms: 0, stage: UploadStage::Open };
         let upload = open.entry(file).or_insert_with(new);
         upload.touched_ms = call.time_ms;

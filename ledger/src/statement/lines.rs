@@ -190,7 +190,9 @@ impl Lines<'_> {
 
     /// Why this node may not know of all batches of the month.
     pub fn gaps(&self, local: &Local) -> Result<Vec<String>, SourceError> {
-        let (global, ledger, month) = (self.global, self.ledger, &self.query.month.times_ms);
+        let global = self.global;
+        let ledger = self.ledger;
+        let month = &self.query.month.times_ms;
         let was_used = |sends| {
             let mut periods = self.access.periods(self.topic).iter().filter(|period| period.sends == sends);
             periods.any(|period| period.times_ms.start < month.end && period.times_ms.end > month.start)

@@ -101,7 +101,8 @@ pub fn write(
     for topic in topics.iter().map(|known| &known.topic) {
         for ledger in topic.ledgers() {
             let lines = Lines { global, query, access: &access, topic, ledger };
-            let (mut sent, mut received) = (Vec::new(), Vec::new());
+            let mut sent = Vec::new();
+            let mut received = Vec::new();
             let mut add = |line: Line| {
                 let waiting = if line.direction == Direction::Sent { &mut sent } else { &mut received };
                 waiting.push(line);

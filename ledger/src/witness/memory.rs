@@ -60,7 +60,8 @@ impl Memory {
     /// Makes new signatures durable. They must not leave the node unless this succeeds. Ledgers that are `deleted` are forgotten
     /// in time.
     pub fn remember(&mut self, new: Vec<Countersigned>, deleted: impl Fn(LedgerId) -> bool) -> io::Result<()> {
-        let (count, limit) = (new.len(), self.signed.len() + self.signed.len().max(OUTDATED_MAX));
+        let count = new.len();
+        let limit = self.signed.len() + self.signed.len().max(OUTDATED_MAX);
         let by_ledger = |entry: Countersigned| (entry.certificate.checkpoint.ledger, entry);
         if let Some(entries) = self.entries.take().filter(|entries| entries + count <= limit) {
             let mut file = OpenOptions::new().append(true).open(&self.path)?;
@@ -73,7 +74,8 @@ impl Memory {
             all.retain(|ledger, _| !deleted(*ledger));
             all.extend(new.into_iter().map(by_ledger));
             files::replace(&self.path, &frame(&all.values().cloned().collect::<Vec<_>>()), Readers::All)?;
-            (self.entries, self.signed) = (Some(all.len()), all);
+            self.entries = Some(all.len());
+            self.signed = all;
         }
         Ok(())
     }
@@ -97,7 +99,8 @@ mod tests {
 
     fn entry(partition: u32, height: u64) -> Vec<Countersigned> {
         let mut certificate = sample_certificate();
-        (certificate.checkpoint.ledger, certificate.checkpoint.height) = (ledger(partition), height);
+        certificate.checkpoint.ledger = ledger(partition);
+        certificate.checkpoint.height = height;
         vec![certificate.into()]
     }
 

@@ -39,7 +39,9 @@ codec_struct!(Countersignature { node, org, key_id, time_s, signature });
 impl Countersignature {
     /// Signs a checkpoint as `witness`.
     pub fn new(checkpoint: &Checkpoint, witness: &Member, time_s: u64, sign: impl FnOnce(&[u8]) -> Signature) -> Self {
-        let (node, org, signature) = (witness.node, witness.org.clone(), sign(&message(checkpoint, time_s)));
+        let node = witness.node;
+        let org = witness.org.clone();
+        let signature = sign(&message(checkpoint, time_s));
         Countersignature { node, org, key_id: key_id(witness), time_s, signature }
     }
 
@@ -126,15 +128,18 @@ impl Extension {
         if !verify_inclusion(&self.leaf, index, new.tree_size, &self.path, &new.tree_root) {
             return false;
         }
-        let (mut last, mut root) = (new.tree_size - 1, self.leaf);
+        let mut last = new.tree_size - 1;
+        let mut root = self.leaf;
         for sibling in &self.path {
             if index & 1 == 1 || index == last {
                 root = node_hash(sibling, &root);
                 // On the tree's right edge, levels without a sibling are skipped.
                 let skipped = if index == 0 { 0 } else { index.trailing_zeros() };
-                (index, last) = (index >> skipped, last >> skipped);
+                index = index >> skipped;
+                last = last >> skipped;
             }
-            (index, last) = (index >> 1, last >> 1);
+            index = index >> 1;
+            last = last >> 1;
         }
         root == old_root
     }
@@ -150,7 +155,8 @@ mod tests {
     fn every_small_tree_extends_its_own_beginnings_and_no_other() {
         let leaves: Vec<Digest> = (0..20u8).map(|number| leaf_hash(&[number])).collect();
         for new in 1..=leaves.len() {
-            let (tree_size, tree_root) = (new as u64, root(&leaves[..new]));
+            let tree_size = new as u64;
+            let tree_root = root(&leaves[..new]);
             let checkpoint = Checkpoint { tree_size, tree_root, ..sample_certificate().checkpoint };
             for old in 1..=new {
                 let proof = Extension { leaf: leaves[old - 1], path: path(&leaves[..new], old - 1) };

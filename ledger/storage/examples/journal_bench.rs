@@ -49,7 +49,8 @@ fn throughput(journal: &Journal, threads: usize, record_bytes: usize, count: usi
     let started = Instant::now();
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            let (done, payload) = (Arc::clone(&done), payload.clone());
+            let done = Arc::clone(&done);
+            let payload = payload.clone();
             scope.spawn(move || {
                 for _ in 0..count / threads {
                     let done = Arc::clone(&done);
@@ -104,7 +105,8 @@ fn one_at_a_time(journal: &Journal, what: &str) -> Result<(), Failure> {
         micros.push(started.elapsed().as_micros());
     }
     micros.sort_unstable();
-    let (p50, p99) = (micros[micros.len() / 2], micros[micros.len() * 99 / 100]);
+    let p50 = micros[micros.len() / 2];
+    let p99 = micros[micros.len() * 99 / 100];
     println!("  {what}: p50 {p50} us, p99 {p99} us");
     Ok(())
 }

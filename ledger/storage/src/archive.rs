@@ -86,7 +86,8 @@ impl Archive {
     fn of(table: Table, dir: &Path, gather: Duration) -> Result<Self, TableError> {
         let table = Arc::new(table);
         let flushing = Arc::new(Flushing::default());
-        let (flushed, shared) = (table.clone(), flushing.clone());
+        let flushed = table.clone();
+        let shared = flushing.clone();
         let flusher = Thread::spawn("archive".into(), move || shared.drive(&flushed, gather));
         let flusher = flusher.map_err(|source| TableError::Io { dir: dir.to_owned(), source })?;
         Ok(Archive(
@@ -267,7 +268,8 @@ mod tests {
             read();
         });
         archive.write((0..3).map(row));
-        let (mut range, mut scan) = (archive.range(..), archive.scan(&[]));
+        let mut range = archive.range(..);
+        let mut scan = archive.scan(&[]);
         assert!(archive.get(row(1).0).unwrap().is_some() && range.next_back().is_some() && scan.next().is_some());
         assert_eq!(READS.get(), 3);
     }

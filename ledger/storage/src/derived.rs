@@ -52,7 +52,8 @@ mod tests {
             let damaged = damaged(eighth);
             fs::create_dir(&damaged).unwrap();
             fs::copy(whole.join("conf"), damaged.join("conf")).unwrap();
-            let (mut bytes, at) = (bytes.clone(), bytes.len() * eighth / 9);
+            let at = bytes.len() * eighth / 9;
+            let mut bytes = bytes.clone();
             bytes[at] ^= 0x10;
             fs::write(damaged.join("db"), bytes).unwrap();
             open(|| sled::open(&damaged)).map(drop)

@@ -132,7 +132,8 @@ impl Table {
         let opened = derived::catching(|| config.open()).ok_or_else(|| damaged("its files cannot be parsed"))?;
         let tree = opened.map_err(|error| classify(dir, error))?;
         numbers.set(tree.get_highest_persisted_seqno().map_or(0, |last| last + 1));
-        let (writing, flushing) = (RwLock::new(()), Mutex::new(()));
+        let writing = RwLock::new(());
+        let flushing = Mutex::new(());
         Ok(Table { dir: dir.to_owned(), tree, numbers, writing, flushing, _lock: lock })
     }
 

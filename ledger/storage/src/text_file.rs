@@ -32,7 +32,8 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
         return Err(invalid("it is not a text file, or is in an unknown encoding: save it as UTF-8".into()));
     }
     // In one pass, since an uploaded certificate has many megabytes.
-    let (mut rest, mut decoded) = (&*text, String::with_capacity(text.len()));
+    let mut rest = &*text;
+    let mut decoded = String::with_capacity(text.len());
     loop {
         // Files that were concatenated, such as a key and its certificates, have a mark before each part.
         rest = rest.trim_start_matches('\u{feff}');

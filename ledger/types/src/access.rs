@@ -193,8 +193,8 @@ mod tests {
 
     #[test]
     fn a_pattern_means_one_topic_all_or_those_that_begin_so() {
-        let (literal, prefixed) =
-            (|text: &str| TopicPattern::Literal(text.into()), TopicPattern::Prefixed("lab-".into()));
+        let literal = |text: &str| TopicPattern::Literal(text.into());
+        let prefixed = TopicPattern::Prefixed("lab-".into());
         assert!(literal("lab").matches("lab") && !literal("lab").matches("lab-results"));
         assert!(literal("*").matches("lab") && prefixed.matches("lab-results") && !prefixed.matches("lab"));
         for text in ["lab", "lab-*", "*"] {

@@ -37,8 +37,10 @@ impl Body {
     /// second time. Use [`Codec::from_bytes`] for any other body.
     pub fn from_agreed(encoded: &Bytes) -> Result<Self, DecodeError> {
         let mut input = Reader::new(encoded.clone());
-        let (proposed_time_ms, checkpoint) = (Codec::decode(&mut input)?, Codec::decode(&mut input)?);
-        let (config, count) = (Codec::decode(&mut input)?, u32::decode(&mut input)?);
+        let proposed_time_ms = Codec::decode(&mut input)?;
+        let checkpoint = Codec::decode(&mut input)?;
+        let config = Codec::decode(&mut input)?;
+        let count = u32::decode(&mut input)?;
         let envelopes = decode_items(&mut input, count, Envelope::decode_agreed)?;
         let body = Body { proposed_time_ms, checkpoint, config, envelopes };
         input.finish()?;

@@ -14,9 +14,12 @@ pub fn utc(time_ms: u64) -> String {
     let days = time_ms / MS_PER_DAY;
     let date = Date::from_julian_day(JULIAN_DAY_OF_1970 + (days % DAYS_PER_400_YEARS) as i32);
     let (year, month, day) = date.unwrap_or(Date::MAX).to_calendar_date();
-    let (year, month) = (year as u64 + days / DAYS_PER_400_YEARS * 400, u8::from(month));
+    let year = year as u64 + days / DAYS_PER_400_YEARS * 400;
+    let month = u8::from(month);
     let ms = time_ms % MS_PER_DAY;
-    let (hours, minutes, seconds) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
+    let hours = ms / 3_600_000;
+    let minutes = ms / 60_000 % 60;
+    let seconds = ms / 1_000 % 60;
     format!("{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{:03}Z", ms % 1_000)
 }
 
@@ -25,7 +28,9 @@ pub fn utc(time_ms: u64) -> String {
 pub fn parse_utc(text: &str) -> Option<u64> {
     let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00Z"));
     let mut date = date.split('-');
-    let (year, month, day) = (digits(date.next()?, 4)?, digits(date.next()?, 2)?, digits(date.next()?, 2)?);
+    let year = digits(date.next()?, 4)?;
+    let month = digits(date.next()?, 2)?;
+    let day = digits(date.next()?, 2)?;
     let (clock, offset) = match time.strip_suffix(" UTC") {
         // As the web page shows times.
         Some(clock) => (clock, "Z"),
@@ -33,7 +38,8 @@ pub fn parse_utc(text: &str) -> Option<u64> {
     };
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
     let mut clock = clock.split(':');
-    let (hours, minutes) = (digits(clock.next()?, 2)?, digits(clock.next()?, 2)?);
+    let hours = digits(clock.next()?, 2)?;
+    let minutes = digits(clock.next()?, 2)?;
     let seconds = clock.next().map_or(Some(0), |seconds| digits(seconds, 2))?;
     if date.next().is_some() || clock.next().is_some() || !is_number(fraction) {
         return None;
@@ -57,7 +63,8 @@ fn offset_seconds(text: &str) -> Option<i64> {
         ("-", rest) => (-1, rest.split_once(':')?),
         _ => return None,
     };
-    let (hours, minutes) = (digits(hours, 2)?, digits(minutes, 2)?);
+    let hours = digits(hours, 2)?;
+    let minutes = digits(minutes, 2)?;
     (hours < 24 && minutes < 60).then(|| sign * i64::from(hours * 60 + minutes) * 60)
 }
 

@@ -138,8 +138,8 @@ mod tests {
             assert_eq!(hex::encode(&value.to_bytes()), expected.replace(' ', ""));
             assert_eq!(T::from_bytes(&value.to_bytes()), Ok(value));
         }
-        let (guard, chunk) =
-            (Guard { slot: 5, seen: Some(6) }, Chunk { writer: 1, index: 2, size_bytes: 3, in_place: true });
+        let guard = Guard { slot: 5, seen: Some(6) };
+        let chunk = Chunk { writer: 1, index: 2, size_bytes: 3, in_place: true };
         check(Piece { file: Some(9), kind: PieceKind::Note }, "01 0000000000000009 01");
         check(PieceKind::Chunk(chunk), "02 0000000000000001 00000002 00000003 01");
         check(PieceKind::Manifest { guard, in_place: false }, "03 0005 01 0000000000000006 00");

@@ -176,8 +176,12 @@ fn run_body(bytes: &[u8]) -> bool {
     let mut repaired = agreed;
     for envelope in &mut repaired.envelopes {
         let header = envelope.header;
-        let (signature, entries) = (envelope.signature, core::mem::take(&mut envelope.entries));
-        let (cluster, origin, incarnation, number) = (header.cluster, header.origin, header.incarnation, header.number);
+        let signature = envelope.signature;
+        let entries = core::mem::take(&mut envelope.entries);
+        let cluster = header.cluster;
+        let origin = header.origin;
+        let incarnation = header.incarnation;
+        let number = header.number;
         *envelope = Envelope::new(cluster, origin, incarnation, number, entries, |_| signature);
     }
     assert_eq!(canonical::<Body>(&repaired.to_bytes()), Some(repaired));
@@ -188,7 +192,8 @@ fn run_body(bytes: &[u8]) -> bool {
 fn assert_paths(envelope: &Envelope) {
     let count = envelope.entries.len();
     for (index, entry) in envelope.entries.iter().enumerate().take(4) {
-        let (leaf, path) = (merkle::leaf_hash(&entry.to_bytes()), envelope.path(index));
+        let leaf = merkle::leaf_hash(&entry.to_bytes());
+        let path = envelope.path(index);
         let leads =
             |at: u64, size: usize| merkle::verify_inclusion(&leaf, at, size as u64, &path, &envelope.header.root);
         assert!(leads(index as u64, count), "a path leads to its root");
@@ -298,8 +303,10 @@ fn sample_outcomes() -> Vec<Outcome> {
 
 /// A takeover that nobody has signed.
 pub fn sample_takeover() -> crate::Takeover {
-    let (checkpoint, successor) = (sample_certificate().checkpoint, sample_membership().members.remove(0));
-    let (ledger, zero) = (checkpoint.ledger, Digest::ZERO);
+    let checkpoint = sample_certificate().checkpoint;
+    let successor = sample_membership().members.remove(0);
+    let ledger = checkpoint.ledger;
+    let zero = Digest::ZERO;
     crate::Takeover {
         cluster: checkpoint.cluster,
         epoch: 2,
@@ -350,8 +357,8 @@ pub fn sample_entries() -> Vec<LedgerEntry> {
         beginnings: vec![sample_beginning(Rules::FIRST)],
     };
     let newer = CreateTopic { beginnings: vec![sample_beginning(Rules::SECOND)], ..topic.clone() };
-    let (single, guard) =
-        (SendEntry { record_count: 1, producer: None, ..send.clone() }, Guard { slot: 5, seen: Some(2) });
+    let single = SendEntry { record_count: 1, producer: None, ..send.clone() };
+    let guard = Guard { slot: 5, seen: Some(2) };
     let piece =
         |file, kind| LedgerEntry::Send(SendEntry { piece: Some(Box::new(Piece { file, kind })), ..single.clone() });
     vec![

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn golden_holds() {
-        let (topic, partner) = (TopicId([1; 16]), OrgId::new("acme").unwrap());
+        let topic = TopicId([1; 16]);
+        let partner = OrgId::new("acme").unwrap();
         let hold = HoldPartner { topic, partner: partner.clone(), scope: HoldScope::Both, reason: "a".into() };
         let end = EndPartnerHold { topic, partner, revoked: true, reason: "b".into() };
         for (change, tag, rest) in [
@@ -138,7 +139,8 @@ mod tests {
             timestamp_after_ms_max: None,
             founding: None,
         };
-        let (bytes, end) = (config.to_bytes(), b"\x08\0\0\0\x01\0\0\0\x06globex\x02\0");
+        let bytes = config.to_bytes();
+        let end = b"\x08\0\0\0\x01\0\0\0\x06globex\x02\0";
         let start = bytes.strip_suffix(end).unwrap();
         assert_eq!(Config::from_bytes(&bytes).as_ref(), Ok(&config));
         assert!(Config::from_bytes(&[start, b"\x08\0\0\0\0\0"].concat().into()).is_err(), "one value has one encoding");

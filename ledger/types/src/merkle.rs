@@ -50,7 +50,8 @@ pub fn root(leaves: &[Digest]) -> Digest {
 /// The inclusion path of leaf `index` among all of `leaves`; empty if there is no such leaf.
 pub fn path(leaves: &[Digest], index: usize) -> Vec<Digest> {
     let mut path = Vec::new();
-    let (mut leaves, mut index) = (leaves, index);
+    let mut leaves = leaves;
+    let mut index = index;
     while index < leaves.len() && leaves.len() > 1 {
         let split = split_point(leaves.len() as u64) as usize;
         let (left, right) = leaves.split_at(split);
@@ -78,7 +79,8 @@ pub fn verify_inclusion(leaf: &Digest, index: u64, size: u64, path: &[Digest], r
     if index >= size {
         return false;
     }
-    let (mut index, mut last) = (index, size - 1);
+    let mut index = index;
+    let mut last = size - 1;
     let mut hash = *leaf;
     for sibling in path {
         if last == 0 {
@@ -135,7 +137,9 @@ impl Frontier {
     /// Appends a leaf and calls `completed` with the height (0 for the leaf itself) and root of each perfect subtree
     /// that it completes. A caller that stores the tree therefore does not have to hash anything itself.
     pub fn push_each(&mut self, leaf: Digest, mut completed: impl FnMut(u32, Digest)) {
-        let (mut hash, mut size, mut height) = (leaf, self.size, 0);
+        let mut hash = leaf;
+        let mut size = self.size;
+        let mut height = 0;
         completed(height, hash);
         while size & 1 == 1 {
             // Each set bit of the size has a perfect subtree, so the stack is never empty here.
@@ -195,7 +199,8 @@ mod tests {
     #[test]
     fn a_push_tells_of_each_subtree_that_it_completes() {
         let leaves = leaves(8);
-        let (mut frontier, mut told) = (Frontier::default(), Vec::new());
+        let mut frontier = Frontier::default();
+        let mut told = Vec::new();
         for leaf in &leaves {
             told.clear();
             frontier.push_each(*leaf, |height, hash| told.push((height, hash)));

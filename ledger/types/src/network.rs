@@ -134,7 +134,9 @@ impl Codec for NetworkChange {
         self.consents.iter().for_each(|consent| consent.encode(out));
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (revision, part, length) = (Codec::decode(input)?, Codec::decode(input)?, u32::decode(input)?);
+        let revision = Codec::decode(input)?;
+        let part = Codec::decode(input)?;
+        let length = u32::decode(input)?;
         let role = if length & Self::ROLE_FOLLOWS == 0 { None } else { Some(Role::decode(input)?) };
         let consents = decode_items(input, length & !Self::ROLE_FOLLOWS, Codec::decode)?;
         Ok(NetworkChange { revision, part, role, consents })

@@ -111,7 +111,9 @@ mod tests {
 
     #[test]
     fn golden_receives() {
-        let (first, last, salts) = (1, 2, Digest([3; 32]));
+        let first = 1;
+        let last = 2;
+        let salts = Digest([3; 32]);
         let batches = BatchesRoot { revision: 4, count: 5, root: Digest([6; 32]) };
         let start = ["0000000000000001", "0000000000000002", &"03".repeat(32)].concat();
         let end = ["00000004", "00000005", &"06".repeat(32)].concat();

@@ -164,7 +164,8 @@ impl Codec for Beginning {
         }
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (partition, with) = (u32::decode(input)?, Codec::decode(input)?);
+        let partition = u32::decode(input)?;
+        let with = Codec::decode(input)?;
         let policy = if partition & Self::POLICY_FOLLOWS == 0 { None } else { Some(Policy::decode(input)?) };
         Ok(Beginning { partition: partition & !Self::POLICY_FOLLOWS, with, policy })
     }

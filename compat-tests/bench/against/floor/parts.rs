@@ -104,8 +104,10 @@ impl Copier {
     const QUEUE: usize = 4;
 
     pub fn start() -> io::Result<Self> {
-        let ([link, mut theirs], mut store) = (Link::pair()?, Store::new()?);
-        let ((hashed, queue), (tell, synced)) = (mpsc::sync_channel(Self::QUEUE), mpsc::channel());
+        let [link, mut theirs] = Link::pair()?;
+        let mut store = Store::new()?;
+        let (hashed, queue) = mpsc::sync_channel(Self::QUEUE);
+        let (tell, synced) = mpsc::channel();
         thread::spawn(
             move || while theirs.receive().inspect(|group| hash(group)).is_ok_and(|it| hashed.send(it).is_ok()) {},
         );
@@ -145,7 +147,8 @@ impl Replica {
     pub fn start(count: usize) -> io::Result<Self> {
         let mut replicas: Vec<Replica> = Vec::new();
         for _ in 0..count {
-            let (key, mut links) = (Ed25519KeyPair::from_seed_unchecked(&[1; 32]).expect("a seed"), Vec::new());
+            let key = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).expect("a seed");
+            let mut links = Vec::new();
             for earlier in &mut replicas {
                 let [ours, theirs] = Link::pair()?;
                 links.push(ours);

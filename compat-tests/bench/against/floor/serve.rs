@@ -65,8 +65,8 @@ struct Produced {
 
 /// Prints its address, and serves until it is killed.
 pub fn serve(setup: Setup) {
-    let (listener, broker) =
-        (TcpListener::bind("127.0.0.1:0").expect("a port"), &Broker { setup, topic: Mutex::default() });
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let broker = &Broker { setup, topic: Mutex::default() };
     println!("{}", listener.local_addr().expect("a bound socket"));
     thread::scope(|scope| {
         listener.incoming().flatten().for_each(|client| drop(scope.spawn(move || broker.answer_all(client))))
@@ -77,11 +77,12 @@ impl Broker {
     fn answer_all(&self, client: TcpStream) -> Result<()> {
         client.set_nodelay(true)?;
         let client = Arc::new(client);
-        let (mut reader, mut buffer) = (BufReader::new(&*client), Vec::new());
+        let mut reader = BufReader::new(&*client);
+        let mut buffer = Vec::new();
         loop {
             let mut body = Bytes::from(read_frame(&mut reader)?);
-            let (api, version) =
-                (ApiKey::try_from((&body[..]).get_i16()).map_err(|_| "no API")?, (&body[2..]).get_i16());
+            let api = ApiKey::try_from((&body[..]).get_i16()).map_err(|_| "no API")?;
+            let version = (&body[2..]).get_i16();
             let header = RequestHeader::decode(&mut body, api.request_header_version(version))?;
             match api {
                 ApiKey::Produce => {
@@ -128,8 +129,8 @@ impl Broker {
             }
             ApiKey::ListOffsets => {
                 const LATEST: i64 = -1;
-                let (topic, asked) =
-                    (self.topic()?, ListOffsetsRequest::decode(&mut body, header.request_api_version)?);
+                let topic = self.topic()?;
+                let asked = ListOffsetsRequest::decode(&mut body, header.request_api_version)?;
                 let is_latest = asked.topics[0].partitions[0].timestamp == LATEST;
                 let offset = topic.ends.0.lock().expect("a lock").last().filter(|_| is_latest).map_or(0, |end| end.0);
                 let found = vec![list_offsets_response::ListOffsetsPartitionResponse::default().with_offset(offset)];
@@ -150,11 +151,15 @@ impl Broker {
 
 impl Topic {
     fn start(name: TopicName, partitions: i32, setup: Setup) -> Result<Self> {
-        let ((queue, produced), (stored, to_order), store) = (mpsc::channel(), mpsc::channel(), Store::new()?);
-        let (siblings, is_shared) = (if setup == Setup::ThreeNodes { 2 } else { 0 }, !name.starts_with('_'));
+        let (queue, produced) = mpsc::channel();
+        let (stored, to_order) = mpsc::channel();
+        let store = Store::new()?;
+        let siblings = if setup == Setup::ThreeNodes { 2 } else { 0 };
+        let is_shared = !name.starts_with('_');
         let copiers =
             (0..siblings + usize::from(is_shared)).map(|_| Copier::start()).collect::<std::io::Result<_>>()?;
-        let (ends, primary) = (Arc::new((Mutex::new(vec![(0, 0)]), Condvar::new())), Replica::start(setup.replicas())?);
+        let ends = Arc::new((Mutex::new(vec![(0, 0)]), Condvar::new()));
+        let primary = Replica::start(setup.replicas())?;
         let topic = Topic { name, partitions, queue, file: store.file.clone(), ends: ends.clone() };
         thread::spawn(move || keep_all(&produced, store, (copiers, siblings / 2), &stored));
         thread::spawn(move || order_all(&to_order, primary, &ends));
@@ -179,15 +184,18 @@ impl Topic {
         mut client: &TcpStream,
         buffer: &mut Vec<u8>,
     ) -> Result<()> {
-        let (asked, wait) = (&request.topics[0].partitions[0], Duration::from_millis(request.max_wait_ms as u64));
+        let asked = &request.topics[0].partitions[0];
+        let wait = Duration::from_millis(request.max_wait_ms as u64);
         let is_at_end = |ends: &mut Vec<(i64, u64)>| ends[ends.len() - 1].0 <= asked.fetch_offset;
         let (all, _) =
             self.ends.1.wait_timeout_while(self.ends.0.lock().expect("a lock"), wait, is_at_end).expect("a lock");
         let later = &all[all.partition_point(|end| end.0 <= asked.fetch_offset) - 1..];
         let fitting = later.partition_point(|end| end.1 - later[0].1 <= asked.partition_max_bytes as u64);
-        let (ends, high_watermark) = (later[..fitting].to_vec(), all[all.len() - 1].0);
+        let ends = later[..fitting].to_vec();
+        let high_watermark = all[all.len() - 1].0;
         drop(all);
-        let (from, length) = (ends[0].1, (ends[fitting - 1].1 - ends[0].1) as usize);
+        let from = ends[0].1;
+        let length = (ends[fitting - 1].1 - ends[0].1) as usize;
         let found = fetch_response::PartitionData::default()
             .with_high_watermark(high_watermark)
             .with_last_stable_offset(high_watermark);
@@ -228,11 +236,13 @@ fn keep_all(
 
 /// Orders one block for each partition that has batches, and answers.
 fn order_all(stored: &mpsc::Receiver<Vec<Produced>>, mut primary: Replica, ends: &Ends) -> Result<()> {
-    let (mut checkpoints_due, mut end) = (HashMap::new(), (0, 0));
+    let mut checkpoints_due = HashMap::new();
+    let mut end = (0, 0);
     loop {
         let group: Vec<_> = [stored.recv()?].into_iter().chain(stored.try_iter()).flatten().collect();
         let mut partitions: BTreeSet<_> = group.iter().map(|produced| produced.partition).collect();
-        let (blocks, now) = (partitions.len(), Instant::now());
+        let blocks = partitions.len();
+        let now = Instant::now();
         partitions.retain(|partition| checkpoints_due.get(partition).is_none_or(|due| *due <= now));
         checkpoints_due.extend(partitions.iter().map(|partition| (*partition, now + CHECKPOINT_EVERY)));
         primary.lead(blocks, partitions.len())?;

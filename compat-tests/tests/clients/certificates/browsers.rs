@@ -244,7 +244,8 @@ impl Reader {
         let mut bytes: Vec<u8> = (0..(9 << 20) + 61_u32).map(|index| (index % 251) as u8).collect();
         self.companies.write("plan.pdf", &bytes);
         acme.says("access grant globex drawings");
-        let (name, metadata) = (format!("f{MARKUP}"), format!("note=m{MARKUP}"));
+        let name = format!("f{MARKUP}");
+        let metadata = format!("note=m{MARKUP}");
         let mut send = acme.command("file send drawings plan.pdf --wait");
         command::run(send.args(["--name", &name, "--metadata", &metadata]), b"", LIMIT).expect_success("send");
         let mut export = acme.command("file receipt --html -o plan.html drawings");
@@ -294,7 +295,8 @@ impl Reader {
     }
 
     fn reservations_are_stated(&self) {
-        let (companies, acme) = (&self.companies, &self.companies.acme);
+        let companies = &self.companies;
+        let acme = &self.companies.acme;
         let says = |topic: &str, texts: &[&str]| {
             let awaited = texts.last().unwrap();
             companies.export(&format!("receipt export --topic {topic}"), "reserved.html", awaited);

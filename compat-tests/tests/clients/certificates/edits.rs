@@ -19,7 +19,8 @@ pub fn of_the_page(page: &str) -> [String; 3] {
 /// Replaces bytes wherever the receipt has them, and puts its checksums right.
 pub fn in_receipt(page: &str, old: &[u8], new: &[u8]) -> String {
     let mut receipt = replaced(&block(page, "receipt"), old, new);
-    let (mut position, mut checksum) = (TITLE_BYTES, [0; 8]);
+    let mut position = TITLE_BYTES;
+    let mut checksum = [0; 8];
     while let Some(length) = receipt[position..].first_chunk() {
         let end = position + 4 + u32::from_be_bytes(*length) as usize;
         let hashed = [&b"waybill-receipt-v2\0"[..], &checksum, &receipt[position + 4..end]].concat();

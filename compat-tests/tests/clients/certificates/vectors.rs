@@ -82,7 +82,8 @@ pub fn from_hex(digits: &str) -> Vec<u8> {
 
 /// The script accepts every valid vector in the command's words, and refuses those that forge content, a receiver's signature or a key.
 pub fn check_in(browser: &Browser, checker: &Path) {
-    let (older, newer) = (Signed::of("roots"), Signed::of("two-signatures"));
+    let older = Signed::of("roots");
+    let newer = Signed::of("two-signatures");
     let mut said = String::new();
     for signed in [&older, &newer] {
         for name in signed.names("valid.") {

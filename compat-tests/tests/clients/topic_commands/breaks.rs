@@ -20,7 +20,8 @@ use super::User;
 
 /// Listens in front of a node. On its first connections it drops the answer that comes after 20 kB have passed, and hangs up.
 fn unreliable(broker: &str, connections: usize) -> User {
-    let (listener, broker) = (TcpListener::bind("127.0.0.1:0").unwrap(), broker.to_owned());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let broker = broker.to_owned();
     let user = User::at(&listener.local_addr().unwrap().to_string());
     let relay = |mut from: TcpStream, mut to: TcpStream, passed: Arc<AtomicUsize>, limit: usize| {
         let mut buffer = [0; 4096];
@@ -33,8 +34,11 @@ fn unreliable(broker: &str, connections: usize) -> User {
     };
     thread::spawn(move || {
         for (number, client) in listener.incoming().flatten().enumerate() {
-            let (node, passed) = (TcpStream::connect(&broker).unwrap(), Arc::<AtomicUsize>::default());
-            let (from, to, counted) = (client.try_clone().unwrap(), node.try_clone().unwrap(), passed.clone());
+            let node = TcpStream::connect(&broker).unwrap();
+            let passed = Arc::<AtomicUsize>::default();
+            let from = client.try_clone().unwrap();
+            let to = node.try_clone().unwrap();
+            let counted = passed.clone();
             thread::spawn(move || relay(from, to, counted, usize::MAX));
             thread::spawn(move || relay(node, client, passed, if number < connections { 20_000 } else { usize::MAX }));
         }
@@ -59,7 +63,8 @@ fn feed(producer: &mut Running, text: &str) {
 fn lost_answers_repeat_no_record_and_large_input_takes_little_memory() {
     let _turn = turn::take();
     let machine = Machine::founder("acme");
-    let (broker, acme) = (&machine.kafka(), User::at(&machine.kafka()));
+    let broker = &machine.kafka();
+    let acme = User::at(&machine.kafka());
     let input = numbered(0..20_000);
     let sent = unreliable(broker, 3).run("topic produce numbers", input.as_bytes()).expect_success("produce");
     assert!(sent.stderr.contains("broke; trying again") && sent.text().contains("offsets 0 to 19999"), "{sent:?}");
@@ -106,7 +111,8 @@ fn commands_work_at_any_of_three_nodes_and_go_on_at_the_next() {
         assert_eq!(committed(&brokers, name, "spread", 3), [None; 3]);
     }
 
-    let (user, harness) = (User::at(&brokers), organisations.harness());
+    let user = User::at(&brokers);
+    let harness = organisations.harness();
     user.says("topic create numbers");
     let output = organisations.path().join("numbers");
     let mut consuming = user.command("topic consume numbers --count 40000");

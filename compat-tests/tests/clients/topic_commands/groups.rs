@@ -35,7 +35,8 @@ fn a_group_shows_its_lag_and_is_reset_and_deleted_only_when_confirmed() {
     let _turn = turn::take();
     let data = Data::new();
     let network = data.start();
-    let (owner, broker) = (network.kafka("acme"), network.kafka("globex"));
+    let owner = network.kafka("acme");
+    let broker = network.kafka("globex");
     let globex = User::at(broker);
     create_topic(owner, "orders", 2, &[("retention.ms", "-1")]).expect("a new topic");
     let dated =

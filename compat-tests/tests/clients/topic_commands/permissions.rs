@@ -15,9 +15,11 @@ fn a_user_may_do_what_the_acls_allow_within_their_quota() {
     let _turn = turn::take();
     let data = Data::new();
     let network = data.start_secured(&[("acme", "wendy", "secret"), ("acme", "rita", "secret")]);
-    let (broker, secured) = (network.kafka("acme"), network.secured("acme"));
+    let broker = network.kafka("acme");
+    let secured = network.secured("acme");
     let log_in = |name: &str, password: &str| {
-        let (file, ca) = (data.beside(&format!("{name}-{password}")), data.path().join("acme/tls/ca.pem"));
+        let file = data.beside(&format!("{name}-{password}"));
+        let ca = data.path().join("acme/tls/ca.pem");
         let login = format!("sasl.mechanism=SCRAM-SHA-256\nsasl.username={name}\nsasl.password={password}");
         let server = format!("bootstrap.servers={}\nssl.ca.location={}", secured.listener("SASL_SSL"), ca.display());
         fs::write(&file, format!("security.protocol=SASL_SSL\n{login}\n{server}\n")).unwrap();
@@ -61,7 +63,8 @@ fn a_user_may_do_what_the_acls_allow_within_their_quota() {
     logged(json!({ "event": "denied", "user": "User:rita", "via": "command", "action": "Write", "name": "orders" }));
     assert_eq!(texts(&read_all(broker, "orders", &[0], 1)), ["one book"]);
 
-    let (topics, groups) = (rita.json("topic list"), rita.json("group list"));
+    let topics = rita.json("topic list");
+    let groups = rita.json("group list");
     assert_eq!([&topics[0]["topic"], &groups[0]["group"]], ["orders", "billing"]);
     assert!(topics[1].is_null() && groups[1].is_null() && rita.json("topic describe orders")["settings"].is_null());
     for words in ["group list", "group describe billing", "group reset billing --all-topics --to latest --yes"] {

@@ -73,7 +73,8 @@ fn keys_headers_and_any_bytes_are_the_same_for_a_kafka_client() {
 }
 
 fn keys_go_where_the_java_client_sends_them(network: &Network) {
-    let (broker, [acme, _]) = (network.kafka("acme"), users(network));
+    let broker = network.kafka("acme");
+    let [acme, _] = users(network);
     create_topic(broker, "keyed", 5, &[]).expect("a new topic");
     let keys = Vec::from_iter((0..60).map(|number| format!("{}{number}", "ü".repeat(number % 7))));
     let lines: String = keys.iter().map(|key| format!("{key}\tours\n")).collect();
@@ -91,7 +92,8 @@ fn keys_go_where_the_java_client_sends_them(network: &Network) {
 }
 
 fn bytes_stay_as_they_are(network: &Network) {
-    let (broker, [acme, globex]) = (network.kafka("acme"), users(network));
+    let broker = network.kafka("acme");
+    let [acme, globex] = users(network);
     let binary = Vec::from_iter((0..=255).cycle().take(200_000));
     acme.sends("bytes --whole --key-hex 00ff --header a=1 --header a=b=c", &binary);
     acme.sends(r"bytes --delimiter \0 --key-separator = --tombstones", b"k=two\nlines\0gone=\0");
@@ -146,7 +148,8 @@ fn bad_input_stops_the_producer_where_it_says(network: &Network) {
 }
 
 fn a_consumer_begins_and_ends_where_it_is_told(network: &Network) {
-    let (broker, [acme, _]) = (network.kafka("acme"), users(network));
+    let broker = network.kafka("acme");
+    let [acme, _] = users(network);
     let dated =
         (0..6).map(|number| Record { timestamp_ms: 1_700_000_000_000 + number * 60_000, ..text(&number.to_string()) });
     create_topic(broker, "dated", 1, &[("retention.ms", "-1")]).expect("a new topic");
@@ -174,7 +177,8 @@ fn a_consumer_gets_what_a_kafka_client_would_and_signs_for_no_more() {
 }
 
 fn transactions_are_read_once_committed(network: &Network) {
-    let (broker, [acme, globex]) = (network.kafka("acme"), users(network));
+    let broker = network.kafka("acme");
+    let [acme, globex] = users(network);
     create_topic(broker, "payments", 1, &[]).expect("a new topic");
     let producer = transactions::producer(broker, "till");
     transactions::begin_with(&producer, &["payments"], "aborted");
@@ -191,7 +195,8 @@ fn transactions_are_read_once_committed(network: &Network) {
 }
 
 fn compacted_and_erased_records_are_passed_over(network: &Network) {
-    let (broker, [acme, _]) = (network.kafka("acme"), users(network));
+    let broker = network.kafka("acme");
+    let [acme, _] = users(network);
     create_topic(broker, "prices", 1, &COMPACTED_AT_ONCE).expect("a new topic");
     acme.fails("topic produce prices", "no key", "Nothing was written");
     for line in ["a=1", "b=1", "a=2", "c=1"] {

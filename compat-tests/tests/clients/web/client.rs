@@ -38,7 +38,8 @@ impl Door {
     pub fn add_to(config: &Path) -> Self {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1", "console.acme.example"].map(String::from)).unwrap();
         let port = free_port();
-        let (address, keystore) = (format!("127.0.0.1:{port}"), format!("keystore-{port}.pem"));
+        let address = format!("127.0.0.1:{port}");
+        let keystore = format!("keystore-{port}.pem");
         fs::write(config.with_file_name(&keystore), made.signing_key.serialize_pem() + &made.cert.pem()).unwrap();
         let settings = format!(
             "ssl.keystore.location = '{keystore}'\nsuper.users = 'User:root;User:ANONYMOUS'\n\

@@ -48,7 +48,8 @@ fn the_doors_let_in_only_whom_they_should() {
 fn a_web_site_cannot_read_the_http_port_under_its_own_name() {
     let organisations = Organisations::new();
     organisations.configure("acme", "web.hosts = 'node.acme.example'");
-    let (_nodes, browser) = (organisations.start(), Browser::start());
+    let _nodes = organisations.start();
+    let browser = Browser::start();
     let port = organisations.http("acme").rsplit_once(':').expect("a port").1.to_owned();
     for (host, expected) in [("site.example", 403), ("node.acme.example", 200), ("localhost", 200), ("127.0.0.1", 200)]
     {
@@ -117,7 +118,8 @@ fn users_see_and_change_what_kafka_lets_them(door: &Door, kafka: &str) {
         commit(kafka, &format!("{topic}-readers"), topic, &[0]);
     }
     wire::set_read_acl(kafka, "User:carol", "salaries", true);
-    let ((bob, token), (root, _)) = (door.sign_in("bob"), door.sign_in("root"));
+    let (bob, token) = door.sign_in("bob");
+    let (root, _) = door.sign_in("root");
     let topics = door.get("/ui/topics", &bob);
     assert!(topics.contains("menus") && !topics.contains("salaries"), "{topics}");
     assert!(door.get("/ui/topics", &root).contains("salaries"));
@@ -162,7 +164,8 @@ fn users_see_and_change_what_kafka_lets_them(door: &Door, kafka: &str) {
 
 /// By now bob may only read `menus`, and do nothing with the cluster.
 fn the_forms_for_kafka_obey_acls(door: &Door) {
-    let ((bob, token), (root, root_token)) = (door.sign_in("bob"), door.sign_in("root"));
+    let (bob, token) = door.sign_in("bob");
+    let (root, root_token) = door.sign_in("root");
     let acl = "principal=carol&allow=true&operation=All&pattern=Literal";
     for resource in ["kind=Topic&resource=hr-*", "kind=Group&resource=menus-readers"] {
         door.post("/ui/acls/create", &root, &format!("{acl}&{resource}&token={root_token}"));
@@ -198,8 +201,10 @@ fn the_forms_for_kafka_obey_acls(door: &Door) {
 }
 
 fn changes_need_the_token_and_our_origin(door: &Door) {
-    let ((root, token), (_, other_token)) = (door.sign_in("root"), door.sign_in("root"));
-    let (form, address) = (format!("{REQUEST}&token={token}"), &door.address);
+    let (root, token) = door.sign_in("root");
+    let (_, other_token) = door.sign_in("root");
+    let form = format!("{REQUEST}&token={token}");
+    let address = &door.address;
     for origin in ["", "Origin: null\r\n", "Origin: https://127.0.0.1:1\r\n", &format!("Origin: http://{address}\r\n")]
     {
         let headers = format!("Host: {address}\r\nCookie: {root}\r\n{origin}");
@@ -240,7 +245,8 @@ fn long_lists_are_searched_sorted_and_paged(door: &Door, kafka: &str) {
 
 fn sessions_end(door: &Door, kafka: &str) {
     let is_signed_in = |cookie: &str| status(&door.get("/", cookie)) == 200;
-    let ((root, token), (bob, _)) = (door.sign_in("root"), door.sign_in("bob"));
+    let (root, token) = door.sign_in("root");
+    let (bob, _) = door.sign_in("bob");
     wire::set_password(kafka, "bob", Some(PASSWORD));
     assert!(!is_signed_in(&bob) && is_signed_in(&root));
     door.post("/ui/sign-out", &root, &format!("token={token}"));

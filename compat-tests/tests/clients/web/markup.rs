@@ -18,10 +18,13 @@ fn markup(field: &str) -> String {
 #[ignore = "needs Chromium"]
 fn markup_stays_text() {
     let _turn = turn::take();
-    let (data, user) = (Data::run_by(binary::built()), markup("user"));
+    let data = Data::run_by(binary::built());
+    let user = markup("user");
     data.misbehave("");
     let network = data.start_secured(&[("acme", &user, PASSWORD)]);
-    let (acme, globex, web) = (network.kafka("acme"), network.kafka("globex"), &network.secured("acme").web);
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
+    let web = &network.secured("acme").web;
     let browser = Browser::start();
     let shows = |texts: &[String]| {
         texts.iter().for_each(|text| browser.wait_for(text));

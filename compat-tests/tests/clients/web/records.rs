@@ -92,8 +92,8 @@ fn a_receipt_with_content_outlives_the_grant(organisations: &Organisations, bob:
 }
 
 fn a_sealed_batch_comes_a_page_at_a_time(organisations: &Organisations, bob: &Reader) {
-    let (globex, values) =
-        (&organisations.kafka("globex"), Vec::from_iter((0..45).map(|number| format!("secret {number}"))));
+    let globex = &organisations.kafka("globex");
+    let values = Vec::from_iter((0..45).map(|number| format!("secret {number}")));
     create_shared_topic(globex, "sealed", 1, &[("waybill.sealing", "key-on-receipt")]);
     produce_together(
         globex,

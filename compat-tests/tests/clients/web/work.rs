@@ -59,7 +59,8 @@ fn a_partner_is_invited(acme: &Machine, browser: &Browser) -> Machine {
     browser.press("Yes, withdraw");
     browser.wait_for("The invitation of initech is withdrawn");
 
-    let (code, mut globex) = (command.as_str().unwrap().split(' ').nth(2).unwrap(), Machine::default());
+    let code = command.as_str().unwrap().split(' ').nth(2).unwrap();
+    let mut globex = Machine::default();
     let joining = globex.spawn(&format!("join {code} {}", globex.flags(false)));
     browser.wait_for("waybill approve globex");
     acme.approve("globex");

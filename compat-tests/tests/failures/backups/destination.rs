@@ -23,12 +23,13 @@ fn send_large(story: &Story<'_>, topic: &str, count: u8) {
 #[ignore = "slow: takes several processor seconds"]
 fn a_folder_follows_its_node_and_survives_interruptions_and_damage() {
     let _turn = turn::take();
-    let (organisations, other) =
-        (Organisations::with_nodes(&[("acme", "acme")]), Organisations::with_nodes(&[("acme", "acme")]));
+    let organisations = Organisations::with_nodes(&[("acme", "acme")]);
+    let other = Organisations::with_nodes(&[("acme", "acme")]);
     configure(&organisations, "acme");
     organisations.configure("acme", "ledger.retention = '0s'\nlog.retention.check.interval.ms = 1000");
     let mut story = Story { organisations: &organisations, nodes: organisations.start() };
-    let (kafka, backup) = (organisations.kafka("acme"), organisations.path().join("acme.backup"));
+    let kafka = organisations.kafka("acme");
+    let backup = organisations.path().join("acme.backup");
     let megabytes = || pieces(&backup).iter().map(|(size, _)| size).sum::<u64>() / MEGABYTE;
     story.share("acme", "scans", &[BY_OWNER, ("file.delete.delay.ms", "0")], &[]);
     story.share("acme", "drafts", &[BY_OWNER], &[]);
@@ -60,7 +61,8 @@ fn a_folder_follows_its_node_and_survives_interruptions_and_damage() {
     damage_is_repaired(&story);
 
     send_large(&story, "scans", 40);
-    let (index, whole) = (fs::read(backup.join("waybill-backup")).expect("an index"), pieces(&backup));
+    let index = fs::read(backup.join("waybill-backup")).expect("an index");
+    let whole = pieces(&backup);
     let line = format!("backup acme.backup --node {}", organisations.http("acme"));
     let mut interrupted = organisations.harness().start("backup.log", &mut story.command(&line));
     while pieces(&backup).len() == whole.len() && interrupted.status().is_none() {
@@ -96,7 +98,8 @@ fn a_folder_follows_its_node_and_survives_interruptions_and_damage() {
 fn a_node_comes_back_from_a_backup_in_a_bucket() {
     let organisations = Organisations::with_nodes(&[("acme", "acme"), ("globex", "globex")]);
     configure(&organisations, "acme");
-    let (s3, mut story) = (S3::start(), Story { organisations: &organisations, nodes: organisations.start() });
+    let s3 = S3::start();
+    let mut story = Story { organisations: &organisations, nodes: organisations.start() };
     let back_up = |story: &Story<'_>, name| {
         story.run_with(&format!("backup s3://{BUCKET}/acme --node {}", organisations.http(name)), &s3.variables())
     };
@@ -117,7 +120,8 @@ fn a_node_comes_back_from_a_backup_in_a_bucket() {
 fn two_nodes_with_a_bucket_come_back_as_one_at_another_address_without_a_damaged_piece() {
     let _turn = turn::take();
     let organisations = Organisations::with_nodes(&[("acme", "acme"), ("globex", "globex"), ("acme-2", "acme")]);
-    let (s3, mut story) = (S3::start(), Story { organisations: &organisations, nodes: Vec::new() });
+    let s3 = S3::start();
+    let mut story = Story { organisations: &organisations, nodes: Vec::new() };
     let variables = s3.variables();
     let environment = variables.each_ref().map(|(name, value)| (*name, value.as_str()));
     configure(&organisations, "acme");

@@ -15,10 +15,12 @@ const SEALED: (&str, &str) = ("waybill.sealing", "key-on-pull");
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn the_founder_of_two_companies_comes_back() {
-    let (lost, partner) = ("acme", "globex");
+    let lost = "acme";
+    let partner = "globex";
     let _turn = turn::take();
     let organisations = Organisations::with_nodes(&[("acme", "acme"), ("globex", "globex")]);
-    let (kafka, sasl) = (organisations.kafka(lost), format!("127.0.0.1:{}", free_port()));
+    let kafka = organisations.kafka(lost);
+    let sasl = format!("127.0.0.1:{}", free_port());
     [lost, partner].into_iter().for_each(|name| configure(&organisations, name));
     let config = std::fs::read_to_string(organisations.config(lost)).expect("a configuration");
     let config = config.replace(&format!("//{kafka}"), &format!("//{kafka},SASL_PLAINTEXT://{sasl}"));

@@ -17,7 +17,8 @@ fn files_and_folders_travel_between_organisations() {
     let _turn = turn::take();
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (User::at(network.kafka("acme")), User::at(network.kafka("globex")));
+    let acme = User::at(network.kafka("acme"));
+    let globex = User::at(network.kafka("globex"));
     one_file(&acme, &globex);
     a_folder(&acme, &globex);
     names_stay_in_the_folder(&acme, &globex);
@@ -33,7 +34,8 @@ fn one_file(acme: &User, globex: &User) {
     acme.succeeds("send drop prüfung.pdf --config retention.ms=86400000 --wait", "Received by globex.");
     assert_eq!(topic_setting(&acme.server, "drop", "retention.ms").as_deref(), Some("86400000"));
     let listed = acme.list("drop");
-    let (offset, time) = (listed[0]["offset"].as_u64().unwrap(), listed[0]["time"].as_str().unwrap());
+    let offset = listed[0]["offset"].as_u64().unwrap();
+    let time = listed[0]["time"].as_str().unwrap();
     let row = json!({"name": "prüfung.pdf", "size": 5, "sender": "acme", "offset": offset, "time": time, "received_by": ["globex"]});
     assert_eq!(listed, [row]);
     acme.succeeds("ls drop", "5  acme    globex       prüfung.pdf");

@@ -23,8 +23,9 @@ fn transfers_go_on_where_they_stopped() {
     organisations.configure("globex", "connections.max.idle.ms = 3000");
     let mut nodes = organisations.start();
     let valve = Valve::before(organisations.kafka("acme"));
-    let (user, direct, partner) =
-        (User::at(&valve.address), User::at(&organisations.kafka("acme")), User::at(&organisations.kafka("globex")));
+    let user = User::at(&valve.address);
+    let direct = User::at(&organisations.kafka("acme"));
+    let partner = User::at(&organisations.kafka("globex"));
     let only_the_rest_has_passed = || assert!(valve.passed() < SIZE - 8 * MIB, "{} bytes", valve.passed());
     let stalled_send = |seed: u8| {
         user.write("big", content(SIZE, seed));
@@ -105,7 +106,8 @@ fn idle_connections_are_closed(user: &User, operators: &str) {
     let head = format!("POST /v1/files/read HTTP/1.1\r\ncontent-length: {}\r\n\r\n", read.len());
     // One says nothing, one stops in its request, and one never reads the answer.
     let _stuck = [String::new(), head.clone(), head + &read].map(|request| {
-        let (mut socket, frame) = (TcpStream::connect(&user.server).unwrap(), wire::request(HANDOVER, 0, 7, &[]));
+        let mut socket = TcpStream::connect(&user.server).unwrap();
+        let frame = wire::request(HANDOVER, 0, 7, &[]);
         socket.write_all(&[&(frame.len() as u32).to_be_bytes()[..], &frame].concat()).unwrap();
         let mut response = [0; 10];
         socket.read_exact(&mut response).unwrap();

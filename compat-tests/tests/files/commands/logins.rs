@@ -45,7 +45,9 @@ fn commands_log_in_as_kafkas_clients_do() {
 
     let store = data.beside("truststore.jks");
     fs::write(&store, b"\xfe\xed\xfe\xed\0\0\0\x02").unwrap();
-    let (tls, plain, kafka) = (&*doors.sasl_ssl, network.kafka("acme"), MockCluster::new(1).unwrap());
+    let tls = &*doors.sasl_ssl;
+    let plain = network.kafka("acme");
+    let kafka = MockCluster::new(1).unwrap();
     for (server, properties, saying) in [
         (tls, java.replace("same", "secret"), "check the name and the password"),
         (tls, java.replace("#\";", ""), "sasl.jaas.config must read"),
@@ -74,7 +76,8 @@ fn commands_log_in_as_kafkas_clients_do() {
 }
 
 fn acls_apply(network: &Network, writer: &User, reader: &User) {
-    let (plain, large) = (network.kafka("acme"), content(5 * MIB, 1));
+    let plain = network.kafka("acme");
+    let large = content(5 * MIB, 1);
     writer.write("out/small", "small");
     writer.write("out/large", &large);
     writer.succeeds("send drop out/small", "Created topic drop.");

@@ -15,7 +15,8 @@ fn readers_see_files_and_get_their_receipts() {
     let _turn = turn::take();
     let data = Data::new();
     let network = data.start_secured(&[("globex", "alice", "open-sesame")]);
-    let (acme, web) = (User::at(network.kafka("acme")), &network.secured("globex").web);
+    let acme = User::at(network.kafka("acme"));
+    let web = &network.secured("globex").web;
     acme.write("out/salaries.csv", "a,b");
     acme.write(&format!("out/{MARKUP}/{MARKUP}"), "markup");
     (0..55).for_each(|number| acme.write(&format!("out/scans/{number:02}.tif"), "scan"));
@@ -75,7 +76,8 @@ fn the_page_uploads_files_and_downloads_them_as_attachments() {
     let _turn = turn::take();
     let data = Data::new();
     let network = data.start_secured(&[("acme", "alice", "open-sesame")]);
-    let (acme, web) = (User::at(network.kafka("acme")), &network.secured("acme").web);
+    let acme = User::at(network.kafka("acme"));
+    let web = &network.secured("acme").web;
     let bytes = [MARKUP.as_bytes(), &content(9 * MIB, 1)].concat();
     acme.write(NAME, &bytes);
     (0..55).for_each(|number| acme.write(&format!("scans/{number:02}.tif"), "scan"));

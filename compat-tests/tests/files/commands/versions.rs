@@ -12,7 +12,8 @@ fn each_version_is_listed_and_has_its_receipt_after_its_bytes_are_gone() {
     let _turn = turn::take();
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (User::at(network.kafka("acme")), User::at(network.kafka("globex")));
+    let acme = User::at(network.kafka("acme"));
+    let globex = User::at(network.kafka("globex"));
     for day in ["monday", "tuesday"] {
         acme.write(day, day);
         globex.write(day, day);
@@ -50,7 +51,8 @@ fn a_supplier_sees_only_its_own_files_in_the_log() {
     let _turn = turn::take();
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (User::at(network.kafka("acme")), User::at(network.kafka("globex")));
+    let acme = User::at(network.kafka("acme"));
+    let globex = User::at(network.kafka("globex"));
     acme.write("ours", "ours");
     globex.write("theirs", "theirs");
     acme.succeeds("send inbox ours --wait", "Received");

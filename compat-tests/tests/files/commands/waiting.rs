@@ -14,7 +14,8 @@ fn waiting_ends_with_a_signature_or_with_the_file() {
     let _turn = turn::take();
     let data = Data::new();
     let network = data.start();
-    let (acme, globex) = (User::at(network.kafka("acme")), User::at(network.kafka("globex")));
+    let acme = User::at(network.kafka("acme"));
+    let globex = User::at(network.kafka("globex"));
     let operator = |line: &str| {
         let line = format!("{line} --node {}", network.http("acme"));
         network.ask(&Vec::from_iter(line.split(' '))).expect_success(&line).text()

@@ -8,8 +8,11 @@ use super::{MIB, Story, TWO, content};
 
 #[test]
 fn objects_go_from_bucket_to_bucket_also_after_either_has_failed() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
-    let (mut story, large, servers) = (Story::new(&organisations), content(1, 8 * MIB + 1), [S3::start(), S3::start()]);
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
+    let mut story = Story::new(&organisations);
+    let large = content(1, 8 * MIB + 1);
+    let servers = [S3::start(), S3::start()];
     let [ours, theirs] = servers.each_ref().map(|server| server.root().join(BUCKET));
     let moved = format!("settle.ms = 50\nscan.ms = 100\nafter.delivery = 'move'\nmove.to = 's3://{BUCKET}/sent'");
     organisations.configure("acme", &format!("[[source]]\ntopic = 'scans'\npath = 's3://{BUCKET}/out'\n{moved}"));
@@ -56,8 +59,10 @@ fn objects_go_from_bucket_to_bucket_also_after_either_has_failed() {
 
 #[test]
 fn each_table_has_its_own_credentials_and_a_taken_name_gets_a_number() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
-    let (mut story, servers) = (Story::new(&organisations), [S3::start(), S3::start()]);
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
+    let mut story = Story::new(&organisations);
+    let servers = [S3::start(), S3::start()];
     story.start(&["acme", "globex"]);
     for (server, name) in servers.iter().zip(["wait", "number"]) {
         let lines = server.variables().map(|(variable, value)| format!("{variable}={value}\r\n"));

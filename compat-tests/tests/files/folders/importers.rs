@@ -10,7 +10,8 @@ use super::{Story, TWO};
 
 #[test]
 fn only_a_mirror_skips_a_version_without_an_alert_and_any_can_be_written_again() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     organisations.configure("globex", "super.users = 'User:ANONYMOUS'");
     for mode in ["replace", "number"] {
@@ -41,7 +42,8 @@ fn only_a_mirror_skips_a_version_without_an_alert_and_any_can_be_written_again()
 
 #[test]
 fn a_stuck_file_is_overtaken_in_time_except_by_its_trigger_and_its_next_version() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     story.sink_with("globex", "orders", "in", "on.existing = 'wait'\norder.timeout.ms = 200\ntrigger = '*.done'");
     story.start(&["acme", "globex"]);
@@ -62,7 +64,8 @@ fn a_stuck_file_is_overtaken_in_time_except_by_its_trigger_and_its_next_version(
 
 #[test]
 fn a_home_gets_its_modes_and_neither_dot_files_nor_excluded_ones() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     story.sink_with(
         "globex",

@@ -18,7 +18,8 @@ fn edit(story: &Story, node: &str, from: &str, to: &str) {
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn deleted_and_replaced_files_wait_for_a_missing_mount_and_an_erased_one_does_not() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     story.sink_with("globex", "bills", "share/in", "on.existing = 'wait'\nmount = '../share'");
     story.start(&["acme", "globex"]);
@@ -49,7 +50,8 @@ fn deleted_and_replaced_files_wait_for_a_missing_mount_and_an_erased_one_does_no
 
 #[test]
 fn an_expired_file_keeps_no_other_and_goes_when_its_sink_does() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     organisations.configure("acme", "log.retention.check.interval.ms = 100");
     story.sink("globex", "bills", "in");
@@ -73,7 +75,8 @@ fn an_expired_file_keeps_no_other_and_goes_when_its_sink_does() {
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn an_expired_file_is_erased_by_its_version() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     organisations.configure("acme", "log.retention.check.interval.ms = 100");
     story.sink_with("globex", "bills", "share/in", "mount = '../share'");
@@ -97,7 +100,8 @@ fn an_expired_file_is_erased_by_its_version() {
 
 #[test]
 fn kept_files_use_up_the_budget_and_the_next_is_signed_for_only_once_it_is_written() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     organisations.configure("globex", "super.users = 'User:ANONYMOUS'");
     story.sink_with("globex", "bills", "share/in", "mount = '../share'");
@@ -123,7 +127,8 @@ fn kept_files_use_up_the_budget_and_the_next_is_signed_for_only_once_it_is_writt
 #[test]
 fn other_nodes_keep_a_sealed_file_for_a_sink_whose_node_is_down() {
     let nodes = [TWO[0], TWO[1], ("globex-2", "globex"), ("globex-3", "globex")];
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&nodes));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&nodes);
     let mut story = Story::new(&organisations);
     story.sink("globex-3", "bills", "in");
     story.start(&nodes.map(|(name, _)| name));
@@ -141,7 +146,8 @@ fn other_nodes_keep_a_sealed_file_for_a_sink_whose_node_is_down() {
 
 #[test]
 fn a_separate_connector_keeps_a_file_for_its_gateways_sink() {
-    let (_turn, nodes) = (turn::take(), [TWO[0], TWO[1], ("globex-store", "globex")]);
+    let _turn = turn::take();
+    let nodes = [TWO[0], TWO[1], ("globex-store", "globex")];
     let organisations = Organisations::with_connectors(&nodes, &["globex-store"]);
     let mut story = Story::new(&organisations);
     story.sink("globex", "bills", "in");
@@ -161,7 +167,8 @@ fn a_separate_connector_keeps_a_file_for_its_gateways_sink() {
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn a_restored_sink_writes_the_files_of_its_backup_and_has_an_alert_for_a_later_one() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     story.sink("globex", "bills", "in");
     story.put("in/deleted", "local");

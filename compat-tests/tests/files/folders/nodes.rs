@@ -11,8 +11,10 @@ use super::{DELETE, MIB, SEALED, Story, TWO, content};
 #[ignore = "slow: takes several processor seconds"]
 fn other_nodes_get_no_copy_and_read_through_the_one_that_has_the_file() {
     let nodes = [TWO[0], ("acme-2", "acme"), ("acme-3", "acme"), TWO[1], ("globex-2", "globex")];
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&nodes));
-    let (mut story, large) = (Story::new(&organisations), content(1, 3 * MIB));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&nodes);
+    let mut story = Story::new(&organisations);
+    let large = content(1, 3 * MIB);
     story.start(&nodes.map(|(name, _)| name));
     story.create("plans", &[SEALED]);
     story.create("scans", &[]);
@@ -38,9 +40,11 @@ fn other_nodes_get_no_copy_and_read_through_the_one_that_has_the_file() {
 
 #[test]
 fn a_separate_connector_has_the_source_and_its_gateway_a_sink() {
-    let (_turn, nodes) = (turn::take(), [TWO[0], ("acme-store", "acme"), TWO[1]]);
+    let _turn = turn::take();
+    let nodes = [TWO[0], ("acme-store", "acme"), TWO[1]];
     let organisations = Organisations::with_connectors(&nodes, &["acme-store"]);
-    let (mut story, large) = (Story::new(&organisations), content(1, 2 * MIB));
+    let mut story = Story::new(&organisations);
+    let large = content(1, 2 * MIB);
     story.sink("acme", "plans", "ours");
     story.sink("globex", "plans", "theirs");
     story.start(&nodes.map(|(name, _)| name));
@@ -54,8 +58,10 @@ fn a_separate_connector_has_the_source_and_its_gateway_a_sink() {
 
 #[test]
 fn a_backup_has_no_originals_and_a_restored_source_sends_only_what_was_not_delivered() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
-    let (mut story, large) = (Story::new(&organisations), content(1, 3 * MIB));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
+    let mut story = Story::new(&organisations);
+    let large = content(1, 3 * MIB);
     story.source("acme", "scans", "out", "");
     story.sink("globex", "scans", "in");
     story.put("out/delivered", &large);

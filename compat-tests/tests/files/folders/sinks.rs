@@ -16,7 +16,8 @@ use super::{DELETE, MIB, Story, TWO, content};
 #[ignore = "slow: takes several processor seconds"]
 fn each_file_arrives_once_while_both_ends_are_killed_and_an_application_empties_the_sink() {
     const ROUND: usize = 150;
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     story.source("acme", "scans", "out", DELETE);
     story.sink("globex", "scans", "in");
@@ -49,7 +50,8 @@ fn each_file_arrives_once_while_both_ends_are_killed_and_an_application_empties_
 
 #[test]
 fn no_partner_writes_outside_the_sink_or_over_others_or_holds_them_up() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]);
     let mut story = Story::new(&organisations);
     story.start(&["acme", "globex", "initech"]);
     story.create("claims", &[]);
@@ -73,7 +75,8 @@ fn no_partner_writes_outside_the_sink_or_over_others_or_holds_them_up() {
 
     // The name is free on the topic, and not in the folder.
     story.file("acme", "rm claims Claim");
-    let (absolute, long) = (story.path("outside/absolute").display().to_string(), "n".repeat(256));
+    let absolute = story.path("outside/absolute").display().to_string();
+    let long = "n".repeat(256);
     let names = ["../outside/up", &absolute, "folder/target", "file", "local", "local/a", ".waybill-1", &long, "Claim"];
     for name in names.into_iter().chain(["claim"]) {
         story.file("globex", &format!("send acme.claims globex-out/first --name {name} --wait"));
@@ -91,7 +94,8 @@ fn no_partner_writes_outside_the_sink_or_over_others_or_holds_them_up() {
 
 #[test]
 fn an_absent_sender_holds_up_no_other_and_its_older_version_replaces_no_newer() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]);
     let mut story = Story::new(&organisations);
     story.source("initech", "acme.prices", "initech-out", "");
     story.source("acme", "prices", "acme-out", "");
@@ -122,7 +126,8 @@ fn an_absent_sender_holds_up_no_other_and_its_older_version_replaces_no_newer() 
 fn a_full_sink_and_an_unmounted_source_pause_and_go_on() {
     internet::story("files::folders::sinks::a_full_sink_and_an_unmounted_source_pause_and_go_on", |_| {
         let organisations = Organisations::with_nodes(&TWO);
-        let (mut story, large) = (Story::new(&organisations), content(1, 9 * MIB));
+        let mut story = Story::new(&organisations);
+        let large = content(1, 9 * MIB);
         let [outgoing, incoming] = ["out", "in"].map(|folder| Disk::new(story.path(folder), 16));
         story.source("acme", "scans", "out", "scan.ms = 100\nafter.delivery = 'move'\nmove.to = '../archive'");
         story.sink("globex", "scans", "in");
@@ -157,7 +162,8 @@ fn a_full_sink_and_an_unmounted_source_pause_and_go_on() {
 #[test]
 #[ignore = "slow: a sink counts as stalled after half a minute"]
 fn a_sink_that_waits_for_an_absent_senders_file_is_reported_until_that_arrives() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]);
     let mut story = Story::new(&organisations);
     story.sink("globex", "prices", "in");
     story.start(&["acme", "globex", "initech"]);

@@ -14,8 +14,10 @@ use super::{DELETE, MIB, SEALED, Story, TWO, content};
 
 #[test]
 fn a_sealed_file_is_served_from_its_original_only_while_that_is_unchanged() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
-    let (mut story, large) = (Story::new(&organisations), content(1, 9 * MIB + 1));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
+    let mut story = Story::new(&organisations);
+    let large = content(1, 9 * MIB + 1);
     story.start(&["acme", "globex"]);
     story.create("plans", &[SEALED]);
     story.source("acme", "plans", "out", "scan.ms = 3600000");
@@ -65,7 +67,8 @@ fn a_sealed_file_is_served_from_its_original_only_while_that_is_unchanged() {
 
 #[test]
 fn originals_go_only_after_delivery_and_what_was_erased_is_not_sent_again() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     story.source("acme", "kept", "kept", "");
     story.source("acme", "moved", "moved", "after.delivery = 'move'\nmove.to = '../archive'");
@@ -112,8 +115,10 @@ fn originals_go_only_after_delivery_and_what_was_erased_is_not_sent_again() {
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn a_file_whose_original_went_after_delivery_fails_at_once_and_alone() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]));
-    let (mut story, acme) = (Story::new(&organisations), organisations.kafka("acme"));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]);
+    let mut story = Story::new(&organisations);
+    let acme = organisations.kafka("acme");
     story.source("acme", "_kept", "out", "");
     story.sink("globex", "acme._orders", "orders");
     story.put("out/gone", "gone");
@@ -137,7 +142,8 @@ fn a_file_whose_original_went_after_delivery_fails_at_once_and_alone() {
     await_signatures(&story, 2);
     set_read_acl(&acme, "Org:initech", "_kept", true);
     for (node, topic) in [("acme", "_kept"), ("initech", "acme._kept")] {
-        let (config, copy) = (organisations.config(node), format!("copy-{node}"));
+        let config = organisations.config(node);
+        let copy = format!("copy-{node}");
         let words = ["file", "get", topic, "", "-o", &copy, "--dir", config.parent().unwrap().to_str().unwrap()];
         let said = eventually("the folder is fetched", LIMIT, || {
             Some(organisations.try_waybill(&words).stderr).filter(|it| it.contains("1 file failed"))

@@ -13,7 +13,8 @@ use super::{DELETE, MIB, Story, TWO, content};
 
 #[test]
 fn an_open_file_holds_up_only_its_trigger_and_temporary_names_stay() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     story.source(
         "acme",
@@ -57,7 +58,8 @@ fn an_open_file_holds_up_only_its_trigger_and_temporary_names_stay() {
 
 #[test]
 fn with_copies_each_version_outlasts_an_absent_partner_and_a_crash() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     story.source("acme", "orders", "out", "copy = true\nresend = true");
     story.sink_with("globex", "orders", "in", "on.existing = 'wait'");
@@ -83,7 +85,8 @@ fn with_copies_each_version_outlasts_an_absent_partner_and_a_crash() {
 
 #[test]
 fn a_trigger_follows_its_data_again_if_that_changes_on_the_way() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     story.source("acme", "orders", "out", "trigger = '_SUCCESS'");
     story.sink("globex", "orders", "in");
@@ -106,7 +109,8 @@ fn a_trigger_follows_its_data_again_if_that_changes_on_the_way() {
 
 #[test]
 fn a_file_that_expires_undelivered_has_an_alert_and_its_original_stays() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     organisations.configure("acme", "log.retention.check.interval.ms = 100");
     story.start(&["acme", "globex"]);
@@ -124,7 +128,8 @@ fn a_file_that_expires_undelivered_has_an_alert_and_its_original_stays() {
 
 #[test]
 fn a_version_that_is_overwritten_while_it_waits_for_the_one_before_has_an_alert() {
-    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&TWO);
     let mut story = Story::new(&organisations);
     // Without a reader, each new version waits for seconds until the last one is withdrawn.
     story.source("acme", "_orders", "out", "");

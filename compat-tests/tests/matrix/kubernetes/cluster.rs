@@ -42,7 +42,8 @@ impl Cluster {
     /// Starts it, and waits until it can run pods.
     pub fn start() -> Self {
         command::require(&["containerd", "--version"], "containerd");
-        let (folder, tools) = (Harness::new(), installed());
+        let folder = Harness::new();
+        let tools = installed();
         let programs = format!("{0}:{0}/../lib/cni:{1}", tools.display(), env::var("PATH").expect("a PATH"));
         let mut command = debian::apart();
         command.args(["--net", "--uts", "--ipc", SCRIPT]).arg(folder.path()).args(images(folder.path()));
@@ -154,7 +155,8 @@ impl Drop for Cluster {
 /// The archives of Waybill's image, and of the one that keeps each pod's namespaces.
 fn images(folder: &Path) -> [PathBuf; 2] {
     let daemon = Daemon::start();
-    let (waybill, pause) = (daemon.build_image(folder), folder.join("pause.tar"));
+    let waybill = daemon.build_image(folder);
+    let pause = folder.join("pause.tar");
     let root = debian::root().to_str().expect("a plain path");
     daemon.docker(&["import", "--change", r#"ENTRYPOINT ["/bin/sleep", "infinity"]"#, root, "pause"]);
     daemon.docker(&["save", "--output", pause.to_str().expect("a plain path"), "pause"]);

@@ -39,7 +39,8 @@ impl Company<'_> {
 
     /// The start of a command with which the administrator reaches the Service. It trusts the file `NAME.pem`.
     pub fn kcat(self) -> String {
-        let (name, password) = (self.name, self.password());
+        let name = self.name;
+        let password = self.password();
         format!(
             "kcat -X bootstrap.servers=waybill.{name}.svc:9093 -X security.protocol=SASL_SSL -X sasl.mechanism=SCRAM-SHA-512 \
              -X ssl.ca.location={name}.pem -X ssl.endpoint.identification.algorithm=https \

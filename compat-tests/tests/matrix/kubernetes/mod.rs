@@ -43,7 +43,8 @@ fn two_companies_exchange_records_through_upgrades_and_lost_volumes() {
     cluster.run("mkdir -p buckets/backups");
     let _bucket =
         cluster.begin("rclone.log", &format!("rclone serve s3 --addr {MACHINE}:9000 --auth-key key,secret buckets"));
-    let (acme, globex) = (Company { cluster, name: "acme" }, Company { cluster, name: "globex" });
+    let acme = Company { cluster, name: "acme" };
+    let globex = Company { cluster, name: "globex" };
     let mut story = Story { cluster, acme, globex, sent: 0 };
     story.acme_founds();
     let steps: [(&str, fn(&mut _)); _] = [
@@ -239,7 +240,8 @@ impl Story<'_> {
     }
 
     fn an_upgrade_stops_no_producer(&mut self) {
-        let (acme, before) = (self.acme, self.sent);
+        let acme = self.acme;
+        let before = self.sent;
         thread::scope(|scope| {
             let upgrade = scope.spawn(|| {
                 let values = r"--set 'image.tag=latest,settings.num\.partitions=2'";

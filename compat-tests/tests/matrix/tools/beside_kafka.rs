@@ -42,7 +42,8 @@ struct Site<'a> {
 }
 
 pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network) {
-    let (registry, schema_listener) = (Apicurio::spawn(), format!("localhost:{}", free_port()));
+    let registry = Apicurio::spawn();
+    let schema_listener = format!("localhost:{}", free_port());
     let (mut acme, mut globex) = both(|| Site::new(tools), || Site::new(tools));
     let init = format!("init acme {}", acme.machine.flags(true));
     acme.start_node(&init, &format!("schema.registry.url = '{}'", registry.url()));
@@ -57,12 +58,14 @@ pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network) {
         produce_texts(&acme.kafka, unchosen, &["not for globex"]);
     }
     acme.script("prepare-sender.sh acme globex");
-    let (mut sender, mut receiver) = (acme.mirror("send"), {
+    let mut sender = acme.mirror("send");
+    let mut receiver = {
         globex.script("prepare-receiver.sh acme");
         globex.mirror("receive")
-    });
+    };
 
-    let (stop, acme_kafka) = (AtomicBool::new(false), acme.kafka.clone());
+    let stop = AtomicBool::new(false);
+    let acme_kafka = acme.kafka.clone();
     let sent = thread::scope(|scope| {
         let stopping = StopOnDrop(&stop);
         let application =
@@ -78,7 +81,8 @@ pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network) {
         hold_in_transaction(&receiver, &globex.kafka);
         hold_in_transaction(&sender, &acme.machine.kafka());
         drop((sender, receiver));
-        (sender, receiver) = (acme.mirror("send"), globex.mirror("receive"));
+        sender = acme.mirror("send");
+        receiver = globex.mirror("receive");
         expect_progress(&globex.kafka);
 
         println!("acme's node is killed in the middle of one, which goes on afterwards");
@@ -177,7 +181,8 @@ impl<'a> Site<'a> {
         let port = self.gateway.rsplit_once(':').expect("a port").1;
         machine.says(&format!("secure --host localhost --port {port} --web-port {}", free_port()));
         // The test's own client has no TLS.
-        let (file, secure) = (machine.path("node/node.toml"), "listeners = \"SASL_SSL");
+        let file = machine.path("node/node.toml");
+        let secure = "listeners = \"SASL_SSL";
         let text = fs::read_to_string(&file).unwrap().replace("User:admin", "User:admin;User:ANONYMOUS");
         let text = text.replace(secure, &format!("listeners = \"PLAINTEXT://{},SASL_SSL", machine.kafka()));
         fs::write(file, text + schemas).unwrap();
@@ -208,8 +213,8 @@ impl<'a> Site<'a> {
 
     /// From what a Kafka knows of a record to the proof that globex has it.
     fn expect_receipt(&self, record: &Record) {
-        let (Record { partition, timestamp_ms, .. }, key) =
-            (record, str::from_utf8(record.key.as_ref().unwrap()).unwrap());
+        let Record { partition, timestamp_ms, .. } = record;
+        let key = str::from_utf8(record.key.as_ref().unwrap()).unwrap();
         eventually("the receipt has all signatures", LIMIT, || {
             let printed = self.script(&format!("receipt.sh orders {partition} {timestamp_ms} {key} r.receipt"));
             let offset: i64 = printed.split_whitespace().nth(1).and_then(|it| it.parse().ok()).expect("an offset");
@@ -233,7 +238,8 @@ impl<'a> Site<'a> {
 fn order(registry: &Apicurio, has_note: bool) -> (Vec<u8>, Value) {
     let record = |name: &str, fields: Value| json!({"type": "record", "name": name, "fields": fields}).to_string();
     registry.register("address", "AVRO", &record("Address", json!([{"name": "city", "type": "string"}])), &[]);
-    let (mut fields, mut value) = (vec![json!({"name": "to", "type": "Address"})], json!({"to": {"city": "Basel"}}));
+    let mut fields = vec![json!({"name": "to", "type": "Address"})];
+    let mut value = json!({"to": {"city": "Basel"}});
     if has_note {
         fields.push(json!({"name": "note", "type": "string", "default": ""}));
         value["note"] = "fragile".into();
@@ -245,7 +251,8 @@ fn order(registry: &Apicurio, has_note: bool) -> (Vec<u8>, Value) {
 /// Acme's application, which knows nothing of Waybill. It aborts every fifth transaction, and ends with an order in the second
 /// version. Returns how many records it has committed.
 fn send_orders(kafka: &str, versions: [&[u8]; 2], stop: &AtomicBool) -> usize {
-    let (producer, mut committed) = (transactions::producer(kafka, "shop"), 0);
+    let producer = transactions::producer(kafka, "shop");
+    let mut committed = 0;
     for round in 0.. {
         let is_last = stop.load(Ordering::Relaxed);
         producer.begin_transaction().expect("no open transaction");
@@ -320,7 +327,8 @@ fn read(broker: &str, topic: &str, settings: &[(&str, &str)]) -> Vec<Read> {
 
 fn both<T: Send>(one: impl FnOnce() -> T + Send, other: impl FnOnce() -> T) -> (T, T) {
     thread::scope(|scope| {
-        let (one, other) = (scope.spawn(one), other());
+        let one = scope.spawn(one);
+        let other = other();
         (one.join().expect("a site"), other)
     })
 }

@@ -61,7 +61,8 @@ pub fn is_scaled_killed_and_restarted(tools: &Tools, network: &Network) {
     create_topic(acme, TOPIC, 1, &[]).expect("a new topic");
     let files = tempfile::tempdir().expect("a temporary directory");
     let [input, output] = ["input", "output"].map(|name| files.path().join(name));
-    let (mut lines, mut count) = (File::create(&input).expect("a file of lines"), 0);
+    let mut lines = File::create(&input).expect("a file of lines");
+    let mut count = 0;
     let mut copies_more = |worker: &mut Worker, when: &str| {
         writeln!(lines, "{}", numbers(count..count + 10).join("\n")).expect("a file of ours");
         count += 10;

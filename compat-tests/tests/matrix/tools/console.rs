@@ -10,7 +10,8 @@ use super::{TIMED_OUT, Tools, sorted_lines};
 const CODECS: [(&str, u8); 5] = [("none", 0), ("gzip", 1), ("snappy", 2), ("lz4", 3), ("zstd", 4)];
 
 pub fn carry_everything_across(tools: &Tools, network: &Network) {
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, "tools-console", 3, &[]).expect("a new topic");
     let read =
         "--reader-property parse.key=true --reader-property parse.headers=true --reader-property null.marker=NIL";
@@ -55,7 +56,8 @@ pub fn carry_everything_across(tools: &Tools, network: &Network) {
 
 pub fn compress_with_every_codec(tools: &Tools, network: &Network) {
     const LINES: i64 = 500;
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, "tools-codecs", 1, &[]).expect("a new topic");
     let mut sent = String::new();
     for (start, (codec, number)) in (0..).step_by(500).zip(CODECS) {
@@ -72,7 +74,8 @@ pub fn compress_with_every_codec(tools: &Tools, network: &Network) {
 }
 
 pub fn goes_on_where_its_group_committed(tools: &Tools, network: &Network) {
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, "tools-going-on", 3, &[]).expect("a new topic");
     let produce = |lines: &str| {
         tools.feed("kafka-console-producer", acme, "--topic tools-going-on --reader-property parse.key=true", lines)

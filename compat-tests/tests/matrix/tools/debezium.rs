@@ -13,7 +13,8 @@ const TOPIC: &str = "shop.public.books";
 
 pub fn streams_a_table_to_a_partner(tools: &Tools, network: &Network) {
     let debezium = Installed::new("debezium", "debezium", Toolchain::Java, None).expect("Debezium is installed");
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, TOPIC, 1, &[]).expect("a new topic");
     let database = Postgres::start_with(|_| vec!["wal_level=logical".into()]);
     database.run("CREATE TABLE books (id int PRIMARY KEY, title text); INSERT INTO books VALUES (1, 'Emma')");

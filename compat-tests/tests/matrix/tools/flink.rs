@@ -14,7 +14,8 @@ const OUTPUT: &str = "flink-output";
 
 pub fn copies_exactly_once_across_a_failure(_: &Tools, network: &Network) {
     let flink = Installed::new("flink", "flink", Toolchain::Java, None).expect("Flink is installed");
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     for topic in [INPUT, OUTPUT] {
         create_topic(acme, topic, 1, &[]).expect("a new topic");
     }

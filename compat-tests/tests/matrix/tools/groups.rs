@@ -11,7 +11,8 @@ use super::{Tools, rows};
 
 pub fn shows_lag_members_and_state(tools: &Tools, network: &Network) {
     const GROUP: &str = "tools-watched";
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, GROUP, 2, &[]).expect("a new topic");
     produce(acme, GROUP, &[], &records(&[0, 0, 0, 1]));
     commit(globex, GROUP, GROUP, &[1, 1]);
@@ -63,7 +64,8 @@ pub fn shows_lag_members_and_state(tools: &Tools, network: &Network) {
 
 pub fn resets_and_deletes(tools: &Tools, network: &Network) {
     const GROUP: &str = "tools-reset";
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, GROUP, 2, &[]).expect("a new topic");
     produce(acme, GROUP, &[], &records(&[0, 0, 0, 0, 1, 1]));
     commit(globex, GROUP, GROUP, &[4, 2]);

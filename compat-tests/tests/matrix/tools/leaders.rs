@@ -41,7 +41,8 @@ pub fn move_by_hand(tools: &Tools, _: &Network) {
 
 /// Moves a replica from node 1 to node 5 while a transactional producer writes and a consumer reads.
 fn reassign_under_clients(tools: &Tools, organisations: &Organisations, topic: &str) {
-    let (acme, records) = (&organisations.kafka("acme-3"), RECORDS);
+    let acme = &organisations.kafka("acme-3");
+    let records = RECORDS;
     create_topic_on(acme, topic, &[1, 2, 3, 4], &[]).expect("a new topic");
     let plan = organisations.path().join("plan.json");
     let json = format!(r#"{{"version":1,"partitions":[{{"topic":"{topic}","partition":0,"replicas":[5,2,3,4]}}]}}"#);

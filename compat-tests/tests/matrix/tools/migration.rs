@@ -33,7 +33,8 @@ pub fn groups_move_to_the_consumer_protocol_and_back(tools: &Tools, network: &Ne
 
 /// `join` is given the group, which is named as its topic, and the broker's assignor: none for a classic member.
 fn migrate<M: Member>(tools: &Tools, network: &Network, name: &str, join: impl Fn(&str, Option<&str>) -> M) {
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, name, 4, &[]).expect("a new topic");
     let mut sent = 0;
     let mut share = |step: &str, members: &mut [&mut M]| {

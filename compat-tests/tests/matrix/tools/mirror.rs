@@ -26,7 +26,8 @@ pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network) {
     let settings = fs::read_to_string(&config).expect("a configuration");
     fs::write(&config, format!("{settings}super.users = \"User:ANONYMOUS\"\n")).expect("a file of ours");
     let _nodes = organisations.start();
-    let (acme, globex) = (organisations.kafka("acme"), organisations.kafka("globex"));
+    let acme = organisations.kafka("acme");
+    let globex = organisations.kafka("globex");
 
     create_topic(&acme, "orders", 1, &[]).expect("a new topic");
     let sent = ["one", "two", "three"];
@@ -68,10 +69,12 @@ pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network) {
 /// Records, a group's offsets, a changed setting and a later topic go from Apache Kafka to one network, and from there to another.
 pub fn follows_kafka_through_two_networks(tools: &Tools, network: &Network) {
     const GROUP: &str = "mirrored-readers";
-    let (files, data) = (tempfile::tempdir().expect("a temporary directory"), Data::new());
+    let files = tempfile::tempdir().expect("a temporary directory");
+    let data = Data::new();
     let other_network = data.start();
     let (_broker, kafka) = start_kafka(tools, files.path());
-    let (near, far) = (network.kafka("acme"), other_network.kafka("acme"));
+    let near = network.kafka("acme");
+    let far = other_network.kafka("acme");
     create_topic(&kafka, "mirrored", 1, &[("retention.ms", "3600000")]).expect("a new topic");
     produce_numbers(&kafka, "mirrored", 1, 0..20);
     commit(&kafka, GROUP, "mirrored", &[20]);

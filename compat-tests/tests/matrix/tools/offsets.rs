@@ -8,7 +8,8 @@ use super::Tools;
 
 pub fn finds_ends_and_timestamps(tools: &Tools, network: &Network) {
     const TOPIC: &str = "tools-offsets";
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, TOPIC, 3, &[]).expect("a new topic");
     // Out of order in time, and in one batch: partition 0 has three records, 1 has two, 2 has none.
     let records = [(0, 1_000), (0, 3_000), (0, 2_000), (1, 5_000), (1, 4_000)].map(|(partition, timestamp_ms)| {

@@ -17,7 +17,8 @@ const PREFIX: &str = "--topic _tools-lab- --resource-pattern-type prefixed";
 const REFUSED: &str = "Not authorized to access topics: [_tools-lab-results]";
 
 pub fn users_and_partners_are_let_in_and_out(tools: &Tools, network: &Network) {
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     let files = tempfile::tempdir().expect("a temporary directory");
     let acls = |options: &str| tools.run("kafka-acls", acme, &format!("{options} {PREFIX}"));
 

@@ -25,7 +25,8 @@ pub struct ShareGroup<'a> {
 
 pub fn are_watched_reset_and_deleted_at_a_partner(tools: &Tools, network: &Network) {
     const NAME: &str = "tools-share";
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, NAME, 1, &[]).expect("a new topic");
     produce_texts(acme, NAME, &["a", "b", "c", "d"]);
     let group = ShareGroup { tools, broker: globex, name: NAME, topic: NAME };

@@ -20,7 +20,8 @@ use super::{Tools, numbers};
 pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Network) {
     const LINES: &str = "tools-streams-lines";
     const COUNTS: &str = "tools-streams-counts";
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     for (broker, line) in [(acme, "to be or not to be"), (globex, "be so kind as to be")] {
         // As the manual of Streams demands, these are there before it starts; its internal topics it makes itself.
         for topic in [LINES, COUNTS] {
@@ -40,7 +41,8 @@ pub fn counts_exactly_through_kills_and_lost_state(tools: &Tools, _: &Network) {
     const LINES_AHEAD_MAX: usize = 20;
     let organisations = Organisations::with_three_nodes_at_acme();
     let mut nodes = organisations.start();
-    let (acme, globex) = (organisations.brokers("acme"), organisations.kafka("globex"));
+    let acme = organisations.brokers("acme");
+    let globex = organisations.kafka("globex");
     for topic in ["lines", "counts"] {
         create_topic(&acme, topic, 2, &[]).expect("a new topic");
     }
@@ -56,7 +58,8 @@ pub fn counts_exactly_through_kills_and_lost_state(tools: &Tools, _: &Network) {
 
     let producer = librdkafka::producer(&acme, &[("enable.idempotence", "true")]);
     let partner = reader(&globex, "counts", &[0, 1]);
-    let (mut sent, mut counts_seen) = (0, 0);
+    let mut sent = 0;
+    let mut counts_seen = 0;
     let mut counts_on = |streams: &mut Running, when: &str| {
         let before = sent;
         streams.wait_for(&format!("Streams counts new lines {when}"), |_| {
@@ -64,7 +67,8 @@ pub fn counts_exactly_through_kills_and_lost_state(tools: &Tools, _: &Network) {
                 counts_seen += usize::from(polled.is_ok());
             }
             if sent < counts_seen / WORDS.len() + LINES_AHEAD_MAX {
-                let (partition, value) = (i32::from(sent % 2 == 1), Some(WORDS.join(" ").into()));
+                let partition = i32::from(sent % 2 == 1);
+                let value = Some(WORDS.join(" ").into());
                 librdkafka::send(&producer, "lines", sent, &Record { partition, value, ..Record::default() });
                 sent += 1;
             }

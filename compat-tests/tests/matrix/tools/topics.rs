@@ -11,7 +11,8 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use super::Tools;
 
 pub fn creates_describes_and_deletes(tools: &Tools, network: &Network) {
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     let topics = |broker: &str, options: &str| tools.run("kafka-topics", broker, options);
 
     let create = "--create --topic tools-topics --partitions 3 --config retention.ms=3600000";
@@ -57,7 +58,8 @@ pub fn shows_a_dead_replica(tools: &Tools, _: &Network) {
 
 pub fn adds_partitions(tools: &Tools, network: &Network) {
     const TOPIC: &str = "tools-growing";
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, TOPIC, 2, &[]).expect("a new topic");
     let alter = |count: u32| format!("--alter --topic {TOPIC} --partitions {count}");
     assert_eq!(tools.run("kafka-topics", acme, &alter(4)), "");

@@ -8,9 +8,11 @@ use super::{Tools, rows};
 
 pub fn shows_and_terminates_an_open_one(tools: &Tools, network: &Network) {
     const NAME: &str = "tools-transactions";
-    let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
     create_topic(acme, NAME, 1, &[]).expect("a new topic");
-    let (open, other) = (producer(acme, NAME), producer(acme, "tools-transactions-other"));
+    let open = producer(acme, NAME);
+    let other = producer(acme, "tools-transactions-other");
     begin_with(&open, &[NAME], "terminated");
     begin_with(&other, &[NAME], "held back");
     commit(&other);

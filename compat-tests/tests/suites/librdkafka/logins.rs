@@ -28,7 +28,8 @@ pub fn with_tokens<T>(run: impl Fn(&Setup) -> T) -> T {
         openssl.args(arguments.split(' ')).env("PASSWORD", PASSWORD).current_dir(company.file(""));
         command::run(&mut openssl, b"", LIMIT).expect_success(arguments);
     }
-    let (_provider, _nodes) = (company.start_provider("first"), company.organisations.start());
+    let _provider = company.start_provider("first");
+    let _nodes = company.organisations.start();
     // librdkafka renews a token up to a second late, which is too late for one that lasts for seconds.
     let url = |client| format!("{}/librdkafka/{client}", company.issuer());
     let file = |name| company.file(name).display().to_string();

@@ -86,7 +86,8 @@ fn programs(source: &Path, target: &Path) -> BTreeMap<String, PathBuf> {
     let built = command::run(&mut build, b"", BUILD_LIMIT).expect_success("the suite's programs");
     let messages: Vec<Value> = built.text().lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     let programs = messages.iter().filter(|message| message["target"]["kind"][0] == "test").filter_map(|message| {
-        let (name, executable) = (message["target"]["name"].as_str()?, message["executable"].as_str()?);
+        let name = message["target"]["name"].as_str()?;
+        let executable = message["executable"].as_str()?;
         Some((name.to_owned(), PathBuf::from(executable)))
     });
     let programs: BTreeMap<_, _> = programs.collect();

@@ -194,7 +194,9 @@ impl Index {
             condemned.extend(number);
         }
         let state = Mutex::new(State { segments, condemned, ..State::default() });
-        let (flushed, filled, incomplete) = (Notify::new(), Notify::new(), AtomicBool::new(false));
+        let flushed = Notify::new();
+        let filled = Notify::new();
+        let incomplete = AtomicBool::new(false);
         let index = Index { rows: Staged::new(table), state, memory_limit, flushed, filled, incomplete };
         index.state.lock().last = index.mark()?;
         Ok(index)
@@ -459,7 +461,8 @@ impl Index {
     pub fn empty_segment(&self, number: u64) {
         let mut state = self.state.lock();
         if let Some(usage) = state.segments.get_mut(&number) {
-            (usage.payloads, usage.used_bytes) = (0, 0);
+            usage.payloads = 0;
+            usage.used_bytes = 0;
             state.changed.insert(number);
         }
     }

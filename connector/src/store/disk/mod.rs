@@ -179,7 +179,8 @@ impl DiskStore {
         let room = self.queue.clone().acquire_many_owned(size_bytes.clamp(1, self.queue_bytes_limit) as u32);
         // A cooperative yield here would reorder payloads, and `read_run` is fast only if they are in order.
         let room = tokio::task::unconstrained(room).await.map_err(|_| closed())?;
-        let (key, labelled) = (Key::from(&record.commitment), record.labelled());
+        let key = Key::from(&record.commitment);
+        let labelled = record.labelled();
         let mut parts = record.parts;
         parts.push(trailer(&record.salt, &record.commitment));
         let (durable, is_durable) = oneshot::channel();
@@ -215,7 +216,8 @@ impl DiskStore {
     fn flush_index(&self) {
         let flushes = self.medium.index.claim_flush();
         if flushes || self.medium.index.rows.claim() {
-            let (medium, flush) = (self.medium.clone(), self.flushes.begin());
+            let medium = self.medium.clone();
+            let flush = self.flushes.begin();
             spawn_blocking("payload-store", move || {
                 medium.index.rows.table();
                 if flushes {
@@ -232,7 +234,8 @@ impl DiskStore {
         commitments: Vec<Commitment>,
         work: Work<T>,
     ) -> Vec<Result<Located<T>, StoreError>> {
-        let (medium, count) = (self.medium.clone(), commitments.len());
+        let medium = self.medium.clone();
+        let count = commitments.len();
         let read = move |commitment: &Commitment| locate_one(&medium, commitment, work);
         let task = spawn_blocking("payload-store", move || commitments.iter().map(read).collect());
         task.await.unwrap_or_else(|_| (0..count).map(|_| Err(closed())).collect())
@@ -419,7 +422,8 @@ pub(super) fn split(mut record: Bytes, expected: &Commitment) -> Result<Kept, St
         return Err(StoreError::Corrupt("the record is shorter than its trailer".into()));
     };
     let trailer = record.split_off(batch_bytes);
-    let (mut salt, mut commitment) = ([0; 32], [0; 32]);
+    let mut salt = [0; 32];
+    let mut commitment = [0; 32];
     salt.copy_from_slice(&trailer[..32]);
     commitment.copy_from_slice(&trailer[32..]);
     if Commitment(Digest(commitment)) != *expected {

@@ -113,7 +113,8 @@ impl Opening<'_> {
         index: &Index,
         mut objects: BTreeMap<u64, u64>,
     ) -> Result<(Journal, bool), OpenError> {
-        let (mut fits, mut replay) = (false, Replay { index, label: None });
+        let mut fits = false;
+        let mut replay = Replay { index, label: None };
         let journal_options = journal::Options {
             segment_bytes: self.options.segment_bytes,
             preallocate: self.options.preallocate,
@@ -140,7 +141,9 @@ impl Opening<'_> {
             self.note_objects(&mut replay, std::mem::replace(&mut objects, behind))?;
             // The same segment is still on the disk.
             objects.remove(&record.position.segment);
-            let (position, stream, length) = (record.position, record.stream, record.length);
+            let position = record.position;
+            let stream = record.stream;
+            let length = record.length;
             replay.note(position, stream, length, || record.payload().map_err(|error| error.to_string()))?;
             Ok(())
         })?;
@@ -192,7 +195,8 @@ impl Opening<'_> {
             Err(_) => index.object(position.segment).is_some(),
         })?;
         if let Some((first, last)) = lost.between {
-            let (payloads, commitments) = (lost.count, &lost.named);
+            let payloads = lost.count;
+            let commitments = &lost.named;
             tracing::error!(
                 store = self.name, payloads, %first, %last, ?commitments,
                 "payloads that were kept are gone from the segments between these positions, and cannot be served; \
@@ -218,7 +222,8 @@ impl Replay<'_> {
         length: u32,
         payload: impl FnOnce() -> Result<Bytes, String>,
     ) -> Result<(), TableError> {
-        let (index, label) = (self.index, self.label.take());
+        let index = self.index;
+        let label = self.label.take();
         if stream == LABELS {
             self.label = payload().ok().and_then(|label| Labelled::from_bytes(&label));
         } else if stream == REMOVALS {

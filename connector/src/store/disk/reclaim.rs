@@ -51,7 +51,8 @@ pub(in crate::store) struct Destroyed {
 
 impl Medium {
     pub fn new(name: &str, journal: Journal, index: Index, elsewhere: Option<Arc<dyn Elsewhere>>) -> Self {
-        let (changing, reclaiming) = (Mutex::default(), AtomicBool::new(false));
+        let changing = Mutex::default();
+        let reclaiming = AtomicBool::new(false);
         Medium { name: name.to_owned(), journal, index, elsewhere, changing, reclaiming }
     }
 
@@ -282,7 +283,9 @@ impl Medium {
             elsewhere.delete(segment)?;
         }
         let mut copies = Copies::new(self);
-        let (mut removals, mut gone, records) = (Vec::new(), Vec::new(), self.records(segment)?);
+        let mut removals = Vec::new();
+        let mut gone = Vec::new();
+        let records = self.records(segment)?;
         for record in records.iter().filter(|record| record.stream != LABELS) {
             if record.stream == REMOVALS {
                 removals.extend(self.removals_to_keep(segment, record)?);
@@ -375,8 +378,10 @@ impl<'a> Copies<'a> {
             self.wait_for_one()?;
         }
         loop {
-            let (medium, durable) = (self.medium.clone(), self.durable.clone());
-            let (parts, done) = (vec![payload.clone()], move |_| _ = durable.send(u64::from(length)));
+            let medium = self.medium.clone();
+            let durable = self.durable.clone();
+            let parts = vec![payload.clone()];
+            let done = move |_| _ = durable.send(u64::from(length));
             let appended = match of {
                 Some(Indexed { key, labelled, .. }) => medium.append(key, labelled, parts, length, done).map(drop),
                 // These removals are already applied. Only the mark and the segment usage change.

@@ -33,7 +33,8 @@ impl Reserve {
     pub fn check(&self) -> Result<(), StoreError> {
         match self.space() {
             Some(DiskSpace { usable_bytes, .. }) if usable_bytes < self.bytes => {
-                let (dir, reserved) = (self.dir.display(), self.bytes);
+                let dir = self.dir.display();
+                let reserved = self.bytes;
                 let reason =
                     format!("the disk of {dir} is full: {usable_bytes} bytes are left, and {reserved} reserved");
                 Err(StoreError::Unavailable(reason))

@@ -31,7 +31,8 @@ fn between_ends(medium: &Medium, commitments: &[Commitment], bytes: usize) -> Op
         return None;
     }
     let place = |commitment| medium.place(Key::from(commitment)).ok()?;
-    let (first, last) = (place(commitments.first()?)?.position, place(commitments.last()?)?);
+    let first = place(commitments.first()?)?.position;
+    let last = place(commitments.last()?)?;
     let before_last = last.position.offset.checked_sub(first.offset)? as usize;
     let length = before_last + RECORD_HEADER_BYTES as usize + last.length as usize;
     let is_dense = first.segment == last.position.segment && length <= SPREAD_MAX * bytes;

@@ -55,7 +55,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_block_is_fetched_once_while_it_is_held_and_again_after_a_failure() {
-        let (blocks, fetched) = (Blocks::new(2 * BLOCK_BYTES as usize), AtomicU32::new(0));
+        let blocks = Blocks::new(2 * BLOCK_BYTES as usize);
+        let fetched = AtomicU32::new(0);
         let get = |key, outcome: Result<Bytes, StoreError>| {
             blocks.get(key, async {
                 fetched.fetch_add(1, Ordering::Relaxed);

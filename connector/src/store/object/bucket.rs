@@ -193,9 +193,11 @@ impl Bucket {
     /// overwritten. It is either ours from an earlier attempt, or belongs to another user of the same prefix, in which case
     /// our segment stays on the disk.
     pub async fn write(&self, segment: u64, image: Image) -> Result<u64, StoreError> {
-        let (labels, listing) = (format::labels(&image), format::listing(&image.records));
+        let labels = format::labels(&image);
+        let listing = format::listing(&image.records);
         let payload = PutPayload::from_iter([image.bytes, labels, listing.clone()]);
-        let (path, object_bytes) = (self.segment(segment), payload.content_length() as u64);
+        let path = self.segment(segment);
+        let object_bytes = payload.content_length() as u64;
         self.blocks.forget(segment);
         // Not a conditional write: some servers lack those, and refuse them only after the upload, with a status that is retried.
         let known = self.ask(READ_TIMEOUT, self.objects.head(&path)).await?;
@@ -237,7 +239,8 @@ impl Bucket {
         }
         let mut bytes = BytesMut::with_capacity((range.end - range.start) as usize);
         for number in range.start / BLOCK_BYTES..=(range.end - 1) / BLOCK_BYTES {
-            let (start, end) = (number * BLOCK_BYTES, ((number + 1) * BLOCK_BYTES).min(object_bytes));
+            let start = number * BLOCK_BYTES;
+            let end = ((number + 1) * BLOCK_BYTES).min(object_bytes);
             // An empty block marks a missing object, since a real block is never empty.
             let fetch = async {
                 let block = self.ask(READ_TIMEOUT, self.objects.get_range(&path, start..end)).await?;

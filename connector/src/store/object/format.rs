@@ -62,7 +62,8 @@ pub(super) fn listing(records: &[Listed]) -> Bytes {
         listing.put_u32(record.position.offset);
         listing.put_u32(record.length);
     }
-    let (length, crc) = (listing.len() as u32, crc32c::crc32c(&listing));
+    let length = listing.len() as u32;
+    let crc = crc32c::crc32c(&listing);
     listing.put_u32(length);
     listing.put_u32(crc);
     listing.put_slice(MAGIC);

@@ -36,7 +36,9 @@ pub(super) async fn import(
         return Ok(());
     }
     let failed = |source| OpenError::Elsewhere { dir: dir.to_owned(), source };
-    let (path, resources, options) = (aside.clone(), resources.clone(), options.clone());
+    let path = aside.clone();
+    let resources = resources.clone();
+    let options = options.clone();
     let opening = spawn_blocking("payload-store", move || DiskStore::open("inherited", &path, &resources, &options));
     let old = opening.await.map_err(|_| failed(closed()))??;
     let copied = copy_missing(&old, moving).await;

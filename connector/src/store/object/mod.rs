@@ -149,12 +149,15 @@ impl ObjectStore {
         let objects = contents.as_ref().map(|contents| contents.segments.clone()).map_err(StoreError::clone);
         let found = Found { elsewhere: bucket.clone(), objects };
         let disk_options = DiskOptions { segment_bytes: disk.segment_bytes.min(SEGMENT_BYTES), ..disk.clone() };
-        let (name_here, dir_here, shared) = (name.to_owned(), dir.to_owned(), resources.clone());
+        let name_here = name.to_owned();
+        let dir_here = dir.to_owned();
+        let shared = resources.clone();
         let opening = move || DiskStore::open_with(&name_here, &dir_here, &shared, &disk_options, Some(found));
         let opened = spawn_blocking("payload-store", opening).await;
         let store = opened.map_err(|_| unusable(closed()))??;
         let journal = &store.medium().journal;
-        let (id, newest) = (journal.id(), *journal.segment_numbers().end());
+        let id = journal.id();
+        let newest = *journal.segment_numbers().end();
         let tasks = tasks.group();
         let start = || Arc::new(Recent::start(bucket.clone(), id, newest, disk.queue_bytes_limit, &tasks));
         let recent = options.wait_for_bucket.then(start);
@@ -165,7 +168,8 @@ impl ObjectStore {
         let late_copies_until =
             Instant::now() + if recent.is_some() { options.late_write_limit } else { Duration::ZERO };
         let moving = Arc::new(Moving::new(name, store, bucket, recent));
-        let (local_bytes_limit, writes) = (options.local_bytes_limit, Writes::default());
+        let local_bytes_limit = options.local_bytes_limit;
+        let writes = Writes::default();
         let store = ObjectStore { moving, local_bytes_limit, writes, late_copies_until, tasks };
         if let Ok(contents) = contents {
             store.moving.compare(Some(contents)).await.map_err(unusable)?;
@@ -186,7 +190,8 @@ impl ObjectStore {
         let in_doubt_until = recent.as_ref().and_then(|recent| recent.in_doubt_until());
         sleep_until(in_doubt_until.unwrap_or_else(Instant::now)).await;
         let alone = self.moving.one_at_a_time.lock().await;
-        let (recent, is_in_doubt) = (recent.clone(), in_doubt_until.is_some());
+        let recent = recent.clone();
+        let is_in_doubt = in_doubt_until.is_some();
         let destroy = move |medium: &Arc<Medium>| {
             let destroyed = medium.destroy(&commitments, is_in_doubt)?;
             if is_in_doubt || !destroyed.segments.is_empty() {
@@ -299,7 +304,8 @@ impl Store for ObjectStore {
             match self.moving.recent {
                 // A job, so that dropping the future does not cancel the write. A stop ends its wait for the bucket.
                 Some(_) => {
-                    let (moving, write) = (self.moving.clone(), self.writes.begin());
+                    let moving = self.moving.clone();
+                    let write = self.writes.begin();
                     let writing = self.tasks.graceful_job("bucket-write", async move {
                         let _write = write;
                         moving.keep(record).await

@@ -184,7 +184,8 @@ impl Moving {
 
     /// Moves segments for ever. Safe to cancel: a partly uploaded object never becomes visible.
     pub async fn drive(self: Arc<Self>) {
-        let (mut backoff, mut is_failing) = (Backoff::new(FIRST_PAUSE, LONGEST_PAUSE), false);
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut is_failing = false;
         loop {
             match self.move_next().await {
                 Ok(true) => {

@@ -92,7 +92,8 @@ impl Recent {
         tasks: &Tasks,
     ) -> Self {
         let started_us = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros());
-        let (prefix, written) = (format!("{journal}-{started_us:016x}"), Arc::<Mutex<Vec<_>>>::default());
+        let prefix = format!("{journal}-{started_us:016x}");
+        let written = Arc::<Mutex<Vec<_>>>::default();
         let (queue, waiting) = mpsc::channel(QUEUE_LIMIT);
         tasks.essential("bucket-copies", drive(bucket, prefix.clone(), waiting, written.clone()));
         let room_bytes = room_bytes.clamp(1, u32::MAX as usize);
@@ -214,7 +215,8 @@ pub(super) fn belongs_to(name: &str, journal: JournalId) -> bool {
 
 /// The intact payloads in a copy.
 pub(super) fn payloads(mut copy: Bytes) -> Vec<Record> {
-    let (mut records, mut labelled) = (Vec::new(), None);
+    let mut records = Vec::new();
+    let mut labelled = None;
     while copy.len() > 4 {
         let length = copy.get_u32() as usize;
         if length > copy.len() || length < TRAILER_BYTES {

@@ -103,7 +103,8 @@ mod tests {
         let serving = async {
             let mut heads = Vec::new();
             for answer in answers {
-                let (mut stream, mut head) = (proxy.accept().await.unwrap().0, Vec::new());
+                let mut stream = proxy.accept().await.unwrap().0;
+                let mut head = Vec::new();
                 while !head.ends_with(b"\r\n\r\n") {
                     head.push(stream.read_u8().await.unwrap());
                 }

@@ -90,7 +90,9 @@ impl DatabaseAddress {
 /// All else stays as it was typed: a URL parser refuses several hosts, and would turn spaces into plus signs.
 fn without_roots(address: &str) -> (String, Option<PathBuf>, bool) {
     let (server, query) = address.split_once('?').unwrap_or((address, ""));
-    let (mut kept, mut roots, mut has_ssl_mode) = (Vec::new(), None, false);
+    let mut kept = Vec::new();
+    let mut roots = None;
+    let mut has_ssl_mode = false;
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         has_ssl_mode |= pair.starts_with("sslmode=");
         match pair.split_once('=') {
@@ -169,7 +171,8 @@ impl PasswordFile {
 
 /// The fields of a line. A backslash escapes the next character.
 fn fields(line: &str) -> Vec<String> {
-    let (mut fields, mut characters) = (vec![String::new()], line.chars());
+    let mut fields = vec![String::new()];
+    let mut characters = line.chars();
     while let Some(character) = characters.next() {
         let taken = match character {
             ':' if fields.len() < 5 => {

@@ -107,7 +107,8 @@ impl PostgresStore {
         address: &DatabaseAddress,
         tasks: &Tasks,
     ) -> Result<Self, StoreError> {
-        let (committer, connections) = (tasks.group(), tasks.group());
+        let committer = tasks.group();
+        let connections = tasks.group();
         let link = || Link::new(name, address.clone(), connections.clone());
         let shared = Arc::new(Shared {
             node: i32::try_from(node.0).map_err(|_| unavailable("the node's number is too large"))?,
@@ -129,7 +130,8 @@ impl PostgresStore {
         connections.job("database-size", shared.clone().measure());
         let (queue, waiting) = mpsc::unbounded_channel();
         committer.graceful("database-commits", commit_all(shared.clone(), waiting, committer.clone()));
-        let (room, writes) = (Arc::new(Semaphore::new(QUEUE_BYTES)), Writes::default());
+        let room = Arc::new(Semaphore::new(QUEUE_BYTES));
+        let writes = Writes::default();
         Ok(PostgresStore { shared, queue, room, writes, committer, connections })
     }
 
@@ -332,7 +334,9 @@ impl Shared {
         if !self.ready().await? {
             return Ok(Vec::new());
         }
-        let (label, key, limit) = (&after.label.to_bytes()[..], &after.key.0.0[..], limit as i64);
+        let label = &after.label.to_bytes()[..];
+        let key = &after.key.0.0[..];
+        let limit = limit as i64;
         let end = [&label[..Label::LEDGER_BYTES], &[u8::MAX]].concat();
         let range: Parameters<'_> =
             &[(&label, Type::BYTEA), (&key, Type::BYTEA), (&end, Type::BYTEA), (&limit, Type::INT8)];
@@ -352,7 +356,8 @@ impl Shared {
             for row in
                 self.ask_about(sql::REMOVE, commitments).await.inspect_err(|_| self.vacuum.on_deleted(commitments))?
             {
-                let (payloads, bytes) = (row.get::<_, i64>(0).unsigned_abs(), row.get::<_, i64>(1).unsigned_abs());
+                let payloads = row.get::<_, i64>(0).unsigned_abs();
+                let bytes = row.get::<_, i64>(1).unsigned_abs();
                 if payloads > 0 {
                     self.vacuum.on_deleted(commitments);
                 }
@@ -407,7 +412,8 @@ impl Store for PostgresStore {
 
     fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>> {
         Box::pin(async move {
-            let (wanted, shared) = (&commitment.0.0[..], &self.shared);
+            let wanted = &commitment.0.0[..];
+            let shared = &self.shared;
             shared.ready().await?;
             let rows = shared.ask(sql::READ_SALT, &[(&wanted, Type::BYTEA)]).await?;
             Ok(rows.first().and_then(|row| row.get::<_, &[u8]>(0).try_into().ok()).map(Salt))

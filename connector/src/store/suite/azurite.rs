@@ -24,7 +24,8 @@ pub(super) struct Azurite {
 impl Azurite {
     pub async fn start() -> Self {
         let program = installed().join("node_modules/azurite/dist/src/blob/main.js");
-        let (dir, key) = (tempfile::tempdir().unwrap(), STANDARD.encode("a secret of acme"));
+        let dir = tempfile::tempdir().unwrap();
+        let key = STANDARD.encode("a secret of acme");
         let mut command = Command::new("node");
         command
             .arg(program)
@@ -57,13 +58,15 @@ impl Azurite {
 
     /// The client cannot create containers, so send one request signed with an account SAS.
     async fn make_container(&self) {
-        let (version, until) = ("2018-11-09", "2099-01-01T00:00:00Z");
+        let version = "2018-11-09";
+        let until = "2099-01-01T00:00:00Z";
         let signed = format!("{ACCOUNT}\nc\nb\nc\n\n{until}\n\n\n{version}\n");
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &STANDARD.decode(&self.key).unwrap());
         let signature = STANDARD.encode(ring::hmac::sign(&key, signed.as_bytes()));
         let signature: String = url::form_urlencoded::byte_serialize(signature.as_bytes()).collect();
         let query = format!("restype=container&sv={version}&ss=b&srt=c&sp=c&se={until}&sig={signature}");
-        let (address, path) = (&self.address, format!("/{ACCOUNT}/{CONTAINER}?{query}"));
+        let address = &self.address;
+        let path = format!("/{ACCOUNT}/{CONTAINER}?{query}");
         let mut socket = TcpStream::connect(address).await.unwrap();
         let request =
             format!("PUT {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
@@ -90,7 +93,8 @@ fn installed() -> PathBuf {
     fs::create_dir_all(&place).unwrap();
     let lock = File::create(place.join("lock")).unwrap();
     lock.lock().unwrap();
-    let (pinned, stamp) = (fs::read(source.join("package-lock.json")).unwrap(), place.join("stamp"));
+    let pinned = fs::read(source.join("package-lock.json")).unwrap();
+    let stamp = place.join("stamp");
     if fs::read(&stamp).is_ok_and(|found| found == pinned) {
         return place;
     }

@@ -161,7 +161,8 @@ async fn disk_without_its_segments_the_store_opens_and_tells_what_is_lost() {
 
 #[tokio::test]
 async fn disk_beside_the_index_of_another_store_its_own_payloads_are_there_and_the_others_lost() {
-    let (ours, theirs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let ours = tempfile::tempdir().unwrap();
+    let theirs = tempfile::tempdir().unwrap();
     let mut records = Vec::new();
     for (dir, numbers) in [(&ours, 0..100), (&theirs, 100..150)] {
         let store = open(dir.path());
@@ -265,7 +266,8 @@ async fn disk_readers_find_what_is_copied_while_they_read() {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(open(dir.path()));
     let records = Arc::new(keep_all(store.as_ref(), 0..600).await);
-    let (reader, read) = (store.clone(), records.clone());
+    let reader = store.clone();
+    let read = records.clone();
     let reading = tokio::spawn(async move {
         for _ in 0..20 {
             for record in read.iter().step_by(10) {
@@ -391,7 +393,8 @@ async fn disk_a_run_is_read_into_one_buffer_and_gives_what_single_reads_give() {
 async fn disk_no_run_brings_back_a_replaced_payload_whose_damage_passes_its_checksum() {
     for is_of_earlier_release in [false, true] {
         let dir = tempfile::tempdir().unwrap();
-        let (store, make) = (open(dir.path()), if is_of_earlier_release { record } else { labelled });
+        let store = open(dir.path());
+        let make = if is_of_earlier_release { record } else { labelled };
         let records: Vec<_> = (0..8).map(|number| make(number, 2000)).collect();
         let mut stored = records.clone();
         stored[3].parts[0] = "flaw".into();
@@ -402,7 +405,8 @@ async fn disk_no_run_brings_back_a_replaced_payload_whose_damage_passes_its_chec
             store.suspect(records[3].commitment).await.unwrap();
         }
         store.keep(records[3].clone()).await.unwrap();
-        let (killed, without_index) = (copy_of(dir.path()), copy_of(dir.path()));
+        let killed = copy_of(dir.path());
+        let without_index = copy_of(dir.path());
         fs::remove_dir_all(index(without_index.path())).unwrap();
         for store in [store, open(killed.path()), open(without_index.path())] {
             let read = read_as_run(&store, &records).await.remove(3);

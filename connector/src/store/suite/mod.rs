@@ -61,10 +61,12 @@ async fn lists_exactly<'a>(store: &dyn Store, records: impl IntoIterator<Item = 
 }
 
 async fn unlabelled(store: &dyn Store) -> u64 {
-    let (mut count, mut next) = (0, Some(Bytes::new()));
+    let mut count = 0;
+    let mut next = Some(Bytes::new());
     while let Some(from) = next {
         let census = store.census(from).await.unwrap();
-        (count, next) = (count + census.unlabelled, census.next);
+        count = count + census.unlabelled;
+        next = census.next;
     }
     count
 }
@@ -160,7 +162,8 @@ async fn what_is_destroyed_is_gone_and_the_others_stay(store: &dyn Store) {
 }
 
 async fn labels_are_listed_until_their_payloads_go(store: &dyn Store) {
-    let (before, plain) = (unlabelled(store).await, record(4000, 10));
+    let before = unlabelled(store).await;
+    let plain = record(4000, 10);
     let records: Vec<_> = (4001..4060).map(|number| labelled(number, 900)).collect();
     for record in records.iter().chain([&plain, &records[0]]) {
         store.keep(record.clone()).await.unwrap();
@@ -180,7 +183,8 @@ async fn labels_are_listed_until_their_payloads_go(store: &dyn Store) {
 
 /// Whether any file below `dirs` has a payload's bytes. Files may move meanwhile.
 fn is_below(dirs: &[&Path], record: &Record) -> bool {
-    let (needle, mut files) = (record.parts.concat(), dirs.iter().flat_map(|dir| files_below(dir)));
+    let needle = record.parts.concat();
+    let mut files = dirs.iter().flat_map(|dir| files_below(dir));
     files.any(|file| disk::contains(&fs::read(file).unwrap_or_default(), &needle))
 }
 
@@ -245,7 +249,8 @@ async fn keep_all(store: &dyn Store, numbers: std::ops::Range<u32>) -> Vec<Recor
 /// Copying an open store's files simulates what a killed process leaves behind. The copy is repeated if files come or go meanwhile.
 fn copy_of(dir: &Path) -> tempfile::TempDir {
     loop {
-        let (copy, before) = (tempfile::tempdir().unwrap(), files_below(dir));
+        let copy = tempfile::tempdir().unwrap();
+        let before = files_below(dir);
         let copied = copy_tree(dir, copy.path());
         if files_below(dir) == before && !copied.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             return copied.map(|()| copy).unwrap();

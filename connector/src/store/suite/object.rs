@@ -55,14 +55,16 @@ async fn all_are_kept(store: &dyn Store, records: &[Record]) {
 
 #[tokio::test]
 async fn suite_object() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     run_suite(Arc::new(open(dir.path(), &options(&s3)).await)).await;
     assert!(!moved(&s3).is_empty());
 }
 
 #[tokio::test]
 async fn suite_object_that_waits_for_the_bucket() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let options = ObjectOptions { wait_for_bucket: true, ..options(&s3) };
     run_suite(Arc::new(open(dir.path(), &options).await)).await;
 }
@@ -70,7 +72,8 @@ async fn suite_object_that_waits_for_the_bucket() {
 #[tokio::test]
 #[ignore = "needs Node.js, and npm with its registry to install Azurite below target (Debian: nodejs npm)"]
 async fn suite_object_on_azure() {
-    let (azurite, dir) = (Azurite::start().await, tempfile::tempdir().unwrap());
+    let azurite = Azurite::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let address =
         BucketAddress::new(&format!("az://{CONTAINER}/acme"), &|variable| azurite.environment(variable)).unwrap();
     let options =
@@ -86,7 +89,8 @@ async fn suite_object_on_azure() {
 
 #[tokio::test]
 async fn object_full_segments_leave_the_disk_and_are_read_from_the_bucket() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..300).await;
     until_moved(dir.path()).await;
@@ -101,7 +105,8 @@ async fn object_full_segments_leave_the_disk_and_are_read_from_the_bucket() {
 
 #[tokio::test]
 async fn object_after_a_kill_at_any_time_all_that_was_kept_is_there() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     let mut records = Vec::new();
     for round in 0..6 {
@@ -119,7 +124,8 @@ async fn object_after_a_kill_at_any_time_all_that_was_kept_is_there() {
 
 #[tokio::test]
 async fn object_without_its_index_or_its_disk_the_store_is_made_anew_from_the_bucket() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..300).await;
     store.remove(records.iter().step_by(3).map(|record| record.commitment).collect()).await.unwrap();
@@ -149,7 +155,8 @@ async fn object_without_its_index_or_its_disk_the_store_is_made_anew_from_the_bu
 
 #[tokio::test]
 async fn object_while_the_bucket_is_away_the_disk_keeps_as_much_as_it_may() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let options = ObjectOptions { local_bytes_limit: 300_000, ..options(&s3) };
     let store = open(dir.path(), &options).await;
     let old = keep_all(&store, 0..200).await;
@@ -184,7 +191,8 @@ async fn object_while_the_bucket_is_away_the_disk_keeps_as_much_as_it_may() {
 #[tokio::test]
 async fn object_destroyed_bytes_are_nowhere() {
     for wait_for_bucket in [false, true] {
-        let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+        let s3 = S3::start();
+        let dir = tempfile::tempdir().unwrap();
         let options = ObjectOptions { wait_for_bucket, ..options(&s3) };
         let store = open(dir.path(), &options).await;
         destroyed_bytes_are_nowhere(&store, &[dir.path(), s3.root()]).await;
@@ -207,7 +215,8 @@ async fn object_destroyed_bytes_are_nowhere() {
 
 #[tokio::test]
 async fn object_an_empty_disk_does_not_start_without_its_bucket() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     s3.go_away();
     let refused = try_open(dir.path(), &options(&s3)).await.unwrap_err();
     assert!(matches!(refused, OpenError::Elsewhere { source: StoreError::Unavailable(_), .. }), "{refused}");
@@ -215,7 +224,8 @@ async fn object_an_empty_disk_does_not_start_without_its_bucket() {
 
 #[tokio::test]
 async fn object_a_bucket_that_refuses_us_or_is_not_there_is_told_at_the_start() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     open(dir.path(), &options(&s3)).await.close().await;
     let wrong_key = |variable: &str| match variable {
         "AWS_SECRET_ACCESS_KEY" => Some("another secret".to_owned()),
@@ -234,7 +244,8 @@ async fn object_a_bucket_that_refuses_us_or_is_not_there_is_told_at_the_start() 
 
 #[tokio::test]
 async fn object_what_is_left_of_wasteful_objects_is_copied_together() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..600).await;
     until_moved(dir.path()).await;
@@ -263,7 +274,8 @@ async fn object_what_is_left_of_wasteful_objects_is_copied_together() {
 
 #[tokio::test]
 async fn object_a_damaged_or_missing_object_costs_its_own_payloads_alone() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..300).await;
     until_moved(dir.path()).await;
@@ -290,14 +302,17 @@ async fn object_a_damaged_or_missing_object_costs_its_own_payloads_alone() {
 
 #[tokio::test]
 async fn object_two_nodes_share_a_bucket() {
-    let (s3, ours, theirs) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let ours = tempfile::tempdir().unwrap();
+    let theirs = tempfile::tempdir().unwrap();
     let store = open(ours.path(), &options(&s3)).await;
     let resources = Resources::new(1 << 20);
     let dir = theirs.path().join("store");
     let other = ObjectStore::open("test", NodeId(2), &dir, &resources, &small(), &options(&s3), &Tasks::default())
         .await
         .unwrap();
-    let (ours_kept, theirs_kept) = (keep_all(&store, 0..200).await, keep_all(&other, 200..400).await);
+    let ours_kept = keep_all(&store, 0..200).await;
+    let theirs_kept = keep_all(&other, 200..400).await;
     until_moved(ours.path()).await;
     until_moved(theirs.path()).await;
     all_are_kept(&store, &ours_kept).await;
@@ -308,7 +323,8 @@ async fn object_two_nodes_share_a_bucket() {
 
 #[tokio::test]
 async fn object_what_waited_for_the_bucket_survives_the_loss_of_the_disk() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let options = ObjectOptions { wait_for_bucket: true, ..options(&s3) };
     let store = Arc::new(open(dir.path(), &options).await);
     let records: Vec<_> = (0..200).map(|number| record(number, 900)).collect();
@@ -335,7 +351,8 @@ async fn object_what_waited_for_the_bucket_survives_the_loss_of_the_disk() {
 
 #[tokio::test]
 async fn object_a_restored_backup_of_the_disk_is_refused_and_nothing_is_overwritten() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..100).await;
     let backup = copy_of(dir.path());
@@ -352,11 +369,14 @@ async fn object_a_restored_backup_of_the_disk_is_refused_and_nothing_is_overwrit
 async fn object_an_old_disk_that_is_set_aside_is_merged_with_the_bucket() {
     // With later segments in the bucket, with only recent copies there, and with nothing.
     for (wait_for_bucket, later) in [(true, 100..300), (true, 100..102), (false, 0..0)] {
-        let (s3, dir, parent) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let s3 = S3::start();
+        let dir = tempfile::tempdir().unwrap();
+        let parent = tempfile::tempdir().unwrap();
         let options = ObjectOptions { wait_for_bucket, ..options(&s3) };
         let store = open(dir.path(), &options).await;
         let mut records = keep_all(&store, 0..100).await;
-        let (snapshot, reset) = (copy_of(dir.path()), parent.path().join("store"));
+        let snapshot = copy_of(dir.path());
+        let reset = parent.path().join("store");
         records.extend(keep_all(&store, later).await);
         until_moved(dir.path()).await;
         store.close().await;
@@ -370,7 +390,8 @@ async fn object_an_old_disk_that_is_set_aside_is_merged_with_the_bucket() {
 
 #[tokio::test]
 async fn object_another_node_takes_over_what_a_lost_one_had_in_the_bucket() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..200).await;
     // Full, so that all of those before are in the bucket.
@@ -379,7 +400,8 @@ async fn object_another_node_takes_over_what_a_lost_one_had_in_the_bucket() {
     drop(store);
     let node = moved(&s3)[0].ancestors().nth(2).unwrap().to_owned();
     fs::rename(&node, node.with_file_name("node-5")).unwrap();
-    let (resources, empty) = (Resources::new(1 << 20), tempfile::tempdir().unwrap());
+    let resources = Resources::new(1 << 20);
+    let empty = tempfile::tempdir().unwrap();
     let heir =
         ObjectStore::open("test", NodeId(5), empty.path(), &resources, &small(), &options(&s3), &Tasks::default())
             .await
@@ -389,7 +411,8 @@ async fn object_another_node_takes_over_what_a_lost_one_had_in_the_bucket() {
 
 #[tokio::test]
 async fn object_what_was_on_disk_moves_to_the_bucket_and_a_way_through_the_disk_loses_nothing() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let on_disk = || DiskStore::open("test", &dir.path().join("store"), &Resources::new(1 << 20), &small()).unwrap();
     let store = on_disk();
     let mut records = keep_all(&store, 0..200).await;
@@ -413,10 +436,14 @@ async fn object_what_was_on_disk_moves_to_the_bucket_and_a_way_through_the_disk_
 
 #[tokio::test]
 async fn object_somebody_who_uses_the_same_part_of_a_bucket_overwrites_nothing() {
-    let (s3, ours, theirs) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let ours = tempfile::tempdir().unwrap();
+    let theirs = tempfile::tempdir().unwrap();
     // Both begin with an empty bucket, and so with the same numbers.
-    let (store, other) = (open(ours.path(), &options(&s3)).await, open(theirs.path(), &options(&s3)).await);
-    let (ours_kept, theirs_kept) = (keep_all(&store, 0..200).await, keep_all(&other, 1000..1200).await);
+    let store = open(ours.path(), &options(&s3)).await;
+    let other = open(theirs.path(), &options(&s3)).await;
+    let ours_kept = keep_all(&store, 0..200).await;
+    let theirs_kept = keep_all(&other, 1000..1200).await;
     eventually("some are in the bucket", async || segments(ours.path()).len() + segments(theirs.path()).len() < 8)
         .await;
     store.close().await;
@@ -432,7 +459,9 @@ async fn until_destroyed(store: &dyn Store, record: &Record) {
 
 #[tokio::test]
 async fn object_a_segment_takes_one_upload_and_labels_come_back_from_the_bucket() {
-    let (s3, dir, empty) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
+    let empty = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_labelled(&store, 0..200).await;
     // Full, so that all of those before are in the bucket.
@@ -452,7 +481,8 @@ async fn object_a_segment_takes_one_upload_and_labels_come_back_from_the_bucket(
 #[tokio::test]
 async fn object_after_a_start_during_an_outage_a_destruction_waits_for_the_bucket() {
     for wait_for_bucket in [false, true] {
-        let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+        let s3 = S3::start();
+        let dir = tempfile::tempdir().unwrap();
         let options = ObjectOptions { wait_for_bucket, ..options(&s3) };
         let store = open(dir.path(), &options).await;
         let records = keep_all(&store, 0..100).await;
@@ -473,7 +503,8 @@ async fn object_after_a_start_during_an_outage_a_destruction_waits_for_the_bucke
 
 #[tokio::test]
 async fn object_an_upload_that_could_not_be_read_back_is_destroyed_too() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     s3.set_fault(Some(Fault::Refuses(&["GET"])));
     let records = keep_all(&store, 0..100).await;
@@ -487,9 +518,11 @@ async fn object_an_upload_that_could_not_be_read_back_is_destroyed_too() {
 
 #[tokio::test]
 async fn object_a_copy_that_an_earlier_process_was_uploading_is_destroyed_too() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let options = ObjectOptions { wait_for_bucket: true, ..options(&s3) };
-    let (store, late) = (open(dir.path(), &options).await, labelled(1, 900));
+    let store = open(dir.path(), &options).await;
+    let late = labelled(1, 900);
     s3.set_fault(Some(Fault::HoldsWrites));
     tokio::select! {
         kept = store.keep(late.clone()) => panic!("{kept:?}"),
@@ -506,7 +539,8 @@ async fn object_a_copy_that_an_earlier_process_was_uploading_is_destroyed_too() 
 
 #[tokio::test]
 async fn object_copies_go_also_if_their_segment_is_reclaimed_instead_of_moved() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &ObjectOptions { wait_for_bucket: true, ..options(&s3) }).await;
     let mut records = Vec::new();
     while records.first().is_none_or(|first| is_below(&[dir.path()], first)) {
@@ -520,7 +554,9 @@ async fn object_copies_go_also_if_their_segment_is_reclaimed_instead_of_moved() 
 
 #[tokio::test]
 async fn object_a_label_whose_segment_was_reclaimed_before_its_payloads_survives_the_loss_of_the_disk() {
-    let (s3, dir, empty) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
+    let empty = tempfile::tempdir().unwrap();
     let options = ObjectOptions { wait_for_bucket: true, ..options(&s3) };
     let store = open(dir.path(), &options).await;
     // A segment has room for one of them, and for the next one's label. So a label is apart from its payload.
@@ -536,7 +572,8 @@ async fn object_a_label_whose_segment_was_reclaimed_before_its_payloads_survives
 
 #[tokio::test]
 async fn object_a_failed_destruction_is_finished_before_the_bucket_learns_of_the_removal() {
-    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let s3 = S3::start();
+    let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_labelled(&store, 0..100).await;
     until_moved(dir.path()).await;

@@ -76,7 +76,8 @@ async fn postgres_nodes_and_boxes_share_a_table_and_nothing_else() {
 
 /// Writes a certificate for 127.0.0.1 and its key to `dir`. Returns the path of the issuer's certificate.
 fn certificate(dir: &Path) -> PathBuf {
-    let (ca_key, key) = (rcgen::KeyPair::generate().unwrap(), rcgen::KeyPair::generate().unwrap());
+    let ca_key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate().unwrap();
     let mut ca = rcgen::CertificateParams::new(Vec::new()).unwrap();
     ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let issued = ca.self_signed(&ca_key).unwrap();
@@ -96,7 +97,8 @@ async fn postgres_is_reached_by_tls_and_nobody_else_is_taken_for_it() {
     let postgres = Postgres::start_with(|dir| {
         certificate(dir);
         let file = |name: &str| dir.join(name).display().to_string();
-        let (certificate, key) = (file("server.pem"), file("server.key"));
+        let certificate = file("server.pem");
+        let key = file("server.key");
         vec!["ssl=on".into(), format!("ssl_cert_file={certificate}"), format!("ssl_key_file={key}")]
     });
     let stranger = tempfile::tempdir().unwrap();
@@ -191,7 +193,8 @@ async fn postgres_a_user_who_may_not_vacuum_destroys_nothing_until_somebody_has(
 #[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_a_destruction_waits_for_those_who_still_see_the_row() {
     let postgres = Postgres::start();
-    let (store, record) = (open(&postgres.address()).await, labelled(1, 10));
+    let store = open(&postgres.address()).await;
+    let record = labelled(1, 10);
     store.keep(record.clone()).await.unwrap();
     let (dump, connection) = tokio_postgres::connect(&postgres.address(), tokio_postgres::NoTls).await.unwrap();
     tokio::spawn(connection);
@@ -208,7 +211,8 @@ async fn postgres_a_destruction_waits_for_those_who_still_see_the_row() {
 async fn relay_until(mut client: TcpStream, port: u16, held: Vec<u8>) -> Option<(Vec<u8>, TcpStream, TcpStream)> {
     let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     loop {
-        let (mut sent, mut answered) = (Vec::with_capacity(1 << 16), Vec::with_capacity(1 << 16));
+        let mut sent = Vec::with_capacity(1 << 16);
+        let mut answered = Vec::with_capacity(1 << 16);
         let count = tokio::select! {
             count = client.read_buf(&mut sent) => count,
             count = server.read_buf(&mut answered) => count,
@@ -225,13 +229,17 @@ async fn relay_until(mut client: TcpStream, port: u16, held: Vec<u8>) -> Option<
 #[tokio::test]
 #[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_a_write_that_arrives_after_the_store_has_settled_stores_nothing() {
-    let (postgres, relay, late) =
-        (Postgres::start(), TcpListener::bind("127.0.0.1:0").await.unwrap(), labelled(1, 100));
+    let postgres = Postgres::start();
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let late = labelled(1, 100);
     let address = format!("postgresql://waybill@{}/postgres", relay.local_addr().unwrap());
-    let (port, bytes, (caught, mut catch)) = (postgres.port(), late.parts.concat(), tokio::sync::mpsc::channel(1));
+    let port = postgres.port();
+    let bytes = late.parts.concat();
+    let (caught, mut catch) = tokio::sync::mpsc::channel(1);
     tokio::spawn(async move {
         while let Ok((client, _)) = relay.accept().await {
-            let (bytes, caught) = (bytes.clone(), caught.clone());
+            let bytes = bytes.clone();
+            let caught = caught.clone();
             tokio::spawn(async move { caught.send(relay_until(client, port, bytes).await?).await.ok() });
         }
     });

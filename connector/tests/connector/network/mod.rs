@@ -73,7 +73,9 @@ pub fn network<const N: usize>(names: [&str; N]) -> [Member; N] {
 
 /// The same, where the nodes with these ids have no connector of their own.
 pub fn network_with_gateways<const N: usize>(names: [&str; N], gateways: &[u32]) -> [Member; N] {
-    let (mut authorities, mut nodes, mut parts) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let mut authorities = BTreeMap::new();
+    let mut nodes = Vec::new();
+    let mut parts = Vec::new();
     for (index, name) in names.into_iter().enumerate() {
         let node = NodeId(index as u32 + 1);
         let identity = authorities.entry(name).or_insert_with(Authority::new).admit(name, node);
@@ -438,7 +440,8 @@ impl Site {
     pub fn on(stores: Stores, member: &Member, readers: &[&str], options: Options) -> Self {
         let reports = Reports::new();
         let connector = Connector::new(stores, member.context.clone(), reports.clone(), options);
-        let (node, org) = (member.node(), member.context.identity.org.clone());
+        let node = member.node();
+        let org = member.context.identity.org.clone();
         Site { connector, view: View::new(readers), reports, node, org }
     }
 

@@ -75,7 +75,8 @@ impl RawClient {
                 Some(length) => (rest[..rest.len().min(length)].to_vec(), rest.len() >= length),
                 None => dechunk(&rest),
             };
-            (answer.body, answer.whole) = (body, whole);
+            answer.body = body;
+            answer.whole = whole;
             if whole || !self.more(&mut rest).await {
                 return answer;
             }
@@ -114,7 +115,8 @@ fn dechunk(mut bytes: &[u8]) -> (Vec<u8>, bool) {
 }
 
 pub fn signed(from: &Member, to: &Member, first: Offset, last: Offset) -> String {
-    let (identity, network) = (&from.context.identity, from.context.network);
+    let identity = &from.context.identity;
+    let network = from.context.network;
     SignedPullRequest::sign(identity, network, to.node(), LEDGER, first, last).unwrap().to_header()
 }
 
@@ -134,7 +136,8 @@ pub fn signed_get(from: &Member, to: &Member, offset: Offset, headers: &str) -> 
 
 /// A multi-get: head and body.
 pub fn signed_post(from: &Member, to: &Member, offsets: &[Offset]) -> (String, Vec<u8>) {
-    let (first, last) = (offsets.first().copied().unwrap_or(0), offsets.last().copied().unwrap_or(0));
+    let first = offsets.first().copied().unwrap_or(0);
+    let last = offsets.last().copied().unwrap_or(0);
     let body: Vec<u8> = offsets.iter().flat_map(|offset| offset.to_be_bytes()).collect();
     let signed = signed(from, to, first, last);
     let length = body.len();

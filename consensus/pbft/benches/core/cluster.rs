@@ -43,7 +43,8 @@ impl Cluster {
         plan.limits = Limits::default();
         let mut started = Vec::new();
         let nodes = (0..n as u8).map(|index| {
-            let (config, keys) = (plan.config(index), Keys::of(index, real_keys));
+            let config = plan.config(index);
+            let keys = Keys::of(index, real_keys);
             let mut outputs = Vec::new();
             let signer = Keys::of(index, real_keys);
             let replica = Replica::start(config.clone(), signer, Restored::default(), START_MS, &mut outputs);
@@ -131,7 +132,8 @@ impl Cluster {
 
     /// Performs all outputs, then reports what was written and executed.
     fn perform(&mut self, index: usize, outputs: Vec<Output>) {
-        let (mut persisted, mut executed) = (None, Vec::new());
+        let mut persisted = None;
+        let mut executed = Vec::new();
         for output in outputs {
             match output {
                 Output::Persist { id, .. } => persisted = Some(id),

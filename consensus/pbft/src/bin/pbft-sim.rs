@@ -82,7 +82,8 @@ fn run_all(arguments: &Arguments, mut tell: impl FnMut(Result<Report, Failure>))
     let (sender, receiver) = mpsc::channel();
     thread::scope(|scope| {
         for _ in 0..arguments.jobs {
-            let (next, sender) = (&next, sender.clone());
+            let next = &next;
+            let sender = sender.clone();
             scope.spawn(move || {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);

@@ -327,7 +327,8 @@ impl World {
             let ours = self.ledger.height();
             self.ledger.sync(&self.correct.ledger, height);
             self.executed += self.ledger.height() - ours;
-            let (origins, executed) = (self.ledger.origins(), self.ledger.height());
+            let origins = self.ledger.origins();
+            let executed = self.ledger.height();
             self.input(Input::Synced { certificate, origins, executed, ends_epoch: false });
         }
     }
@@ -337,7 +338,8 @@ impl World {
         self.records.truncate(self.durable + kept);
         let stable = self.stable.as_ref().map_or(0, |certificate| certificate.checkpoint.height);
         self.records.retain(|record| record::needed(record, stable));
-        (self.durable, self.base) = (self.records.len(), self.records.len());
+        self.durable = self.records.len();
+        self.base = self.records.len();
         self.to_execute.clear();
         self.submitted = (self.submitted.0 + 1, 0);
         let restored = Restored {
@@ -374,7 +376,8 @@ impl World {
 
     /// A message from the Byzantine member, signed where possible, for views and sequences near the current ones.
     fn lie(&self, choices: &mut Choices<'_>) -> Message {
-        let (config, me) = (&self.config, self.byzantine);
+        let config = &self.config;
+        let me = self.byzantine;
         let near = |from: u64, offset: u8| match offset {
             255 => u64::MAX,
             254 => u64::MAX - 1,
@@ -397,7 +400,8 @@ impl World {
                 Message::PrePrepare(PrePrepare { view, sequence, digest, signature, body })
             }
             3 => {
-                let (proposal, signature) = (signed(Kind::PrePrepare, &digest), signed(Kind::Prepare, &digest));
+                let proposal = signed(Kind::PrePrepare, &digest);
+                let signature = signed(Kind::Prepare, &digest);
                 Message::Prepare(Prepare { view, sequence, digest, proposal, signature })
             }
             4 => Message::Commit(Commit { view, sequence, digest }),
@@ -467,7 +471,8 @@ impl World {
                 let entries = vec![LedgerEntry::Reconfigure(members.into())];
                 let header = own.header;
                 let sign = |preimage: &[u8]| Key::of(self.byzantine).sign(preimage);
-                let (incarnation, number) = (header.incarnation, header.number);
+                let incarnation = header.incarnation;
+                let number = header.number;
                 let closing =
                     waybill_types::Envelope::new(header.cluster, header.origin, incarnation, number, entries, sign);
                 Body { proposed_time_ms: self.now_ms, envelopes: vec![closing], ..Body::default() }

@@ -33,8 +33,10 @@ fn run_message(input: &[u8]) -> bool {
 }
 
 fn message_seeds() -> Vec<Vec<u8>> {
-    let (digest, signature) = (Digest([7; 32]), Signature([8; 64]));
-    let (certificate, envelope) = (sample_certificate(), sample_envelope(sample_entries()));
+    let digest = Digest([7; 32]);
+    let signature = Signature([8; 64]);
+    let certificate = sample_certificate();
+    let envelope = sample_envelope(sample_entries());
     let body =
         Body { proposed_time_ms: 9, checkpoint: true, config: None, envelopes: vec![envelope.clone()] }.to_bytes();
     let prepares = vec![(0, signature), (3, signature)];

@@ -56,7 +56,8 @@ pub(super) fn config(me: ReplicaIndex) -> Config {
     };
     let members: Vec<Member> = (0..4).map(member).collect();
     let first_body = Body { proposed_time_ms: 1, ..Body::default() }.to_bytes();
-    let (network, ledger) = (NetworkId(Digest([9; 32])), LedgerId::SYSTEM);
+    let network = NetworkId(Digest([9; 32]));
+    let ledger = LedgerId::SYSTEM;
     Config {
         rules: Rules::SECOND,
         network,
@@ -116,7 +117,8 @@ impl Ledger {
     /// The state after `body`, if a checkpoint falls there.
     pub(super) fn apply(&mut self, config: &Config, body: &Bytes) -> Option<Checkpoint> {
         let decoded = Body::from_bytes(body).unwrap_or_default();
-        let (mut hasher, mut origins) = (Hasher::new(b"toy-head"), self.origins());
+        let mut hasher = Hasher::new(b"toy-head");
+        let mut origins = self.origins();
         hasher.update(&self.heads.last().map_or([0; 32], |last| last.0.0));
         hasher.update(&Body::digest(body).0);
         for envelope in &decoded.envelopes {
@@ -252,7 +254,8 @@ impl Correct {
             .map(|((_, sequence), offer)| (*sequence, *offer))
             .find(|(sequence, _)| self.prepared.get(sequence).is_none_or(|prepared| prepared.view < self.view));
         let Some((sequence, (digest, proposal))) = next.filter(|_| !self.changing) else { return Vec::new() };
-        let (view, primary) = (self.view, self.config.primary(self.view));
+        let view = self.view;
+        let primary = self.config.primary(self.view);
         if self.decided.get(&sequence).is_some_and(|decided| *decided != digest) || !self.bodies.contains_key(&digest) {
             return Vec::new();
         }
@@ -339,7 +342,8 @@ impl Correct {
         if view <= self.view || view > self.view + 8 {
             return Vec::new();
         }
-        (self.view, self.changing) = (view, true);
+        self.view = view;
+        self.changing = true;
         self.asked.clear();
         // What is stable needs no certificate, and a view change that brings one proves nothing.
         let stable = self.stable_height();
@@ -384,7 +388,8 @@ impl Correct {
         if message.view < self.view || (message.view == self.view && !self.changing) {
             return;
         }
-        (self.view, self.changing) = (message.view, false);
+        self.view = message.view;
+        self.changing = false;
         for Proposal { sequence, digest, signature } in opening.proposals {
             self.learn((message.view, sequence), digest, signature);
         }

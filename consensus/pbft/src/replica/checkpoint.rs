@@ -128,7 +128,8 @@ impl<S: Signatures> Replica<S> {
         let vote = CheckpointVote { checkpoint, signature };
         self.checkpoints.signed = self.checkpoints.signed.max(vote.checkpoint.height);
         self.checkpoints.own.insert(vote.checkpoint.height, vote.clone());
-        let (record, then) = (Record::Checkpoint(vote.clone()), Then::Checkpoint(vote));
+        let record = Record::Checkpoint(vote.clone());
+        let then = Then::Checkpoint(vote);
         if self.config.membership.size() > 1 {
             return self.journal.persist(&record, then, out);
         }

@@ -73,7 +73,9 @@ impl Footprint {
         // Bodies that a slot refers to are kept regardless of the limit: the newest, offered, accepted, prepared and
         // decided one.
         const REFERRED: usize = 5;
-        let (n, limits, length) = (config.n(), &config.limits, config.log_length() as usize);
+        let n = config.n();
+        let limits = &config.limits;
+        let length = config.log_length() as usize;
         let table = [
             ("slots", self.slots, length),
             ("bodies of a slot", self.slot_bodies, limits.slot_bodies.max(REFERRED)),

@@ -17,7 +17,8 @@ use waybill_types::Certificate;
 impl<S: Signatures> Replica<S> {
     /// Checks that we remember our signature, if there is one, on a verified certificate above the low watermark.
     pub(crate) fn remembers_checkpoint(&mut self, certificate: &Certificate, out: &mut Vec<Output>) -> bool {
-        let (me, height) = (self.config.me, certificate.checkpoint.height);
+        let me = self.config.me;
+        let height = certificate.checkpoint.height;
         let signed = certificate.signatures.iter().any(|(index, _)| *index == me);
         // The only replica does not sync its checkpoints.
         let will_sign_again =

@@ -78,7 +78,9 @@ impl<S: Signatures> Replica<S> {
     }
 
     fn accept_own(&mut self, content: Content, out: &mut Vec<Output>) {
-        let (view, sequence, digest) = (self.view, self.tip.sequence + 1, content.digest);
+        let view = self.view;
+        let sequence = self.tip.sequence + 1;
+        let digest = content.digest;
         if content.checkpoint {
             self.timers.flagged_at = Some(self.now);
         }
@@ -127,7 +129,9 @@ impl<S: Signatures> Replica<S> {
         let Some((content, body)) = Content::parse_as(digest, &body) else {
             return self.blame(primary, "a body that does not decode", out);
         };
-        let (current, me, limit) = (self.view, self.config.me, self.config.limits.slot_bodies);
+        let current = self.view;
+        let me = self.config.me;
+        let limit = self.config.limits.slot_bodies;
         // It may arrive before the opening of its view.
         let votable = view == current && primary != me;
         let f = self.config.f();
@@ -191,7 +195,8 @@ impl<S: Signatures> Replica<S> {
 
     /// Enters a proposal of the current view into the log.
     fn accept(&mut self, sequence: Sequence, content: Content, proposal: Signature) {
-        let (view, limit) = (self.view, self.config.limits.slot_bodies);
+        let view = self.view;
+        let limit = self.config.limits.slot_bodies;
         let Some(slot) = self.log.open(sequence) else { return };
         let digest = slot.keep(view, content, limit);
         slot.accepted = Some(Accepted { view, digest, proposal, voted: false });
@@ -281,7 +286,8 @@ impl<S: Signatures> Replica<S> {
         if let Some((known_view, known_digest, known_signature)) = known
             && known_view == view
         {
-            let (first, second) = ((known_digest, known_signature), (digest, signature));
+            let first = (known_digest, known_signature);
+            let second = (digest, signature);
             return self.report(Evidence { replica: from, kind: Kind::Prepare, view, sequence, first, second }, out);
         }
         let primary = self.config.primary(view);
@@ -305,7 +311,8 @@ impl<S: Signatures> Replica<S> {
         if !self.is_voting() {
             return;
         }
-        let (view, others) = (self.view, self.config.quorum() - 1);
+        let view = self.view;
+        let others = self.config.quorum() - 1;
         let Some(slot) = self.log.get_mut(sequence) else { return };
         let Some(accepted) = slot.accepted.as_ref().filter(|accepted| accepted.view == view && accepted.voted) else {
             return;

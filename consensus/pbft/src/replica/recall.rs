@@ -83,7 +83,8 @@ impl<S: Signatures> Replica<S> {
         for slot in self.log.slots_mut().filter(|slot| slot.decided.is_none()) {
             slot.commits.remove(&from);
         }
-        let (view, low) = (self.view, self.log.low());
+        let view = self.view;
+        let low = self.log.low();
         let is_proposed =
             |slot: &Slot| slot.proposal(view).is_some() || slot.prepares.values().any(|vote| vote.view == view);
         let answer = Recollection {
@@ -123,7 +124,9 @@ impl<S: Signatures> Replica<S> {
 
     /// Starts to vote, once the answers are in and the ledger has reached their checkpoints.
     pub(crate) fn end_recall_if_due(&mut self, out: &mut Vec<Output>) {
-        let (low, now, peers) = (self.log.low(), self.now, self.config.peers());
+        let low = self.log.low();
+        let now = self.now;
+        let peers = self.config.peers();
         let is_due = |recall: &mut Recall| {
             let mut stable = recall.answers.values().filter_map(|answer| answer.stable.as_ref());
             (peers.into_iter().all(|peer| !recall.awaits(peer)) || recall.give_up_at.is_some_and(|at| at <= now))

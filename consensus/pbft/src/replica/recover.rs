@@ -47,7 +47,8 @@ impl<S: Signatures> Replica<S> {
     ) -> Result<Self, StartError> {
         config.check().map_err(StartError::Config)?;
         let records = own_records(&restored.records, config.membership.epoch).map_err(StartError::Record)?;
-        let (ends_epoch, boot) = (restored.ends_epoch, restored.boot);
+        let ends_epoch = restored.ends_epoch;
+        let boot = restored.boot;
         let may_have_voted = restored.may_be_outdated || !records.is_empty();
         let checkpoints = core::mem::take(&mut restored.checkpoints);
         let mut replica = Replica::blank(config, signatures, &restored, now_ms);
@@ -266,7 +267,9 @@ impl<S: Signatures> Replica<S> {
     /// Recreates our prepares in this view from the accepted proposals. Signing is deterministic, so they are
     /// identical.
     fn restore_prepares(&mut self) {
-        let (view, me, low) = (self.view, self.config.me, self.log.low());
+        let view = self.view;
+        let me = self.config.me;
+        let low = self.log.low();
         if !self.is_voting() || self.primary() == me {
             return;
         }

@@ -62,7 +62,9 @@ impl<S: Signatures> Replica<S> {
             },
         };
         if let Some(why) = why {
-            let (origin, incarnation, number) = (header.origin, header.incarnation, header.number);
+            let origin = header.origin;
+            let incarnation = header.incarnation;
+            let number = header.number;
             out.push(Output::Event(Event::SubmissionDropped { origin, incarnation, number, why }));
             return false;
         }

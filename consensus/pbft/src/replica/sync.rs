@@ -69,7 +69,8 @@ impl<S: Signatures> Replica<S> {
 
     /// Sends our status to a peer that is ahead of us, so that it sends what we lack. Rate-limited.
     pub(crate) fn ask(&mut self, peer: ReplicaIndex, out: &mut Vec<Output>) {
-        let (now, interval) = (self.now, self.config.timing.status_interval_ms);
+        let now = self.now;
+        let interval = self.config.timing.status_interval_ms;
         let Some(counters) = self.peers.counters(peer, now, interval) else { return };
         if counters.asked_at.is_some_and(|at| now < at + interval / 4) {
             self.timers.behind = true;
@@ -148,7 +149,8 @@ impl<S: Signatures> Replica<S> {
 
     /// Whether a peer is still within its rate limit for this interval.
     pub(crate) fn may_answer(&mut self, peer: ReplicaIndex) -> bool {
-        let (now, interval) = (self.now, self.config.timing.status_interval_ms);
+        let now = self.now;
+        let interval = self.config.timing.status_interval_ms;
         let Some(counters) = self.peers.counters(peer, now, interval) else { return false };
         counters.answers += 1;
         counters.answers <= ANSWERS_MAX
@@ -193,7 +195,9 @@ impl<S: Signatures> Replica<S> {
             let accepted =
                 slot.accepted.as_ref().filter(|accepted| same_view && accepted.view == self.view && accepted.voted);
             if let Some(accepted) = accepted {
-                let (view, digest, proposal) = (accepted.view, accepted.digest, accepted.proposal);
+                let view = accepted.view;
+                let digest = accepted.digest;
+                let proposal = accepted.proposal;
                 // Send the reminder before anything that could make the peer vote again.
                 let forgets = known == Status::NOTHING || slot.reported.contains(&to);
                 let forgotten = slot.prepares.get(&to).filter(|its| its.view == view && forgets);
@@ -258,7 +262,8 @@ impl<S: Signatures> Replica<S> {
     }
 
     pub(crate) fn on_fetch(&mut self, from: ReplicaIndex, fetch: Fetch, out: &mut Vec<Output>) {
-        let (now, interval) = (self.now, self.config.timing.status_interval_ms);
+        let now = self.now;
+        let interval = self.config.timing.status_interval_ms;
         let limit = self.config.limits.peer_fetches;
         let Some(counters) = self.peers.counters(from, now, interval) else { return };
         counters.fetches += 1;
@@ -281,7 +286,8 @@ impl<S: Signatures> Replica<S> {
         if !self.wanted.contains(&(sequence, digest)) {
             return;
         }
-        let (view, limit) = (self.view, self.config.limits.slot_bodies);
+        let view = self.view;
+        let limit = self.config.limits.slot_bodies;
         let Some(slot) = self.log.open(sequence) else { return };
         slot.keep(view, content, limit);
         self.on_body_known(sequence, digest, out);

@@ -138,7 +138,8 @@ impl<S: Signatures> Replica<S> {
     /// The retry interval under the current timeout. On a busy machine messages are late rather than lost, and
     /// resending adds load, so the interval grows by most of the extra time that the view gets.
     fn repeat_after(&self, configured_ms: u64) -> u64 {
-        let (timeout_ms, base_ms) = (self.timers.view_timeout_ms, self.config.timing.view_timeout_ms);
+        let timeout_ms = self.timers.view_timeout_ms;
+        let base_ms = self.config.timing.view_timeout_ms;
         match timeout_ms.checked_sub(base_ms) {
             Some(gained_ms) => configured_ms + gained_ms * 3 / 4,
             None => (configured_ms * timeout_ms).div_ceil(base_ms),

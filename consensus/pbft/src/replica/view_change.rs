@@ -166,7 +166,8 @@ impl<S: Signatures> Replica<S> {
         if known.is_some_and(|view| view >= message.view) {
             return;
         }
-        let (replica, view) = (message.replica, message.view);
+        let replica = message.replica;
+        let view = message.view;
         self.view_changes.insert(replica, ReceivedViewChange { message, claim: None });
         if replica != self.config.me {
             self.on_view_reached(view, out);
@@ -182,7 +183,8 @@ impl<S: Signatures> Replica<S> {
         if !self.changing || self.primary() != self.config.me || self.is_recalling() {
             return;
         }
-        let (view, quorum) = (self.view, self.config.quorum());
+        let view = self.view;
+        let quorum = self.config.quorum();
         let mut proven = Vec::new();
         for received in self.view_changes.values_mut().filter(|received| received.message.view == view) {
             let claim = received.claim.get_or_insert_with(|| prove(&self.config, &mut self.keys, &received.message));
@@ -326,7 +328,9 @@ impl<S: Signatures> Replica<S> {
 
     /// Votes on a proposal of the view's opening, once its body is known.
     pub(crate) fn vote_adopted(&mut self, sequence: Sequence, out: &mut Vec<Output>) {
-        let (view, me, limit) = (self.view, self.config.me, self.config.limits.slot_bodies);
+        let view = self.view;
+        let me = self.config.me;
+        let limit = self.config.limits.slot_bodies;
         let Some(slot) = self.log.get(sequence) else { return };
         let accepted = slot.accepted.as_ref().filter(|accepted| accepted.view == view && !accepted.voted);
         let Some((digest, proposal)) = accepted.map(|accepted| (accepted.digest, accepted.proposal)) else { return };

@@ -154,7 +154,8 @@ impl Disk {
         self.written_promises.clear();
         let records = std::mem::take(&mut self.records);
         records.into_iter().for_each(|record| self.write(record));
-        (self.written, self.durable) = (0, 0);
+        self.written = 0;
+        self.durable = 0;
         self.advance(self.records.len());
     }
 

@@ -93,7 +93,8 @@ impl World {
         if !learner.up || learner.replica.is_some() || learner.syncing || !member {
             return;
         }
-        let (life, height) = (learner.life, learner.ledger.height());
+        let life = learner.life;
+        let height = learner.ledger.height();
         self.nodes[node].syncing = true;
         let from = self.random.index(self.plan.nodes.len()) as u8;
         let delay = self.random.between(10_000, 100_000);

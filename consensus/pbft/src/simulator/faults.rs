@@ -14,7 +14,8 @@ impl World {
             self.at(at, Event::Submit);
         }
         for _ in 0..self.plan.crashes {
-            let (at, node) = (self.random.between(0, faulty_us), self.random.between(0, last) as usize);
+            let at = self.random.between(0, faulty_us);
+            let node = self.random.between(0, last) as usize;
             self.schedule_crash(at, node);
         }
         for _ in 0..self.plan.partitions {
@@ -25,8 +26,8 @@ impl World {
             self.at(at + down, Event::Join);
         }
         for number in 0..self.plan.nodes.len() as u8 {
-            let (amnesiac, corruptible) =
-                (self.plan.behaves(number, Behaviour::Amnesiac), self.plan.nodes[usize::from(number)].corruptible);
+            let amnesiac = self.plan.behaves(number, Behaviour::Amnesiac);
+            let corruptible = self.plan.nodes[usize::from(number)].corruptible;
             for _ in 0..if amnesiac { self.random.between(1, 4) } else { u64::from(corruptible) } {
                 let at = self.random.between(0, faulty_us);
                 let early = self.random.between(0, at);
@@ -97,7 +98,8 @@ impl World {
             Ok(outputs) => outputs,
             Err(error) => return Err(format!("node {node}: {error}")),
         };
-        let (height, number) = (self.nodes[node].ledger.height(), self.nodes[node].number);
+        let height = self.nodes[node].ledger.height();
+        let number = self.nodes[node].number;
         self.note(|| format!("{node} starts at {height}"));
         self.perform(node, outputs)?;
         for peer in (0..self.plan.nodes.len() as u8).filter(|peer| *peer != number) {

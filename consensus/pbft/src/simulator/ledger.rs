@@ -173,9 +173,11 @@ impl Ledger {
         hasher.update(&Body::digest(&body).0);
         let checkpoint = decoded.asks_checkpoint() || (self.height() + 1).is_multiple_of(interval);
         let head = hasher.finish();
-        let (mut base, mut rules) = (self.base(), self.rules());
+        let mut base = self.base();
+        let mut rules = self.rules();
         if let Some(Reconfiguration { membership, left, .. }) = &next {
-            (members, base) = (Arc::new(membership.clone()), self.height() + 1);
+            members = Arc::new(membership.clone());
+            base = self.height() + 1;
             rules = left.iter().filter_map(|node| Rules::from_node(*node)).fold(rules, Rules::max);
         }
         let contract =

@@ -152,7 +152,9 @@ impl Node {
         let ends_epoch = over && !certified;
         let at = if ends_epoch { height } else { height + 1 };
         let ledger = &self.ledger;
-        let (members, base, rules) = (ledger.membership_at(at), ledger.base_at(at), ledger.rules_at(at));
+        let members = ledger.membership_at(at);
+        let base = ledger.base_at(at);
+        let rules = ledger.rules_at(at);
         let Some(config) = plan.config_in(self.number, members, base, rules) else { return Ok(Vec::new()) };
         let stable = self.stable.clone().filter(|stable| stable.checkpoint.epoch == config.membership.epoch);
         let low = stable.as_ref().map_or(0, |certificate| certificate.checkpoint.height);

@@ -285,7 +285,8 @@ impl NodePlan {
 fn draw_changes(random: &mut Random, n: usize, faulty_ms: u64) -> Vec<Change> {
     let mut members: Vec<u8> = (0..n as u8).collect();
     let mut next_node = n as u8;
-    let (mut changes, mut rules) = (Vec::new(), Rules::FIRST);
+    let mut changes = Vec::new();
+    let mut rules = Rules::FIRST;
     for _ in 0..random.between(1, 3) {
         let at_ms = random.between(0, faulty_ms);
         let all_stay = rules == Rules::FIRST && random.permille(400);
@@ -316,7 +317,8 @@ fn draw_changes(random: &mut Random, n: usize, faulty_ms: u64) -> Vec<Change> {
 
 /// One to four reconfigurations: from three replicas to one or four, and back to three. Some replace a replica besides.
 fn draw_changes_of_three(random: &mut Random, faulty_ms: u64) -> Vec<Change> {
-    let (mut members, mut spare) = (vec![0, 1, 2], 3..);
+    let mut members = vec![0, 1, 2];
+    let mut spare = 3..;
     let change = |_| {
         let size = if members.len() == 3 { random.one_of(&[1, 4]) } else { 3 };
         let kept = size.min(members.len()) - usize::from(random.permille(200));

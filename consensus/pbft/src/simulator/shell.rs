@@ -46,7 +46,8 @@ impl World {
     fn schedule_tick(&mut self, node: usize) {
         let this = &self.nodes[node];
         let Some(due_ms) = this.replica.as_ref().and_then(|replica| replica.next_timeout()) else { return };
-        let (due_us, life) = (this.due_us(due_ms), this.life);
+        let due_us = this.due_us(due_ms);
+        let life = this.life;
         if self.ticks[node].is_none_or(|known| due_us < known) {
             self.ticks[node] = Some(due_us);
             self.at(due_us.max(self.now_us + 1), Event::Tick { node, life });
@@ -54,7 +55,8 @@ impl World {
     }
 
     fn perform_one(&mut self, node: usize, output: Output) -> Result<(), String> {
-        let (correct, number) = (self.nodes[node].correct, usize::from(self.nodes[node].number));
+        let correct = self.nodes[node].correct;
+        let number = usize::from(self.nodes[node].number);
         match output {
             Output::Persist { id, record, sync } => {
                 self.nodes[node].disk.write(record);
@@ -117,7 +119,8 @@ impl World {
         let delay = self.random.between(1, longest);
         let this = &mut self.nodes[node];
         this.disk.busy_until = this.disk.busy_until.max(self.now_us) + delay;
-        let (at, life) = (this.disk.busy_until, this.life);
+        let at = this.disk.busy_until;
+        let life = this.life;
         self.at(at, Event::Persisted { node, life, id });
     }
 
@@ -231,8 +234,9 @@ impl World {
             if this.replica.is_none() {
                 return self.observe(node, certificate);
             }
-            let (origins, executed, ends_epoch) =
-                (this.ledger.origins(), this.ledger.height(), this.ledger.ends_epoch());
+            let origins = this.ledger.origins();
+            let executed = this.ledger.height();
+            let ends_epoch = this.ledger.ends_epoch();
             return self.input(node, Input::Synced { certificate, origins, executed, ends_epoch });
         }
         self.learn_membership(node);

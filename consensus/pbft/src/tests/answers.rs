@@ -23,7 +23,8 @@ fn a_peer_that_has_everything_is_told_nothing() {
     cluster.submit(2);
     cluster.pass(100);
     cluster.pass_only(|_, _, _| false);
-    let (height, stable) = (cluster.heights()[1], cluster.replica(1).stable());
+    let height = cluster.heights()[1];
+    let stable = cluster.replica(1).stable();
     cluster.nodes[1].sent.clear();
     let slots = Bytes::new();
     let status = Status { view: 0, changing: false, wish: 0, stable, executed: height, slots };
@@ -115,7 +116,8 @@ fn a_vote_is_shown_when_it_is_durable_and_not_before() {
 #[test]
 fn one_status_brings_no_more_bodies_than_a_window() {
     let mut cluster = Cluster::with(4, |config| config.limits.window = 2);
-    let (primary, other) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let other = cluster.primary_of(2);
     cluster.pass_only(|_, _, _| false);
     let at = cluster.heights()[0] + 1;
     // The primary has entered a view with five proposals; it has all their bodies.
@@ -214,7 +216,9 @@ fn a_proposal_that_only_others_have_received_is_asked_of_the_primary() {
 #[test]
 fn a_view_change_for_a_view_that_has_begun_is_answered_with_its_opening_at_a_limited_rate() {
     let mut cluster = Cluster::new(4);
-    let (stopped, me, late) = (cluster.primary_of(0), cluster.primary_of(3), cluster.primary_of(2));
+    let stopped = cluster.primary_of(0);
+    let me = cluster.primary_of(3);
+    let late = cluster.primary_of(2);
     cluster.cut_off(&[stopped]);
     cluster.submit(me);
     cluster.pass(1_500);
@@ -281,7 +285,8 @@ fn an_envelope_in_anothers_name_or_without_a_signature_is_not_held() {
 fn an_envelope_that_the_rules_do_not_know_is_not_held() {
     for rules in [Rules::FIRST, Rules::NEWEST] {
         let mut cluster = Cluster::with(4, |config| config.rules = rules);
-        let (origin, me) = (cluster.primary_of(1), cluster.primary_of(2));
+        let origin = cluster.primary_of(1);
+        let me = cluster.primary_of(2);
         let newer = cluster.envelope_of(origin, newer_entry());
         for message in [Message::Submit(newer.clone()), Message::Complain(newer.clone())] {
             cluster.inject(origin, me, &message);

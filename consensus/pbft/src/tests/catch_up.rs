@@ -134,7 +134,8 @@ fn a_checkpoint_vote_that_another_has_signed_or_that_comes_twice_counts_for_nobo
 #[test]
 fn a_replica_may_not_change_its_vote_at_a_height() {
     let mut cluster = Cluster::new(4);
-    let (me, bad) = (3, 2);
+    let me = 3;
+    let bad = 2;
     cluster.pass_only(|_, _, message| !matches!(message, Message::Checkpoint(_) | Message::Stable(_)));
     cluster.submit(0);
     cluster.pass(50);
@@ -168,7 +169,8 @@ fn a_stable_checkpoint_is_announced_once_and_never_falls() {
     let stable = cluster.replica(me).stable();
     let steps = cluster.steps.len();
     for certificate in old {
-        let (executed, origins) = (certificate.checkpoint.height, cluster.nodes[me].ledger.origins());
+        let executed = certificate.checkpoint.height;
+        let origins = cluster.nodes[me].ledger.origins();
         cluster.inject(0, me, &Message::Stable(certificate.clone()));
         cluster.input(me, Input::Synced { certificate, origins, executed, ends_epoch: false });
     }

@@ -159,7 +159,8 @@ fn a_certificate_needs_a_quorum_of_distinct_members_and_their_signatures() {
 fn a_backup_that_the_primary_leaves_out_of_everything_follows_the_others_all_the_same() {
     let mut cluster = Cluster::new(4);
     let primary = cluster.primary_of(0);
-    let (victim, other) = ((primary + 1) % 4, (primary + 2) % 4);
+    let victim = (primary + 1) % 4;
+    let other = (primary + 2) % 4;
     // Two commits and two checkpoint votes reach it, and no proposal: nothing that it could execute or certify.
     cluster.pass_only(move |from, to, _| (usize::from(from), usize::from(to)) != (primary, victim));
     cluster.submit(other);

@@ -207,9 +207,11 @@ impl Cluster {
     /// A newcomer's shell has learned of its membership, and copies a member's ledger before it begins.
     pub(super) fn join(&mut self, index: usize) {
         let source = self.nodes.iter().max_by_key(|node| node.ledger.base()).unwrap();
-        let (ledger, stable) = (source.ledger.clone(), source.stable.clone());
+        let ledger = source.ledger.clone();
+        let stable = source.stable.clone();
         let node = &mut self.nodes[index];
-        (node.ledger, node.stable) = (ledger, stable);
+        node.ledger = ledger;
+        node.stable = stable;
         node.ledger.truncate(node.ledger.base());
         self.next_epoch(index, Vec::new());
     }
@@ -300,7 +302,9 @@ impl Cluster {
         let mut at = 0;
         loop {
             let (from, to, bytes) = self.queue.get(at)?;
-            let (from, to, message) = (*from, *to, Message::from_wire(bytes).unwrap().1);
+            let from = *from;
+            let to = *to;
+            let message = Message::from_wire(bytes).unwrap().1;
             match (self.rule)(from, to, &message) {
                 Fate::Arrives => return self.queue.remove(at),
                 Fate::Waits => at += 1,

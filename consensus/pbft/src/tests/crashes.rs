@@ -74,7 +74,8 @@ fn crash_everywhere(story: fn(&mut Cluster), victim: usize) {
 
 /// Three rounds, one of them while another is under way.
 fn rounds(cluster: &mut Cluster) {
-    let (one, other) = (cluster.primary_of(2), cluster.primary_of(3));
+    let one = cluster.primary_of(2);
+    let other = cluster.primary_of(3);
     let envelopes = [cluster.envelope(one), cluster.envelope(other)];
     for (index, envelope) in [one, other].into_iter().zip(envelopes) {
         cluster.input(index, Input::Submit(envelope));
@@ -86,7 +87,8 @@ fn rounds(cluster: &mut Cluster) {
 
 /// Something is prepared, the primary stops, and the next view brings it back.
 fn view_change(cluster: &mut Cluster) {
-    let (stopped, origin) = (cluster.primary_of(0), cluster.primary_of(3));
+    let stopped = cluster.primary_of(0);
+    let origin = cluster.primary_of(3);
     cluster.pass_only(move |_, _, message| !matches!(message, Message::Commit(it) if it.view == 0));
     cluster.submit(origin);
     cluster.pass_only(move |from, to, message| {

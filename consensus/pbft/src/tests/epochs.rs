@@ -266,7 +266,8 @@ fn no_vote_crosses_an_epoch() {
     let wanted = next(&cluster, &[0, 1, 2, 3], vec![]);
     reconfigure(&mut cluster, &wanted);
     cluster.pass_only(|_, _, _| false);
-    let (from, to) = (1, 2);
+    let from = 1;
+    let to = 2;
     let at = cluster.heights()[to] + 1;
     let digest = waybill_types::Digest([1; 32]);
     // Signed in the second epoch and sent as of the first, and the other way round.

@@ -98,7 +98,8 @@ fn a_leader_that_slows_down_step_by_step_gains_no_time() {
 
 #[test]
 fn a_timeout_follows_the_other_leaders_up_to_a_limit_and_for_a_while() {
-    let (mut failure_detector, [slow, usual, judged]) = (FailureDetector::new(1_000), [1, 2, 3].map(NodeId));
+    let mut failure_detector = FailureDetector::new(1_000);
+    let [slow, usual, judged] = [1, 2, 3].map(NodeId);
     (0..100).for_each(|_| failure_detector.on_executed(slow, 5_000, 0));
     assert_eq!((failure_detector.timeout_ms(slow, 0), failure_detector.timeout_ms(judged, 0)), (1_000, TIMEOUT_MS_MAX));
     failure_detector.on_executed(usual, 500, 0);
@@ -123,7 +124,9 @@ fn the_distance_to_a_quorum_counts_and_that_to_one_replica_does_not() {
 #[test]
 fn back_off_ends_when_all_is_executed_that_waited_at_the_start_of_the_view() {
     let mut cluster = Cluster::with(4, |config| config.limits.body_envelopes = 1);
-    let (dead, me, first) = (cluster.primary_of(0), cluster.primary_of(2), cluster.heights()[0] + 1);
+    let dead = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
+    let first = cluster.heights()[0] + 1;
     cluster.pass_only(move |from, _, message| {
         usize::from(from) != dead && !matches!(message, Message::PrePrepare(proposal) if proposal.sequence > first)
     });
@@ -176,7 +179,8 @@ fn busy(rules: Rules) -> Cluster {
 #[test]
 fn a_busy_primary_delays_checkpoints_by_four_seconds_and_no_backup_misses_them() {
     for (rules, expected) in [(Rules::NEWEST, 4..=4), (Rules::SECOND, 12..=12)] {
-        let (mut cluster, mut heights) = (busy(rules), Vec::new());
+        let mut cluster = busy(rules);
+        let mut heights = Vec::new();
         for second in 0..18 {
             if second < 12 {
                 cluster.submit(0);

@@ -37,7 +37,8 @@ const FLOODS: [(&str, Flood); 21] = [
     ("proposals of an earlier view", |its, n| pre_prepare(its.cluster, 0, its.at + n % 8, flagged(n))),
     ("view changes for ever later views", |its, n| Message::ViewChange(its.view_change(n))),
     ("new views that follow from nothing", |its, n| {
-        let (view, content) = (its.led_by_bad(n), Bytes::from(vec![7; 2000]));
+        let view = its.led_by_bad(n);
+        let content = Bytes::from(vec![7; 2000]);
         let signature = signed(its.cluster, its.bad, Kind::NewView, view, 0, &NewView::digest(&content));
         Message::NewView(NewView { view, content, signature })
     }),
@@ -91,7 +92,8 @@ impl Attack<'_> {
     fn checkpoint(&self, height: u64, n: u64) -> Message {
         let node = &self.cluster.nodes[self.bad];
         let mut checkpoint = node.ledger.checkpoint(&node.config, node.ledger.height()).unwrap();
-        (checkpoint.height, checkpoint.state_root) = (height, digest(n));
+        checkpoint.height = height;
+        checkpoint.state_root = digest(n);
         let signature = node.keys.sign(checkpoint.text().as_bytes());
         Message::Checkpoint(CheckpointVote { checkpoint, signature })
     }
@@ -219,8 +221,10 @@ fn after_a_flood_the_others_go_on_without_its_sender() {
 #[test]
 fn votes_of_one_peer_displace_only_its_own() {
     let mut cluster = Cluster::new(4);
-    let (primary, good, bad, me) =
-        (cluster.primary_of(0), cluster.primary_of(1), cluster.primary_of(2), cluster.primary_of(3));
+    let primary = cluster.primary_of(0);
+    let good = cluster.primary_of(1);
+    let bad = cluster.primary_of(2);
+    let me = cluster.primary_of(3);
     cluster.pass_only(|_, _, _| false);
     let at = cluster.heights()[0] + 1;
     let body = flagged(0);
@@ -246,7 +250,8 @@ fn an_origin_may_fill_its_own_quota_and_nobody_elses() {
         config.limits.origin_bytes = 4_000;
         config.limits.body_bytes = 3_000;
     });
-    let (bad, me) = (cluster.primary_of(2), cluster.primary_of(3));
+    let bad = cluster.primary_of(2);
+    let me = cluster.primary_of(3);
     cluster.pass_only(|_, _, _| false);
     send(&mut cluster, |its, n| its.submission(its.bad, 1, n), (bad, me), 0..200);
     let held = |cluster: &Cluster, origin: usize| cluster.replica(me).submissions.count(NodeId(origin as u32));
@@ -273,7 +278,8 @@ fn an_origin_may_fill_its_own_quota_and_nobody_elses() {
 #[test]
 fn an_origin_whose_entries_are_rejected_waits_and_the_others_go_on_in_the_same_view() {
     let mut cluster = Cluster::with(4, |config| config.rules = Rules::NEWEST);
-    let (bad, good) = (cluster.primary_of(2), cluster.primary_of(3));
+    let bad = cluster.primary_of(2);
+    let good = cluster.primary_of(3);
     let reject = |cluster: &mut Cluster, bytes| {
         let wasted = BTreeMap::from([(NodeId(bad as u32), bytes)]);
         (0..4).for_each(|index| cluster.input(index, Input::Rejected(wasted.clone())));

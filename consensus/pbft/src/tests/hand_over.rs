@@ -27,7 +27,8 @@ fn the_next_primary_takes_over_at_once_with_what_was_under_way() {
     ];
     for is_held in holds {
         let mut cluster = Cluster::new(4);
-        let (primary, origin) = (cluster.primary_of(0), cluster.primary_of(1));
+        let primary = cluster.primary_of(0);
+        let origin = cluster.primary_of(1);
         cluster.pass_only(move |_, _, message| !is_held(message));
         cluster.submit(origin);
         assert!(cluster.effective(origin).is_empty());
@@ -45,7 +46,8 @@ fn the_next_primary_takes_over_at_once_with_what_was_under_way() {
 #[test]
 fn only_the_primary_can_give_up_a_view_and_only_the_present_one() {
     let mut cluster = Cluster::new(4);
-    let (first, second) = (cluster.primary_of(0), cluster.primary_of(1));
+    let first = cluster.primary_of(0);
+    let second = cluster.primary_of(1);
     hand_over(&mut cluster, second, 0, &[0, 1, 2, 3]);
     hand_over(&mut cluster, first, 4, &[0, 1, 2, 3]);
     assert_eq!(views(&cluster), [0; 4]);
@@ -57,7 +59,9 @@ fn only_the_primary_can_give_up_a_view_and_only_the_present_one() {
 #[test]
 fn a_backup_that_alone_is_told_goes_on_voting() {
     let mut cluster = Cluster::new(4);
-    let (primary, told, away) = (cluster.primary_of(0), cluster.primary_of(1), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let told = cluster.primary_of(1);
+    let away = cluster.primary_of(2);
     hand_over(&mut cluster, primary, 0, &[told]);
     cluster.cut_off(&[away]);
     cluster.submit(told);

@@ -59,7 +59,8 @@ impl Machines {
             probe_at: Some(NOW_MS),
             silent_peers: 0,
         };
-        let (machines, (holds_back, links)) = ((0..MACHINES).map(machine).collect(), Default::default());
+        let machines = (0..MACHINES).map(machine).collect();
+        let (holds_back, links) = Default::default();
         let mut world = Machines { machines, holds_back, are_patient: true, links, now: NOW_MS };
         for at in 0..MACHINES {
             let config = Plan::from_seed(0, MACHINES).config(at as u8);
@@ -80,7 +81,8 @@ impl Machines {
             limits: Limits::default(),
             ..like
         };
-        let (ledger, mut out) = (Ledger::new(config.membership.clone()), Vec::new());
+        let ledger = Ledger::new(config.membership.clone());
+        let mut out = Vec::new();
         let mut replica =
             Replica::start(config, Keys::of(at as u8, false), Restored::default(), self.now, &mut out).unwrap();
         replica.set_lazy_checkpoints(partition.is_multiple_of(2));
@@ -136,7 +138,8 @@ impl Machines {
     fn work(&mut self, at: usize, work: Work) {
         let Work::Input(index, input) = work else { return self.probe_and_ping(at) };
         let Machine { partitions, failure_detector, .. } = &mut self.machines[at];
-        let (partition, mut out) = (&mut partitions[index], Vec::new());
+        let partition = &mut partitions[index];
+        let mut out = Vec::new();
         partition.tick_is_queued &= !matches!(input, Input::Tick);
         if self.are_patient {
             partition.replica.handle_adaptively(|| failure_detector.borrow_mut(), self.now, input, &mut out);
@@ -147,7 +150,8 @@ impl Machines {
     }
 
     fn probe_and_ping(&mut self, at: usize) {
-        let (machine, now) = (&mut self.machines[at], self.now);
+        let machine = &mut self.machines[at];
+        let now = self.now;
         let failure_detector = machine.failure_detector.get_mut();
         failure_detector.on_probe(now, PING_INTERVAL_MS);
         machine.probe_at = Some(now + PING_INTERVAL_MS);

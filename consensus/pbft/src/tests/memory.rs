@@ -8,7 +8,9 @@ use crate::message::{Message, Prepare, Reminder};
 fn restored_from_backup(victim: usize, hide: impl Fn(&Message) -> bool + 'static) -> Cluster {
     let mut cluster = Cluster::with(4, |config| config.checkpoint_interval = 64);
     let node = &cluster.nodes[victim];
-    let (records, height, stable) = (node.records.clone(), node.ledger.height(), node.stable.clone());
+    let records = node.records.clone();
+    let height = node.ledger.height();
+    let stable = node.stable.clone();
     let origin = (victim + 1) % 4;
     cluster.pass_only(move |_, _, message| !hide(message));
     for _ in 0..3 {

@@ -114,7 +114,8 @@ fn a_primary_just_quicker_than_the_timeout_cannot_bring_throughput_below_a_floor
 #[test]
 fn a_body_beyond_the_limit_is_not_held_and_its_primary_is_named() {
     let mut cluster = Cluster::with(4, |config| config.limits.body_bytes = 2_000);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     let at = cluster.heights()[0] + 1;
     let envelopes = (0..40).map(|_| cluster.envelope(primary)).collect();
     let large = body(envelopes);
@@ -137,7 +138,9 @@ fn a_body_beyond_the_limit_is_not_held_and_its_primary_is_named() {
 #[test]
 fn a_proposal_is_its_primarys_and_its_digest_is_its_bodys() {
     let mut cluster = Cluster::new(4);
-    let (primary, me, other) = (cluster.primary_of(0), cluster.primary_of(2), cluster.primary_of(3));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
+    let other = cluster.primary_of(3);
     let at = cluster.heights()[0] + 1;
     let envelope = cluster.envelope(primary);
     let [first, second] = two_bodies(&envelope);
@@ -165,7 +168,8 @@ fn a_proposal_is_its_primarys_and_its_digest_is_its_bodys() {
 #[test]
 fn an_envelope_that_was_executed_is_not_agreed_to_again() {
     let mut cluster = Cluster::new(4);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     cluster.submit(primary);
     cluster.pass(100);
     let executed = cluster.nodes[me].ledger.height();
@@ -183,7 +187,8 @@ fn an_envelope_that_was_executed_is_not_agreed_to_again() {
 fn what_the_rules_do_not_know_is_agreed_to_when_they_do() {
     for rules in [Rules::FIRST, Rules::NEWEST] {
         let mut cluster = Cluster::with(4, |config| config.rules = rules);
-        let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+        let primary = cluster.primary_of(0);
+        let me = cluster.primary_of(2);
         let at = cluster.heights()[0] + 1;
         let newer = cluster.envelope_of(primary, newer_entry());
         let proposal = pre_prepare(&cluster, 0, at, body(vec![newer]));
@@ -198,7 +203,8 @@ fn what_the_rules_do_not_know_is_agreed_to_when_they_do() {
 #[test]
 fn a_configuration_outside_an_envelope_is_refused_after_the_first_body() {
     let mut cluster = Cluster::new(4);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     let at = cluster.heights()[0] + 1;
     let LedgerEntry::Config(config) = newer_entry() else { panic!("a configuration") };
     let config = waybill_types::entry::Config { rules: Rules::FIRST, ..config };
@@ -213,7 +219,8 @@ fn a_configuration_outside_an_envelope_is_refused_after_the_first_body() {
 #[test]
 fn a_primary_that_leaves_a_hole_loses_its_view_and_the_hole_becomes_null() {
     let mut cluster = Cluster::new(4);
-    let (primary, origin) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let origin = cluster.primary_of(2);
     let at = cluster.heights()[0] + 1;
     let envelope = cluster.envelope(origin);
     let after_the_hole = pre_prepare(&cluster, 0, at + 1, body(vec![envelope.clone()]));
@@ -237,7 +244,8 @@ fn proposals_for_what_is_stable_or_beyond_the_watermarks_count_for_nothing() {
         config.checkpoint_interval = 4;
         config.limits = Limits { window: 64, ..Limits::default() };
     });
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     for _ in 0..6 {
         cluster.submit(primary);
     }
@@ -264,7 +272,9 @@ fn proposals_for_what_is_stable_or_beyond_the_watermarks_count_for_nothing() {
 #[test]
 fn an_invalid_new_primary_is_named_and_replaced() {
     let mut cluster = Cluster::new(4);
-    let (stopped, next, origin) = (cluster.primary_of(0), cluster.primary_of(1), cluster.primary_of(3));
+    let stopped = cluster.primary_of(0);
+    let next = cluster.primary_of(1);
+    let origin = cluster.primary_of(3);
     // Something is prepared everywhere, so that the new view has something to bring back.
     cluster.pass_only(|_, _, message| !matches!(message, Message::Commit(_)));
     cluster.submit(origin);
@@ -311,7 +321,9 @@ fn an_invalid_new_primary_is_named_and_replaced() {
 #[test]
 fn an_opening_counts_once_and_none_of_an_earlier_view_counts() {
     let mut cluster = Cluster::new(4);
-    let (stopped, next, me) = (cluster.primary_of(0), cluster.primary_of(1), cluster.primary_of(3));
+    let stopped = cluster.primary_of(0);
+    let next = cluster.primary_of(1);
+    let me = cluster.primary_of(3);
     cluster.cut_off(&[stopped]);
     cluster.submit(me);
     cluster.pass(1_500);

@@ -149,7 +149,8 @@ fn what_was_executed_is_forgotten_with_its_timers() {
     }
     let arm = |queues: &mut Queues| {
         for (_, queue) in queues.held.queues_mut() {
-            (queue.complain_at, queue.expire_at) = (Some(5), Some(7));
+            queue.complain_at = Some(5);
+            queue.expire_at = Some(7);
         }
     };
     arm(&mut queues);

@@ -6,7 +6,8 @@ use crate::{RECLAIM_PAUSE_MS, RECLAIM_PAUSE_MS_MAX, ReplicaIndex};
 
 /// The first primary stalls until it is replaced.
 fn depose(cluster: &mut Cluster) {
-    let (first, origin) = (cluster.primary_of(0), cluster.primary_of(2));
+    let first = cluster.primary_of(0);
+    let origin = cluster.primary_of(2);
     let view = cluster.replica(origin).view();
     cluster.cut_off(&[first]);
     cluster.submit(origin);
@@ -50,7 +51,8 @@ fn the_first_primary_gets_the_view_back_later_each_time_until_it_is_forgiven() {
 #[test]
 fn no_other_replica_gets_it_and_none_that_is_in_another_view() {
     let mut cluster = Cluster::new(4);
-    let (first, other) = (cluster.primary_of(0), cluster.primary_of(3));
+    let first = cluster.primary_of(0);
+    let other = cluster.primary_of(3);
     assert_eq!(reclaim(&mut cluster, first, 0), 0, "it has the view");
     depose(&mut cluster);
     cluster.pass(RECLAIM_PAUSE_MS);

@@ -121,7 +121,9 @@ impl Replay {
     /// Where a signature of this part is given for.
     fn place(&self, part: Part, kind: Option<Kind>, view: View, sequence: Sequence) -> Place {
         let config = &self.cluster.nodes[0].config;
-        let (network, cluster, epoch) = (config.network, config.cluster, config.membership.epoch);
+        let network = config.network;
+        let cluster = config.cluster;
+        let epoch = config.membership.epoch;
         let mut place = Place { network, cluster, ledger: config.ledger, epoch, view, sequence, kind };
         let meant = place.clone();
         if let Some(change) = self.change.filter(|_| part == self.part) {
@@ -150,8 +152,11 @@ impl Replay {
         meant.height = height;
         let place = self.place(part, None, 0, height);
         let mut signed = meant.clone();
-        (signed.network, signed.cluster, signed.ledger) = (place.network, place.cluster, place.ledger);
-        (signed.epoch, signed.height) = (place.epoch, place.sequence);
+        signed.network = place.network;
+        signed.cluster = place.cluster;
+        signed.ledger = place.ledger;
+        signed.epoch = place.epoch;
+        signed.height = place.sequence;
         let keys = &self.cluster.nodes[from].keys;
         let signature = match place.kind {
             None => keys.sign(signed.text().as_bytes()),
@@ -185,7 +190,10 @@ impl Replay {
     /// The opening of view 1 after a null request was prepared at sequence 9, above a checkpoint at 8.
     fn opening(&self, whole: bool) -> NewView {
         let null = Body::digest(&Body::default().to_bytes());
-        let (stable, at, old, view) = (8, 9, 0, 1);
+        let stable = 8;
+        let at = 9;
+        let old = 0;
+        let view = 1;
         let primary = self.cluster.primary_of(old);
         let certified =
             |from: usize| (from as u8, self.vote(Part::CertifiedPrepare, from, (Kind::Prepare, old, at), &null));
@@ -212,8 +220,10 @@ impl Replay {
 
     /// Shows the message to a backup; whether it had its effect there.
     fn takes_effect(&mut self, whole: bool, wire_epoch: Epoch) -> bool {
-        let (primary, third, me, other) =
-            (self.cluster.primary_of(0), self.cluster.primary_of(1), self.me(), self.cluster.primary_of(3));
+        let primary = self.cluster.primary_of(0);
+        let third = self.cluster.primary_of(1);
+        let me = self.me();
+        let other = self.cluster.primary_of(3);
         let at = self.cluster.heights()[0] + 1;
         let batch = body(vec![self.cluster.envelope(primary)]);
         let digest = Body::digest(&batch);

@@ -98,7 +98,8 @@ fn origins_take_turns_when_a_body_cannot_hold_all() {
         config.limits.window = 1;
     });
     let primary = cluster.primary_of(0);
-    let (greedy, modest) = ((primary + 1) % 4, (primary + 2) % 4);
+    let greedy = (primary + 1) % 4;
+    let modest = (primary + 2) % 4;
     for _ in 0..20 {
         let envelope = cluster.envelope(greedy);
         cluster.input(primary, Input::Submit(envelope));

@@ -183,7 +183,8 @@ fn a_view_of_which_only_the_mark_is_left_is_not_voted_in() {
 #[test]
 fn a_stable_checkpoint_is_recorded_with_the_view() {
     let mut cluster = Cluster::new(4);
-    let (stopped, me) = (cluster.primary_of(0), cluster.primary_of(3));
+    let stopped = cluster.primary_of(0);
+    let me = cluster.primary_of(3);
     cluster.cut_off(&[stopped]);
     cluster.submit(me);
     cluster.pass(1_700);
@@ -197,7 +198,8 @@ fn a_stable_checkpoint_is_recorded_with_the_view() {
 #[test]
 fn a_signature_under_a_state_that_the_ledger_has_lost_is_not_shown() {
     let mut cluster = Cluster::with(4, |config| config.checkpoint_interval = 2);
-    let (me, other) = (1, 2);
+    let me = 1;
+    let other = 2;
     cluster.pass_only(|_, _, message| !matches!(message, Message::Checkpoint(_) | Message::Stable(_)));
     for _ in 0..3 {
         cluster.submit(other);
@@ -229,7 +231,8 @@ fn each_record_is_needed_as_long_as_its_height_is_not_stable() {
     let at = |height| {
         let checkpoint = waybill_types::Checkpoint { height, ..checkpoint.clone() };
         let certificate = Certificate { checkpoint: checkpoint.clone(), signatures: vec![] };
-        let (body, digest) = (Bytes::new(), Digest::ZERO);
+        let body = Bytes::new();
+        let digest = Digest::ZERO;
         let prepared =
             crate::message::Prepared { view: 0, sequence: height, digest, proposal: signature, prepares: vec![] };
         [
@@ -307,7 +310,8 @@ fn a_proposal_of_the_view_before_gets_no_vote_in_this_one() {
 #[test]
 fn blocks_that_were_fetched_are_what_the_next_proposals_follow() {
     let (mut cluster, primary, [one, other, me], at) = still();
-    let (mine, theirs) = (cluster.envelope(one), cluster.envelope(other));
+    let mine = cluster.envelope(one);
+    let theirs = cluster.envelope(other);
     let accepted = pre_prepare(&cluster, 0, at, body(vec![mine.clone()]));
     cluster.inject(primary, me, &accepted);
     // Another body was decided and certified: its block comes from a peer.
@@ -330,7 +334,8 @@ fn blocks_that_were_fetched_are_what_the_next_proposals_follow() {
 #[test]
 fn what_a_view_proposes_above_the_window_is_voted_on_when_the_window_has_moved_and_once() {
     let mut cluster = Cluster::with(4, |config| config.checkpoint_interval = 4);
-    let (stopped, me) = (cluster.primary_of(0), cluster.primary_of(3));
+    let stopped = cluster.primary_of(0);
+    let me = cluster.primary_of(3);
     cluster.pass_only(|_, _, message| !matches!(message, Message::Commit(it) if it.view == 0));
     for _ in 0..4 {
         cluster.submit(me);
@@ -354,7 +359,9 @@ fn what_a_view_proposes_above_the_window_is_voted_on_when_the_window_has_moved_a
 #[test]
 fn a_new_primary_is_told_at_once_of_what_waits() {
     let mut cluster = Cluster::new(4);
-    let (stopped, next, me) = (cluster.primary_of(0), cluster.primary_of(1), cluster.primary_of(3));
+    let stopped = cluster.primary_of(0);
+    let next = cluster.primary_of(1);
+    let me = cluster.primary_of(3);
     cluster.cut_off(&[stopped]);
     let envelope = cluster.envelope(me);
     cluster.input(me, Input::Submit(envelope.clone()));
@@ -381,7 +388,8 @@ fn a_new_primary_is_told_at_once_of_what_waits() {
 #[test]
 fn nobody_has_to_fetch_the_first_body() {
     let mut cluster = Cluster::stopped(4, |_| {});
-    let (primary, late) = (cluster.primary_of(0), cluster.primary_of(3));
+    let primary = cluster.primary_of(0);
+    let late = cluster.primary_of(3);
     cluster.pass_only(move |_, to, message| {
         let hidden = matches!(message, Message::PrePrepare(_)) && usize::from(to) == late;
         !hidden && !matches!(message, Message::Commit(_))
@@ -417,7 +425,8 @@ fn a_replica_that_runs_for_long_holds_no_more_than_one_that_has_just_begun() {
 fn under_load_without_an_end_a_checkpoint_comes_before_the_backups_lose_patience() {
     let mut cluster = Cluster::with(4, |config| {
         config.checkpoint_interval = 1_000_000;
-        (config.limits.window, config.limits.body_envelopes) = (1, 1);
+        config.limits.window = 1;
+        config.limits.body_envelopes = 1;
     });
     let primary = cluster.primary_of(0);
     let stable = cluster.replica(primary).stable();

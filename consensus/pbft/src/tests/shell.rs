@@ -25,7 +25,8 @@ fn executed(cluster: &mut Cluster, index: usize, sequence: u64, checkpoint: Opti
 #[test]
 fn our_own_messages_and_those_of_strangers_count_for_nobody() {
     let mut cluster = Cluster::new(4);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     cluster.pass_only(|_, _, _| false);
     let at = cluster.heights()[0] + 1;
     let body = body(vec![cluster.envelope(primary)]);
@@ -49,7 +50,8 @@ fn our_own_messages_and_those_of_strangers_count_for_nobody() {
 #[test]
 fn a_record_that_was_never_asked_for_makes_none_to_come_durable() {
     let mut cluster = Cluster::new(4);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     cluster.nodes[me].slow_disk = true;
     cluster.pass_only(|_, _, _| false);
     cluster.input(me, Input::Persisted(PersistId(1_000_000)));
@@ -87,7 +89,8 @@ fn executions_count_once_in_order_and_only_those_that_were_asked_for() {
     cluster.submit(me);
     cluster.pass(100);
     let height = cluster.nodes[me].ledger.height();
-    let (stable, sent) = (cluster.replica(me).stable(), cluster.nodes[me].sent.len());
+    let stable = cluster.replica(me).stable();
+    let sent = cluster.nodes[me].sent.len();
     executed(&mut cluster, me, height, None);
     assert_eq!((complaints(&cluster, me), cluster.replica(me).executed()), (0, height), "once more");
     for wrong in [height + 1, height + 2, u64::MAX] {
@@ -198,7 +201,8 @@ fn a_configuration_that_makes_no_sense_starts_nothing() {
 #[test]
 fn a_replica_that_has_diverged_says_nothing_in_that_very_step() {
     let mut cluster = Cluster::new(4);
-    let (primary, odd) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let odd = cluster.primary_of(2);
     cluster.pass_only(move |_, to, message| usize::from(to) != odd || !matches!(message, Message::Checkpoint(_)));
     cluster.submit(primary);
     cluster.pass(100);
@@ -235,7 +239,8 @@ fn withhold(cluster: &mut Cluster, index: usize, input: Input) -> Vec<crate::Out
 #[test]
 fn a_ledger_that_is_slow_is_not_run_away_from_and_reports_in_order() {
     let mut cluster = Cluster::with(4, |config| config.limits.window = 1);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     cluster.pass_only(|_, _, _| false);
     let at = cluster.heights()[0] + 1;
     let bodies: Vec<Bytes> = (0..6).map(|_| body(vec![cluster.envelope(primary)])).collect();
@@ -274,7 +279,8 @@ fn a_ledger_that_is_slow_is_not_run_away_from_and_reports_in_order() {
 #[test]
 fn an_epoch_that_ends_below_what_was_handed_out_stops_the_replica() {
     let mut cluster = Cluster::new(4);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     cluster.pass_only(|_, _, _| false);
     let at = cluster.heights()[0] + 1;
     for sequence in [at, at + 1] {
@@ -296,7 +302,8 @@ fn an_epoch_that_ends_below_what_was_handed_out_stops_the_replica() {
 #[test]
 fn nothing_is_handed_out_after_a_closing_body_before_the_ledger_has_executed_it() {
     let mut cluster = Cluster::new(4);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     cluster.pass_only(|_, _, _| false);
     let at = cluster.heights()[0] + 1;
     let config = cluster.nodes[primary].config.clone();

@@ -35,7 +35,8 @@ pub(super) fn propose(cluster: &mut Cluster, me: usize, at: Sequence) -> Bytes {
 fn forgetful() -> (Cluster, usize, Sequence, Bytes) {
     let mut cluster = Cluster::with(4, |config| config.checkpoint_interval = 64);
     cluster.pass_only(|_, _, _| false);
-    let (me, at) = (cluster.primary_of(3), cluster.heights()[0] + 1);
+    let me = cluster.primary_of(3);
+    let at = cluster.heights()[0] + 1;
     cluster.nodes[me].sent.clear();
     cluster.nodes[me].slow_disk = true;
     let batch = propose(&mut cluster, me, at);
@@ -320,7 +321,8 @@ fn a_new_primary_that_crashes_before_it_keeps_a_body_proposes_nothing_else_in_it
             let asked = asks(&cluster, from, vec![certificate(&cluster, [one, other], at, digest)]);
             cluster.inject(from, next, &asked);
         }
-        (cluster.crash_keeps_all, cluster.nodes[next].crash_after) = (true, Some(output));
+        cluster.crash_keeps_all = true;
+        cluster.nodes[next].crash_after = Some(output);
         let fetched = Message::Body(FetchedBody { sequence: at, body: batch });
         cluster.inject(one, next, &fetched);
         cluster.crash(next, true);

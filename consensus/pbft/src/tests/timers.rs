@@ -21,7 +21,8 @@ fn wished(cluster: &Cluster, index: usize) -> Vec<(u64, Reason)> {
 /// Everything that the primary says reaches the backups; they hear nothing of each other.
 fn mute_backups() -> (Cluster, usize, usize) {
     let mut cluster = Cluster::new(4);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     cluster.pass_only(move |from, _, _| usize::from(from) == primary);
     (cluster, primary, me)
 }
@@ -100,7 +101,9 @@ fn an_executed_block_that_nobody_covers_ends_the_view() {
 #[test]
 fn a_censored_origins_time_runs_from_the_complaint_and_only_its_own_progress_stops_it() {
     let mut cluster = Cluster::new(4);
-    let (primary, me, censored) = (cluster.primary_of(0), cluster.primary_of(2), cluster.primary_of(3));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
+    let censored = cluster.primary_of(3);
     let is_its = move |message: &Message| match message {
         Message::Submit(envelope) | Message::Complain(envelope) => envelope.header.origin.0 as usize == censored,
         _ => false,
@@ -123,7 +126,9 @@ fn a_censored_origins_time_runs_from_the_complaint_and_only_its_own_progress_sto
 #[test]
 fn an_origin_whose_envelopes_execute_has_no_reason_to_complain() {
     let mut cluster = Cluster::new(4);
-    let (primary, me, origin) = (cluster.primary_of(0), cluster.primary_of(2), cluster.primary_of(3));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
+    let origin = cluster.primary_of(3);
     // The primary takes one of its envelopes every 300 ms; there is always another one waiting, told to all.
     let is_its = move |message: &Message| matches!(message, Message::Submit(_) | Message::Complain(_));
     cluster.pass_only(move |_, to, message| usize::from(to) != primary || !is_its(message));
@@ -150,7 +155,9 @@ fn an_origin_whose_envelopes_execute_has_no_reason_to_complain() {
 #[test]
 fn envelopes_of_a_life_that_has_ended_make_nobody_wait() {
     let mut cluster = Cluster::new(4);
-    let (primary, me, origin) = (cluster.primary_of(0), cluster.primary_of(2), cluster.primary_of(3));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
+    let origin = cluster.primary_of(3);
     cluster.pass_only(|_, _, message| !matches!(message, Message::Submit(_) | Message::Complain(_)));
     let old = cluster.envelope(origin);
     cluster.inject(origin, me, &Message::Complain(old));
@@ -171,7 +178,8 @@ fn envelopes_of_a_life_that_has_ended_make_nobody_wait() {
 fn a_body_that_a_peer_withholds_is_asked_of_the_next() {
     let mut cluster = Cluster::new(4);
     cluster.fetches_blocks = false;
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     cluster.pass_only(move |_, to, message| {
         let omitted = usize::from(to) == me && matches!(message, Message::PrePrepare(_) | Message::Body(_));
         !omitted && !matches!(message, Message::Status(_))
@@ -210,7 +218,8 @@ fn a_clock_that_is_set_back_neither_hurries_nor_delays_anything() {
     let (mut cluster, primary, me) = mute_backups();
     cluster.submit(primary);
     cluster.pass(500);
-    let (now, due) = (cluster.now, cluster.replica(me).next_timeout());
+    let now = cluster.now;
+    let due = cluster.replica(me).next_timeout();
     cluster.now = now - 1_000_000;
     cluster.input(me, Input::Tick);
     let envelope = cluster.envelope(me);
@@ -226,7 +235,8 @@ fn a_clock_that_is_set_back_neither_hurries_nor_delays_anything() {
 #[test]
 fn a_view_that_begins_has_its_full_time_whatever_ran_in_the_one_before() {
     let mut cluster = Cluster::new(4);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(2);
     // A proposal is 900 ms old when the others give the view up.
     cluster.pass_only(move |from, to, message| {
         let from_primary = usize::from(from) == primary && matches!(message, Message::PrePrepare(_));
@@ -251,7 +261,8 @@ fn a_view_that_begins_has_its_full_time_whatever_ran_in_the_one_before() {
 #[test]
 fn progress_of_a_view_that_is_over_does_not_shorten_the_time_of_the_next() {
     let mut cluster = Cluster::new(4);
-    let (primary, me) = (cluster.primary_of(0), cluster.primary_of(3));
+    let primary = cluster.primary_of(0);
+    let me = cluster.primary_of(3);
     let at = cluster.heights()[0] + 1;
     cluster.pass_only(move |from, to, message| {
         usize::from(from) != primary && usize::from(to) != primary && !matches!(message, Message::NewView(_))

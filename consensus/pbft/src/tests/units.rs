@@ -91,7 +91,8 @@ fn a_body_that_is_durable_stays_so() {
 
 #[test]
 fn what_is_decided_stands_before_what_was_accepted() {
-    let (accepted, decided) = (Digest([1; 32]), Digest([2; 32]));
+    let accepted = Digest([1; 32]);
+    let decided = Digest([2; 32]);
     let mut slot = Slot::default();
     slot.accepted = Some(Accepted { view: 3, digest: accepted, proposal: Signature([0; 64]), voted: true });
     assert_eq!((slot.digest(3), slot.digest(4)), (Some(accepted), None));
@@ -144,7 +145,9 @@ fn only_up_to_three_replicas_of_one_organisation_leave_proposals_and_prepares_un
         let mut config = crate::Config { rules, ..Plan::from_seed(1, n).config(0) };
         let owner = config.membership.members[0].org.clone();
         config.membership.members.iter_mut().filter(|_| is_one_owners).for_each(|member| member.org = owner.clone());
-        let (mut keys, digest, none) = (Keys::new(Node::of(0, false), &config), Digest([7; 32]), Signature([0; 64]));
+        let mut keys = Keys::new(Node::of(0, false), &config);
+        let digest = Digest([7; 32]);
+        let none = Signature([0; 64]);
         for (kind, is_signed) in
             [(Kind::PrePrepare, signs), (Kind::Prepare, signs), (Kind::ViewChange, true), (Kind::NewView, true)]
         {

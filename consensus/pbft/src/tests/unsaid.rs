@@ -19,7 +19,8 @@ fn has_opened(cluster: &Cluster, index: usize) -> bool {
 #[test]
 fn a_new_primary_shows_its_opening_to_nobody_before_it_is_durable() {
     let mut cluster = Cluster::new(4);
-    let (old, new) = (cluster.primary_of(0), cluster.primary_of(1));
+    let old = cluster.primary_of(0);
+    let new = cluster.primary_of(1);
     let other = (0..4).find(|index| *index != old && *index != new).unwrap();
     cluster.nodes[new].slow_disk = true;
     cluster.pass_only(|_, _, message| !matches!(message, Message::PrePrepare(_)));

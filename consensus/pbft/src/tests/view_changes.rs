@@ -197,7 +197,8 @@ fn the_timeout_doubles_with_each_failed_view_saturates_and_is_reset_by_progress(
 fn a_primary_that_censors_one_origin_loses_its_view_although_all_else_goes_on() {
     let mut cluster = Cluster::new(4);
     let primary = cluster.primary_of(0);
-    let (censored, other) = ((primary + 1) % 4, (primary + 2) % 4);
+    let censored = (primary + 1) % 4;
+    let other = (primary + 2) % 4;
     // The primary hears nothing of this origin's, from anyone.
     let is_censored = move |message: &Message| match message {
         Message::Submit(envelope) | Message::Complain(envelope) => envelope.header.origin.0 as usize == censored,
@@ -268,7 +269,8 @@ fn a_proposal_that_overtakes_the_opening_of_its_view_is_not_lost() {
 fn a_primary_that_is_behind_its_view_proposes_nothing_that_was_decided_before() {
     let mut cluster = Cluster::new(4);
     cluster.fetches_blocks = false;
-    let (first, behind) = (cluster.primary_of(0), cluster.primary_of(1));
+    let first = cluster.primary_of(0);
+    let behind = cluster.primary_of(1);
     let others: Vec<usize> = (0..4).filter(|index| ![first, behind].contains(index)).collect();
     // The next primary misses a block that the others execute and cover.
     cluster.cut_off(&[behind]);

@@ -184,7 +184,8 @@ fn a_certificate_rests_on_a_proposal_of_its_own_view() {
 #[test]
 fn a_body_decided_otherwise_than_accepted_is_what_the_next_proposals_follow() {
     let (mut cluster, primary, [one, other, me], at) = still();
-    let (mine, theirs) = (cluster.envelope(one), cluster.envelope(other));
+    let mine = cluster.envelope(one);
+    let theirs = cluster.envelope(other);
     let accepted = body(vec![mine.clone()]);
     let decided = body(vec![theirs]);
     let proposal = pre_prepare(&cluster, 0, at, accepted);
@@ -434,7 +435,8 @@ fn whoever_says_two_things_about_one_view_is_proved_to() {
     let (mut cluster, _, [next, bad, me], at) = still();
     let config = cluster.nodes[0].config.clone();
     let asks = |prepared| view_change(&config, bad as u8, 1, &ViewChangeContent { stable: None, prepared });
-    let (first, second) = (asks(vec![]), asks(vec![certificate(&cluster, [next, bad], at, Digest([1; 32]))]));
+    let first = asks(vec![]);
+    let second = asks(vec![certificate(&cluster, [next, bad], at, Digest([1; 32]))]);
     let forged = ViewChange { signature: first.signature, ..second.clone() };
     for asked in [&first, &first, &forged] {
         cluster.inject(bad, me, &Message::ViewChange(asked.clone()));

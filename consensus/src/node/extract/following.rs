@@ -73,7 +73,8 @@ impl Follower {
 
     /// The organisations of the core. None while this node is in it, or still orders the system ledger.
     fn sources(&self) -> Vec<OrgId> {
-        let (network, roster) = (&self.network, self.network.roster());
+        let network = &self.network;
+        let roster = self.network.roster();
         let is_seated =
             network.global().membership_of(LedgerId::SYSTEM).is_some_and(|it| it.index_of(network.me()).is_some());
         let follows = (network.is_hidden() || network.is_member()) && !is_seated;
@@ -82,7 +83,9 @@ impl Follower {
 
     /// Keeps a question open at one of an organisation's nodes.
     async fn follow(&self, org: &OrgId) {
-        let (mut connected, mut pause, mut turn) = (self.connected.clone(), PAUSES.0, self.network.me().0 as usize);
+        let mut connected = self.connected.clone();
+        let mut pause = PAUSES.0;
+        let mut turn = self.network.me().0 as usize;
         loop {
             connected.borrow_and_update();
             let Some(node) = self.node_of(org, turn) else {
@@ -137,7 +140,8 @@ impl Follower {
         let (listing, signature) = <(Listing, Signature)>::from_bytes(&answer)?;
 
         let missing = global.missing_leaves(&listing);
-        let (mut proofs, mut bytes) = (Vec::<Bytes>::new(), 0);
+        let mut proofs = Vec::<Bytes>::new();
+        let mut bytes = 0;
         while proofs.len() < missing.len() {
             let indices: Vec<u64> = missing[proofs.len()..].iter().take(LEAVES_PER_CALL).copied().collect();
             let answer = self.peers.call(node, Service::Leaves, indices.to_bytes(), ANSWER_TIMEOUT).await?;
@@ -189,7 +193,8 @@ impl Follower {
             let is_lost = |ledger: LedgerId| after.membership(ledger).is_none() && !after.is_deleted(ledger.topic);
             let mut partitions = self.replicas.all().into_iter().filter(|replica| replica.ledger != LedgerId::SYSTEM);
             if checked.own_left_out().next().is_some() || partitions.any(|replica| is_lost(replica.ledger)) {
-                let (takeover, shared) = (takeover.clone(), takeover.last.height);
+                let shared = takeover.last.height;
+                let takeover = takeover.clone();
                 self.diverged.lock().insert(LedgerId::SYSTEM, Diverged { takeover, shared, extract: Some(checked) });
                 return Err(Failure::Diverged);
             }

@@ -42,13 +42,15 @@ struct Serving {
 impl Serving {
     async fn listing(self, from: Peer, request: Bytes) -> Option<Bytes> {
         let (wanted, waits) = <(ListingWanted, bool)>::from_bytes(&request).ok()?;
-        let (wanted, mut changes) = (Arc::new(wanted), self.network.changes());
+        let wanted = Arc::new(wanted);
+        let mut changes = self.network.changes();
         if waits {
             let decided = changes.wait_for(|_| self.network.system().hides_members());
             timeout(UNHIDDEN_WAIT, decided).await.ok()?.ok()?;
             let news = async {
                 loop {
-                    let (org, wanted) = (from.org.clone(), wanted.clone());
+                    let org = from.org.clone();
+                    let wanted = wanted.clone();
                     if self.read(move |global| global.has_news_for(&org, &wanted)).await? {
                         return Some(());
                     }
@@ -71,7 +73,8 @@ impl Serving {
     }
 
     async fn complete(self, from: Peer, request: Bytes) -> Option<Bytes> {
-        let (tree_size, mut changes) = (u64::from_bytes(&request).ok()?, self.network.changes());
+        let tree_size = u64::from_bytes(&request).ok()?;
+        let mut changes = self.network.changes();
         let has_tree =
             |_: &u64| self.network.global().head(LedgerId::SYSTEM).is_some_and(|tip| tip.tree.size() >= tree_size);
         timeout(CATCH_UP_WITHIN, changes.wait_for(has_tree)).await.ok()?.ok()?;
@@ -96,7 +99,8 @@ impl Serving {
 
     /// Raises an alert if a member's checkpoint proves that a takeover has left changes out.
     fn report_if_left_out(&self, member: &OrgId, theirs: &Certificate) {
-        let (global, last) = (self.network.global(), &theirs.checkpoint);
+        let global = self.network.global();
+        let last = &theirs.checkpoint;
         let Some(terms) = global.terms_of(LedgerId::SYSTEM) else { return };
         let Some((signers, end)) = terms.of(last.epoch).zip(terms.last_of(last.epoch)) else { return };
         let is_left_out = last.height > end

@@ -45,7 +45,8 @@ impl Submitter {
     }
 
     pub async fn drive(self: Arc<Self>) {
-        let (mut queue, mut incarnation) = (self.queue.lock().await, 0);
+        let mut queue = self.queue.lock().await;
+        let mut incarnation = 0;
         while let Some(Submission { entry, outcome, .. }) = queue.recv().await {
             let last = self.network.global().last_submitted_by(self.network.me()).and_then(|leaf| leaf.origin);
             let last = last.map_or(0, |(header, _)| header.incarnation);
@@ -63,15 +64,19 @@ impl Submitter {
         incarnation: u64,
         caller: &oneshot::Sender<Executed>,
     ) -> Option<Executed> {
-        let (network, me) = (&self.network, self.network.me());
-        let (began, mut pause, mut changes) = (Instant::now(), PAUSES.0, network.changes());
+        let network = &self.network;
+        let me = self.network.me();
+        let began = Instant::now();
+        let mut pause = PAUSES.0;
+        let mut changes = network.changes();
         loop {
             let system = network.system();
             let is_awaited = !caller.is_closed() || began.elapsed() < UNAWAITED_FOR;
             let can_be_ordered =
                 system.rules().allow(&entry) && system.is_hidden(network.org()) && !system.roster().is_alone();
             let key = system.node(me).filter(|_| is_awaited && can_be_ordered)?.key;
-            let (cluster, replicas) = (network.global().genesis().system_cluster(), network.system_replicas());
+            let cluster = network.global().genesis().system_cluster();
+            let replicas = network.system_replicas();
             let sign = |preimage: &[u8]| self.identity.sign_as(&key, preimage);
             let envelope = Envelope::new(cluster, me, incarnation, 0, vec![entry.clone()], sign);
             let message = Message::Submit(envelope).to_wire(replicas.epoch);

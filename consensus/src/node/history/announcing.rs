@@ -52,7 +52,8 @@ impl Announcer {
 
     /// Before the node signs anything: waits for most of the nodes that are likely to have its last statement, up to a limit.
     pub async fn ask_at_start(&self, peers: &Peers, limit: Duration) {
-        let (roster, own) = (self.network.roster(), self.network.org());
+        let roster = self.network.roster();
+        let own = self.network.org();
         let organisations: BTreeSet<_> = roster.must_be_heard(own).chain([own]).collect();
         let mut awaited = self.network.linked();
         awaited.retain(|member| member.node != peers.me() && organisations.contains(&member.org));

@@ -73,7 +73,8 @@ impl History {
     /// A statement that covers all that the node has written so far.
     pub async fn statement(&self) -> io::Result<Statement> {
         let mut newest = self.newest.lock().await;
-        let (run, journal_appends) = (self.run(), self.journal.appends());
+        let run = self.run();
+        let journal_appends = self.journal.appends();
         let mut chain = self.chain.lock().clone();
         match newest.as_ref().filter(|newest| newest.run == run) {
             Some(newest) if newest.journal_appends == journal_appends => return Ok(newest.statement.clone()),

@@ -13,7 +13,8 @@ const STRETCHES_MAX: usize = 1024;
 
 /// The offsets in words. If none of the `sources` shows where the histories part, all are in doubt.
 pub(super) async fn offsets(context: &Context, fork: &Fork, sources: &[NodeId]) -> String {
-    let (earlier, later) = (&fork.earlier.checkpoint, &fork.later.checkpoint);
+    let earlier = &fork.earlier.checkpoint;
+    let later = &fork.later.checkpoint;
     let ledger = earlier.ledger;
     let is_ours =
         context.in_history(ledger, |ours| ours.header_at(earlier.height)).is_some_and(|it| it.hash() == earlier.head);
@@ -32,7 +33,9 @@ pub(super) async fn offsets(context: &Context, fork: &Fork, sources: &[NodeId]) 
 
 /// The first offset after the last block that our history shares with the one that leads to `theirs`.
 async fn parting(context: &Context, theirs: &Checkpoint, node: NodeId) -> Option<Offset> {
-    let (ledger, mut height, mut head) = (theirs.ledger, theirs.height, theirs.head);
+    let ledger = theirs.ledger;
+    let mut height = theirs.height;
+    let mut head = theirs.head;
     for _ in 0..STRETCHES_MAX {
         let Stretch { headers, .. } = context.call(node, Service::Headers, &(ledger, height)).await.ok()?;
         let asked = height;
@@ -40,7 +43,8 @@ async fn parting(context: &Context, theirs: &Checkpoint, node: NodeId) -> Option
             if header.hash() != head {
                 return None;
             }
-            (height, head) = (header.height.checked_sub(1)?, header.previous);
+            height = header.height.checked_sub(1)?;
+            head = header.previous;
             let ours = context.in_history(ledger, |ours| ours.header_at(height));
             if let Some(shared) = ours.filter(|ours| ours.hash() == head) {
                 return Some(shared.next_offset);

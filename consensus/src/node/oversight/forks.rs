@@ -113,7 +113,8 @@ impl Forks {
     async fn look_into(&self, Suspect { certificate, headers }: Suspect) {
         let Checkpoint { ledger, epoch, .. } = certificate.checkpoint;
         let Some(signers) = self.context.signers_of(&certificate).filter(|_| !self.has(ledger, epoch)) else { return };
-        let (context, theirs) = (self.context.clone(), certificate.clone());
+        let context = self.context.clone();
+        let theirs = certificate.clone();
         let found =
             spawn_blocking("forks", move || context.in_history(ledger, |ours| Fork::find(ours, &theirs, &headers)));
         let replicas: Vec<NodeId> = signers.members.iter().map(|member| member.node).collect();
@@ -156,7 +157,8 @@ impl Forks {
             format!("block {} with the hash {}", certificate.checkpoint.height, certificate.checkpoint.head)
         });
         let finding = Finding::failed(Check::Fork, subject).on(ledger).with("offsets in doubt", offsets);
-        let (dir, content) = (self.dir.clone(), (fork, reason.clone()).to_bytes());
+        let dir = self.dir.clone();
+        let content = (fork, reason.clone()).to_bytes();
         let write = move || {
             fs::create_dir_all(&dir)
                 .and_then(|()| files::replace(&dir.join(ledger.to_string()), &content, Readers::All))
@@ -183,7 +185,8 @@ impl Forks {
     }
 
     async fn tell_parties(&self) {
-        let (system, mut untold) = (self.context.network.system(), Vec::new());
+        let system = self.context.network.system();
+        let mut untold = Vec::new();
         for (ledger, known) in self.known.lock().iter() {
             let parties = registered(&system, *ledger).into_iter().flat_map(|topic| topic.parties());
             let nodes: BTreeSet<NodeId> =

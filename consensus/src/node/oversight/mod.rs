@@ -101,7 +101,8 @@ impl Oversight {
             false => self.context.call(node, Service::Witnessed, &ledger).await?,
         };
         let is_valid = |Countersigned { certificate, countersignatures }: &Countersigned| {
-            let (checkpoint, global) = (&certificate.checkpoint, self.context.network.global());
+            let checkpoint = &certificate.checkpoint;
+            let global = self.context.network.global();
             let Some(orderers) = self.context.signers_of(certificate) else { return false };
             let keyring = global.scrutiny().keyring();
             checkpoint.ledger == ledger
@@ -112,11 +113,13 @@ impl Oversight {
 
     /// Whether one organisation orders a ledger alone, and a witness responds.
     pub fn expects_countersignature(&self, ledger: LedgerId) -> bool {
-        let (context, system) = (&self.context, self.context.network.system());
+        let context = &self.context;
+        let system = self.context.network.system();
         let Some((topic, replica)) = registered(&system, ledger).zip(context.replicas.get(ledger)) else {
             return false;
         };
-        let (orderers, mut responding) = (replica.membership(), context.responding());
+        let orderers = replica.membership();
+        let mut responding = context.responding();
         responding.insert(context.network.me());
         orderers.is_only_of(&topic.owner)
             && context.reaches_quorum(&orderers)
@@ -147,7 +150,8 @@ impl Context {
 
     /// Whether a quorum of these replicas responds, this node included.
     fn reaches_quorum(&self, replicas: &Membership) -> bool {
-        let (me, responding) = (self.network.me(), self.responding());
+        let me = self.network.me();
+        let responding = self.responding();
         replicas.members.iter().filter(|it| it.node == me || responding.contains(&it.node)).count() >= replicas.quorum()
     }
 
@@ -170,7 +174,8 @@ impl Context {
 
     /// The same for any ledger.
     fn certifiers_of(&self, certificate: &Certificate) -> Option<Arc<Membership>> {
-        let (checkpoint, network) = (&certificate.checkpoint, self.network.id());
+        let checkpoint = &certificate.checkpoint;
+        let network = self.network.id();
         let cluster = match self.replicas.get(checkpoint.ledger) {
             Some(replica) => replica.cluster,
             None => self.network.system().cluster(network, checkpoint.ledger)?,

@@ -61,8 +61,8 @@ struct Offering {
 }
 
 pub(super) async fn drive((context, hurried): (Context, Arc<Notify>)) {
-    let (movements, (ledgers, unsettled, responding)) =
-        (Movements::of(&context.replicas).of_upkeep(), Default::default());
+    let movements = Movements::of(&context.replicas).of_upkeep();
+    let (ledgers, unsettled, responding) = Default::default();
     let mut offering = Offering { context, ledgers, movements, unsettled, responding };
     for round in 1.. {
         let is_timed = tokio::select! {
@@ -87,7 +87,8 @@ impl Offering {
         let mut further = self.follow_responding();
         further.append(&mut self.unsettled);
         let moved = self.movements.take(further);
-        let (system, roster) = (network.system(), network.roster());
+        let system = network.system();
+        let roster = network.roster();
         let mut due = Vec::new();
         for (ledger, replica) in moved {
             let Some(replica) = replica else {
@@ -104,10 +105,12 @@ impl Offering {
             }
         }
         due.sort_by_key(|(served_in, ..)| *served_in);
-        let (responding, mut turns) = (&self.responding, BTreeMap::new());
+        let responding = &self.responding;
+        let mut turns = BTreeMap::new();
         for (_, replica, topic) in due {
             let Some(certificate) = replica.reader.latest_certificate() else { continue };
-            let (height, state) = (certificate.checkpoint.height, self.ledgers.entry(replica.ledger).or_default());
+            let height = certificate.checkpoint.height;
+            let state = self.ledgers.entry(replica.ledger).or_default();
             let mut witnesses = witnesses(topic, &roster, network.org(), responding, system.hides_members());
             let parties = topic.parties().flat_map(|org| roster.nodes_of(org)).map(|node| node.id);
             let keepers: BTreeSet<_> =
@@ -131,7 +134,8 @@ impl Offering {
     /// Notes which nodes respond now. Returns the ledgers that may have other witnesses or keepers because of that.
     fn follow_responding(&mut self) -> Vec<LedgerId> {
         let before = std::mem::replace(&mut self.responding, self.context.responding());
-        let (system, roster) = (self.context.network.system(), self.context.network.roster());
+        let system = self.context.network.system();
+        let roster = self.context.network.roster();
         let orgs: BTreeSet<_> =
             before.symmetric_difference(&self.responding).filter_map(|node| roster.owner(*node)).collect();
         if orgs.is_empty() {
@@ -198,11 +202,13 @@ impl Offering {
 
     /// Returns the height that the witness has signed, if we are the only replica and lack it.
     fn on_verdict(&mut self, turn: &Turn, witness: NodeId, verdict: Verdict) -> Option<Height> {
-        let (context, offered) = (&self.context, &turn.certificate.checkpoint);
+        let context = &self.context;
+        let offered = &turn.certificate.checkpoint;
         let state = self.ledgers.entry(offered.ledger).or_default();
         match verdict {
             Verdict::Signed(signed) => {
-                let (global, orderers) = (context.network.global(), turn.replica.reader.membership_at(offered.height));
+                let global = context.network.global();
+                let orderers = turn.replica.reader.membership_at(offered.height);
                 if signed.node == witness && signed.verifies(offered, &orderers, &global.scrutiny().keyring()) {
                     let new = Countersigned { certificate: turn.certificate.clone(), countersignatures: vec![signed] };
                     state.newest = Some(global.keep_countersigned(new).or_log("the witness is asked again")?);
@@ -212,7 +218,8 @@ impl Offering {
                 None
             }
             Verdict::HasSigned(certificate) => {
-                let (last, signers) = (&certificate.checkpoint, context.signers_of(&certificate)?);
+                let last = &certificate.checkpoint;
+                let signers = context.signers_of(&certificate)?;
                 if last.ledger != offered.ledger || context.contradicts(&certificate) && last.height <= offered.height {
                     return None;
                 }

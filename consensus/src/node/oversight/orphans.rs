@@ -40,7 +40,8 @@ pub struct Diverged {
 
 /// Selects the replicas whose ledgers are orphans. Each comes with the membership that is lost.
 pub(super) fn among(context: &Context, replicas: Vec<ReplicaHandle>) -> Vec<(ReplicaHandle, Arc<Membership>)> {
-    let (roster, mut orphans) = (context.network.roster(), Vec::new());
+    let roster = context.network.roster();
+    let mut orphans = Vec::new();
     let system = context.network.system();
     for replica in replicas {
         let lost = replica.reader.membership();
@@ -60,7 +61,8 @@ pub(super) fn register(context: &Context, services: &Services) {
 }
 
 pub(super) async fn drive(context: Context) {
-    let (mut movements, mut orphans) = (Movements::of(&context.replicas).of_upkeep(), Vec::new());
+    let mut movements = Movements::of(&context.replicas).of_upkeep();
+    let mut orphans = Vec::new();
     loop {
         waybill_tasks::tick(ROUND).await;
         look_for_founder(&context).await;
@@ -79,7 +81,8 @@ pub(super) async fn drive(context: Context) {
 
 async fn look_for_founder(context: &Context) {
     let Some(replica) = context.replicas.get(LedgerId::SYSTEM).filter(|_| !context.network.is_hidden()) else { return };
-    let (lost, roster) = (replica.reader.membership(), context.network.roster());
+    let lost = replica.reader.membership();
+    let roster = context.network.roster();
     if context.reaches_quorum(&lost)
         || !may_follow(context, &replica)
         || !context.network.system().rules().know_takeovers()
@@ -103,7 +106,8 @@ fn may_follow(context: &Context, replica: &ReplicaHandle) -> bool {
 }
 
 async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc<Membership>) {
-    let (roster, responding) = (context.network.roster(), context.responding());
+    let roster = context.network.roster();
+    let responding = context.responding();
     let nodes = lost.members.first().into_iter().flat_map(|member| roster.nodes_of(&member.org));
     let nodes: Vec<NodeId> = nodes.map(|node| node.id).collect();
     for node in nodes.into_iter().filter(|node| responding.contains(node)) {
@@ -214,7 +218,8 @@ fn report_if_longer(
     (header, certificate): &(Header, Certificate),
     holder: NodeId,
 ) {
-    let (checkpoint, last) = (&certificate.checkpoint, &takeover.last);
+    let checkpoint = &certificate.checkpoint;
+    let last = &takeover.last;
     let is_longer = checkpoint.ledger == last.ledger
         && checkpoint.height > last.height
         && checkpoint.head == header.hash()

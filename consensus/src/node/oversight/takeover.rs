@@ -88,7 +88,8 @@ pub enum Obstacle {
 impl Oversight {
     /// See [`Node::plan_takeovers`](crate::node::Node::plan_takeovers).
     pub async fn plan_takeovers(&self, without: &BTreeSet<OrgId>) -> Vec<Plan> {
-        let (deadline, mut plans) = (Instant::now() + LIMIT, Vec::new());
+        let deadline = Instant::now() + LIMIT;
+        let mut plans = Vec::new();
         for (replica, lost) in orphans::among(&self.context, self.context.replicas.all()) {
             if lost.is_only_of(self.context.network.org()) {
                 plans.push(async move { (replica.ledger, self.plan(&replica, &lost, without, deadline).await) });
@@ -138,8 +139,10 @@ impl Oversight {
         without: &BTreeSet<OrgId>,
         deadline: Instant,
     ) -> Result<Takeover, Obstacle> {
-        let (context, roster) = (&self.context, self.context.network.roster());
-        let (global, own) = (context.network.global(), context.network.org());
+        let context = &self.context;
+        let roster = self.context.network.roster();
+        let global = context.network.global();
+        let own = context.network.org();
         check_successor(context, replica.ledger, lost, &roster)?;
         let copies = copies(context, replica, lost).await;
         let mut sources: Vec<(Height, NodeId)> =
@@ -193,7 +196,8 @@ impl Oversight {
     /// The heights that other organisations' nodes have countersigned. Only those that respond are asked, and none about a private topic.
     async fn witnessed(&self, ledger: LedgerId) -> Vec<(NodeId, Option<Height>)> {
         let network = &self.context.network;
-        let (roster, mut nodes) = (network.roster(), self.context.responding());
+        let roster = network.roster();
+        let mut nodes = self.context.responding();
         let is_registered = registered(&network.system(), ledger).is_some();
         nodes.retain(|node| is_registered && roster.owner(*node) != Some(network.org()));
         let mut calls = Vec::new();
@@ -207,7 +211,8 @@ impl Oversight {
 
 /// This node as the successor, and the lost replicas, if our copy of the ledger can be taken over as it is.
 fn check(context: &Context, replica: &ReplicaHandle) -> Result<(Member, Arc<Membership>), Obstacle> {
-    let (terms, roster) = (replica.reader.terms(), context.network.roster());
+    let terms = replica.reader.terms();
+    let roster = context.network.roster();
     let lost = terms.current();
     match replica.ledger {
         LedgerId::SYSTEM if context.reaches_quorum(&lost.membership) => return Err(Obstacle::HasQuorum),
@@ -251,7 +256,8 @@ fn check_successor(
 /// How far each other node that keeps the ledger says that it has it. Nobody gains by naming too high a block: it must then deliver it,
 /// or be named as left out.
 async fn copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -> BTreeMap<NodeId, Option<Height>> {
-    let (roster, responding) = (context.network.roster(), context.responding());
+    let roster = context.network.roster();
+    let responding = context.responding();
     let mut calls = Vec::new();
     for node in roster.members().iter().map(|member| member.node) {
         if node != context.network.me() && replica.keeps_it(node) {
@@ -280,12 +286,14 @@ async fn former_copies(context: &Context, replica: &ReplicaHandle, lost: &Member
 
 /// Fetches from a node up to a height, for as long as that brings blocks.
 async fn fetch(replica: &ReplicaHandle, node: NodeId, height: Height, deadline: Instant) {
-    let (mut reached, mut since) = (certified(replica), Instant::now());
+    let mut reached = certified(replica);
+    let mut since = Instant::now();
     while reached < height && Instant::now() < deadline.min(since + PATIENCE) {
         replica.inbox.fetch_from(node);
         tokio::time::sleep(LOOK_EVERY).await;
         if certified(replica) > reached {
-            (reached, since) = (certified(replica), Instant::now());
+            reached = certified(replica);
+            since = Instant::now();
         }
     }
 }

@@ -19,7 +19,8 @@ pub(super) async fn drive(context: Context) {
     let mut movements = Movements::of(&context.replicas);
     loop {
         waybill_tasks::tick(ROUND).await;
-        let (before, responding) = (std::mem::take(&mut waiting), context.responding());
+        let before = std::mem::take(&mut waiting);
+        let responding = context.responding();
         for replica in movements.take(before.keys().copied()).into_values().flatten() {
             let progress = *replica.progress.borrow();
             let Some(oldest) = progress.relayed.filter(|_| progress.learner && !progress.halted) else { continue };

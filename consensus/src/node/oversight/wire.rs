@@ -101,9 +101,11 @@ pub(crate) mod fuzzing {
     }
 
     fn seeds() -> Vec<Vec<u8>> {
-        let (certificate, witness) = (sample_certificate(), &sample_membership().members[0]);
+        let certificate = sample_certificate();
+        let witness = &sample_membership().members[0];
         let signed = Countersignature::new(&certificate.checkpoint, witness, 7, |_| Signature([7; 64]));
-        let (ledger, zero) = (certificate.checkpoint.ledger, Digest::ZERO);
+        let ledger = certificate.checkpoint.ledger;
+        let zero = Digest::ZERO;
         let headers = vec![Header {
             ledger,
             height: 2,

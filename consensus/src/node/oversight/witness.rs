@@ -57,8 +57,10 @@ impl Witness {
         if offers.len() > LEDGERS_PER_CALL_MAX || !offers.is_sorted_by(|left, right| ledger(left) < ledger(right)) {
             return None;
         }
-        let (mut memory, system) = (self.memory.as_ref()?.lock(), self.context.network.system());
-        let (mut verdicts, mut new) = (Vec::with_capacity(offers.len()), Vec::new());
+        let mut memory = self.memory.as_ref()?.lock();
+        let system = self.context.network.system();
+        let mut verdicts = Vec::with_capacity(offers.len());
+        let mut new = Vec::new();
         for offer in offers {
             let last = memory.last(ledger(&offer));
             verdicts.push(self.check(from, &offer, last).err().unwrap_or_else(|| {
@@ -80,7 +82,8 @@ impl Witness {
 
     /// Succeeds if the offer is to be signed. Otherwise returns the answer to give instead.
     fn check(&self, from: &Peer, offer: &Offer, last: Option<&Countersigned>) -> Result<(), Verdict> {
-        let (context, new) = (&self.context, &offer.certificate.checkpoint);
+        let context = &self.context;
+        let new = &offer.certificate.checkpoint;
         let is_current = context.terms(new.ledger).is_some_and(|terms| terms.current().membership.epoch == new.epoch);
         let may_ask = from.org != self.identity.org
             && context
@@ -140,7 +143,8 @@ impl Witness {
     /// The size and root of a tree that a new checkpoint may be proved to extend: the one that we signed last, or a later one whose
     /// blocks we have verified. The orderer needs the second when it has cut off the first.
     fn tree_at(&self, last: &Certificate, height: Height) -> Option<(u64, Digest)> {
-        let (last, global) = (&last.checkpoint, self.context.network.global());
+        let last = &last.checkpoint;
+        let global = self.context.network.global();
         if height == last.height {
             return Some((last.tree_size, last.tree_root));
         }

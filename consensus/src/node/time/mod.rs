@@ -123,7 +123,8 @@ impl Watch {
         let mut known_skew_ms = 0;
         loop {
             waybill_tasks::tick(LOOK_EVERY).await;
-            let (now_ms, wall_ms) = (time.clock.now_ms(), wall_ms());
+            let now_ms = time.clock.now_ms();
+            let wall_ms = wall_ms();
             let skew_ms = wall_ms as i64 - now_ms as i64;
             let has_jumped = skew_ms.abs_diff(known_skew_ms) > JUMP_MS;
             let mut offsets = self.offsets(has_jumped || time.certain_ms().is_none());
@@ -152,7 +153,8 @@ impl Watch {
     /// One clock minus ours for each organisation of the core that responds, and for our own other nodes. Members count only for a
     /// node that is alone in the core, and only to end a doubt.
     fn offsets(&self, is_in_doubt: bool) -> BTreeMap<OrgId, i64> {
-        let (roster, own) = (self.network.roster(), self.network.org());
+        let roster = self.network.roster();
+        let own = self.network.org();
         let asked: Vec<_> = if is_in_doubt { roster.must_be_heard(own).collect() } else { roster.core().collect() };
         let offset = |org: &OrgId| {
             let connected = roster.nodes_of(org).iter().filter(|node| self.peers.is_connected(node.id));

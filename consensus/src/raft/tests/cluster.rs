@@ -375,7 +375,8 @@ async fn a_leader_that_returns_from_a_backup_before_it_is_missed_does_not_lead_o
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     cluster.write(leader, "before").await;
-    let (journal, backup) = (cluster.journal_dir(leader), tempfile::tempdir().unwrap());
+    let journal = cluster.journal_dir(leader);
+    let backup = tempfile::tempdir().unwrap();
     copy_dir(&journal, backup.path());
     cluster.write_many(leader, "forgotten", 3).await;
     cluster.converges(4).await;

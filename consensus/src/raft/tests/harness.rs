@@ -318,7 +318,8 @@ impl Cluster {
         options.snapshot_timeout = Duration::from_secs(5);
         let dir = tempfile::tempdir().unwrap();
         let net = Net { large_bytes: AtomicU64::new(u64::MAX), ..Net::default() };
-        let (net, running) = (Arc::new(net), BTreeMap::new());
+        let net = Arc::new(net);
+        let running = BTreeMap::new();
         Self { ids: (1..=size).collect(), net, running, options, segment_bytes: 1 << 20, dir }
     }
 

@@ -75,7 +75,8 @@ async fn a_false_leader_cannot_break_the_log_or_change_the_membership() {
     cluster.write_many(victim, "before", 3).await;
     cluster.converges(3).await;
     cluster.group(victim).barrier(PATIENCE).await.unwrap();
-    let (term, last) = (cluster.group(victim).status().term + 1, cluster.group(victim).status().last_index.unwrap());
+    let term = cluster.group(victim).status().term + 1;
+    let last = cluster.group(victim).status().last_index.unwrap();
     let vote = leader_vote(term, liar);
     let prev = Some(blank(term, liar, last).log_id);
 
@@ -113,7 +114,8 @@ async fn a_false_leader_can_only_go_on_to_the_members_that_are_to_be() {
     // Whoever leads now must not do it first.
     cluster.net.set_cut_off(victim, &cluster.ids, true);
     let status = cluster.group(victim).status();
-    let (term, last) = (status.term, status.last_index.unwrap());
+    let term = status.term;
+    let last = status.last_index.unwrap();
     let prev = Some(blank(term, leader, last).log_id);
     let propose = |configs: &[&[u64]], nodes: &[u64], generation| {
         let configs = configs.iter().map(|voters| voters.iter().copied().collect()).collect();

@@ -16,7 +16,8 @@ struct Writer {
 
 impl Writer {
     fn start(cluster: &Cluster, at: u64) -> Self {
-        let (group, stop) = (cluster.group(at).clone(), Arc::new(AtomicBool::new(false)));
+        let group = cluster.group(at).clone();
+        let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let task = tokio::spawn(async move {
             let mut written = 0;

@@ -44,7 +44,8 @@ fn tear(journal: &Path, bytes: usize) {
 
 #[tokio::test]
 async fn a_vote_is_on_the_disk_when_it_counts_as_saved_and_entries_when_they_count_as_appended() {
-    let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let crashed = tempfile::tempdir().unwrap();
     let options = Options::new("test");
     let (_journal, mut log) = open_log(dir.path(), 1 << 20, &options).await;
     append(&log, vec![entry(1, 0, &["a"]), entry(1, 1, &["b", "c"])]).await;
@@ -59,7 +60,8 @@ async fn a_vote_is_on_the_disk_when_it_counts_as_saved_and_entries_when_they_cou
 
 #[tokio::test]
 async fn a_torn_tail_costs_what_was_being_written_and_nothing_before() {
-    let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let crashed = tempfile::tempdir().unwrap();
     let options = Options::new("test");
     let (_journal, mut log) = open_log(dir.path(), 1 << 20, &options).await;
     log.save_vote(&Vote::new(2, 1)).await.unwrap();
@@ -181,8 +183,10 @@ async fn a_member_that_lost_its_log_or_its_state_does_not_start() {
     let start = async |journal: &Path, snapshots: &Path| {
         let (_journal, log) = open_log(journal, 1 << 20, &cluster.options).await;
         let transport = End { net: Arc::clone(&cluster.net), from: 1 };
-        let (snapshots, machine) = (snapshots.to_owned(), Arc::new(Tally::default()));
-        let (members, options) = (watch::channel(Arc::new(vec![cluster.ids.clone()])).1, cluster.options.clone());
+        let snapshots = snapshots.to_owned();
+        let machine = Arc::new(Tally::default());
+        let members = watch::channel(Arc::new(vec![cluster.ids.clone()])).1;
+        let options = cluster.options.clone();
         Group::start(Setup {
             id: 1,
             group: GROUP,
@@ -197,7 +201,8 @@ async fn a_member_that_lost_its_log_or_its_state_does_not_start() {
         .await
     };
     let elsewhere = tempfile::tempdir().unwrap();
-    let (journal, snapshots) = (cluster.journal_dir(1), cluster.snapshot_dir(1));
+    let journal = cluster.journal_dir(1);
+    let snapshots = cluster.snapshot_dir(1);
     let lost_state = start(&journal, &elsewhere.path().join("snapshots")).await.err();
     assert!(matches!(lost_state, Some(StartError::StateLost { applied: None, .. })), "{lost_state:?}");
     let lost_log = start(&elsewhere.path().join("journal"), &snapshots).await.err();

@@ -25,7 +25,8 @@ async fn started(is_old: bool) -> (Cluster, u64, u64) {
 
 async fn waits_for_a_follower_that_is_held_back(is_old: bool) {
     let (cluster, leader, follower) = started(is_old).await;
-    let (group, machine) = (cluster.group(follower), &cluster.running[&follower].machine);
+    let group = cluster.group(follower);
+    let machine = &cluster.running[&follower].machine;
     machine.hold(true);
     let mut write = pin!(group.write(Bytes::from_static(b"first"), PATIENCE));
     tokio::select! {

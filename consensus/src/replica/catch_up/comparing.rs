@@ -14,7 +14,8 @@ pub(crate) async fn last_shared(
     reader: &Reader,
     last: Height,
 ) -> Result<Height, CallError> {
-    let (mut shared, mut differing) = (0, last + 1);
+    let mut shared = 0;
+    let mut differing = last + 1;
     // The last is nearly always shared.
     let mut next = last;
     while shared + 1 < differing {
@@ -44,13 +45,16 @@ pub(crate) async fn proves_other_block(peers: &Peers, node: NodeId, reader: &Rea
     {
         return false;
     }
-    let (mut head, mut from, to) = (ours.previous, height, certificate.checkpoint.height);
+    let mut head = ours.previous;
+    let mut from = height;
+    let to = certificate.checkpoint.height;
     while !blocks.is_empty() {
         for block in blocks {
             if block.header.previous != head {
                 return false;
             }
-            (head, from) = (block.header.hash(), from + 1);
+            head = block.header.hash();
+            from = from + 1;
         }
         if from > to {
             break;

@@ -76,7 +76,9 @@ fn run_answers(mut choices: Choices<'_>) -> bool {
 fn sign(certificate: &mut Certificate) {
     let Some(pair) = &CLUSTER.pair else { return };
     let Checkpoint { network, ledger, cluster, .. } = &mut certificate.checkpoint;
-    (*network, *ledger, *cluster) = (CLUSTER.tip.network, CLUSTER.tip.ledger, CLUSTER.tip.cluster);
+    *network = CLUSTER.tip.network;
+    *ledger = CLUSTER.tip.ledger;
+    *cluster = CLUSTER.tip.cluster;
     certificate.checkpoint.epoch = CLUSTER.membership.epoch;
     let signed = pair.sign(certificate.checkpoint.text().as_bytes());
     if let Ok(signature) = signed.as_ref().try_into() {

@@ -89,7 +89,8 @@ impl Task {
 
     /// Fetches the blocks up to a certificate, if it is valid and new.
     pub(super) fn on_announced(&mut self, from: NodeId, certificate: &Certificate) {
-        let (executed, members) = (self.execution.height(), &self.voting.config().membership);
+        let executed = self.execution.height();
+        let members = &self.voting.config().membership;
         if self.fetching.on_announced(from, certificate, executed, members) {
             self.catch_up();
         }

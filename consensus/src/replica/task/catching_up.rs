@@ -66,7 +66,8 @@ impl Task {
     pub(super) fn on_fetched_snapshot(&mut self, fetched: FetchedSnapshot) {
         self.fetching.end();
         let FetchedSnapshot { found, target, candidates } = fetched;
-        let (epoch, reached) = (self.voting.epoch(), self.reached());
+        let epoch = self.voting.epoch();
+        let reached = self.reached();
         // The snapshot is useless if the epoch has ended in the meantime.
         let found = found.filter(|(head, _)| head.membership().epoch == epoch && head.tip().height > reached);
         let Some((head, certificate)) = found.filter(|_| self.voting.is_member()) else {
@@ -98,8 +99,10 @@ impl Task {
             Some(ahead) => (ahead.head().membership(), ahead.head().tip()),
             None => (ledger.membership(), ledger.tip()),
         };
-        let (membership, tip) = (membership.as_ref().clone(), tip.clone());
-        let (ledger, scrutiny) = (self.voting.config().ledger, self.scrutiny.clone());
+        let membership = membership.as_ref().clone();
+        let tip = tip.clone();
+        let ledger = self.voting.config().ledger;
+        let scrutiny = self.scrutiny.clone();
         let wanted = Wanted { ledger, membership, tip, target, candidates, scrutiny };
         self.fetching.fetch_blocks(wanted, Wake::Fetched);
     }
@@ -137,7 +140,8 @@ impl Task {
         if self.or_halt(skipped) != Some(true) {
             return;
         }
-        let (ledger, height) = (self.execution.ledger(), self.execution.height());
+        let ledger = self.execution.ledger();
+        let height = self.execution.height();
         tracing::info!(ledger = %self.voting.config().ledger, height, "continuing from a cut: no peer has the blocks before it");
         self.recorder.on_skipped(height);
         self.checks.on_unseen_blocks(ledger.tip().time_ms);

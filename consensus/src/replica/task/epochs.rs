@@ -33,7 +33,8 @@ impl Task {
         if !is_current || self.ahead.is_some() || !self.fetching.begin() {
             return;
         }
-        let (height, epoch) = (takeover.last.height + 1, takeover.epoch);
+        let height = takeover.last.height + 1;
+        let epoch = takeover.epoch;
         self.voting.end();
         drop((self.voting.take_submissions(), self.relaying.take_underway()));
         let envelopes = vec![self.submitting.begin_anew(takeover, changes)];
@@ -58,7 +59,8 @@ impl Task {
         let ledger = self.execution.ledger();
         let Some(config) = self.voting.config_in(term, ledger) else { return self.observe() };
         self.fetching.set_retry(None);
-        let (executed, origins) = (ledger.executed_height(), ledger.tip().origins.clone());
+        let executed = ledger.executed_height();
+        let origins = ledger.tip().origins.clone();
         let stable = self.execution.newest_certificate().as_deref().cloned();
         let checkpoints = ledger.uncertified().cloned().collect();
         let restored = Restored { stable, executed, origins, checkpoints, ..Restored::default() };

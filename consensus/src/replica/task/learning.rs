@@ -28,7 +28,8 @@ impl Task {
     /// Unlike fetched blocks, these are executed before they are durable here. If the machine stops they are fetched again: a learner
     /// has promised nothing, and the archive gets only what a durable certificate covers.
     fn apply_push(&mut self, push: &Push) -> bool {
-        let (ledger, certificate) = (self.execution.ledger(), &push.certificate);
+        let ledger = self.execution.ledger();
+        let certificate = &push.certificate;
         // The next epoch's blocks must wait until the end of this one is certified, and we know whether we vote in them.
         let is_in_epoch = ledger.ended().is_none() && ledger.membership().epoch == self.voting.epoch();
         let is_ready = is_in_epoch && self.is_learner() && self.ahead.is_none() && !self.has_halted();

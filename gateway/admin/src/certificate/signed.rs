@@ -88,13 +88,15 @@ fn party(Party { org, root, earlier_roots, card }: &Party, batches: &[Batch]) ->
 }
 
 fn statements(batch: &Batch) -> Vec<Statement> {
-    let (story, sender) = (&batch.story, &batch.sent().org);
+    let story = &batch.story;
+    let sender = &batch.sent().org;
     let what = match story.content {
         Some(Content::File(_)) => "the file below",
         Some(_) => "the content below",
         None => "a batch, whose content is not shown,",
     };
-    let (topic, owner) = (&story.topic, &story.owner);
+    let topic = &story.topic;
+    let owner = &story.owner;
     let mut all =
         vec![Good(format!("{sender} signed that it sent {what} on the topic {topic}, which belongs to {owner}."))];
     if matches!(story.content, Some(Content::Rewritten(_))) {

@@ -198,7 +198,8 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
             addressed(ledgers, partner, withdraw(ledgers, own(ledgers, &topics)))?
         }
         AccessChange::Ask { owner, topics, write, purpose } => {
-            let (owner, topics) = (organisation(owner)?, TopicPattern::from(&*topics));
+            let owner = organisation(owner)?;
+            let topics = TopicPattern::from(&*topics);
             ask(ledgers, AccessRequest { owner, topics, operation: operation(write) }, purpose)?
         }
         AccessChange::Approve { partner, topics, write, until } => {
@@ -417,7 +418,8 @@ fn partners_topic(names: &Naming, owner: String, name: String) -> Result<Partner
 }
 
 fn consent(ledgers: &Ledgers, topic: PartnerTopic, given: bool) -> Result<Proposal, AccessError> {
-    let (system, org) = (ledgers.system(), ledgers.org.clone());
+    let system = ledgers.system();
+    let org = ledgers.org.clone();
     if !system.rules().know_owner_ordering() {
         return Err(AccessError::RulesTooOld);
     }
@@ -444,7 +446,8 @@ async fn order(ledgers: &Ledgers, Proposal { change, done, rejected }: Proposal)
     if !ledgers.system().rules().policies_can_change() {
         return Err(AccessError::RulesTooOld);
     }
-    let (deadline, before) = (Instant::now() + TIMEOUT, ledgers.consensus.global().system_version());
+    let deadline = Instant::now() + TIMEOUT;
+    let before = ledgers.consensus.global().system_version();
     // A queued change shows when it is settled, and a restriction even without the system ledger.
     let is_queued = change.is_numbered() && ledgers.system().rules().know_owner_ordering();
     if let Outcome::Rejected(_) = registry::order(ledgers, change, deadline).await.map_err(AccessError::NotOrdered)? {

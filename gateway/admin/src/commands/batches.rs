@@ -94,7 +94,8 @@ async fn decide(broker: Arc<Broker>, session: Session, wanted: Deciding) -> Resu
 fn describe(ruling: Ruling, decided: &[Decided]) -> String {
     let done = if ruling == Ruling::Release { "released" } else { "rejected" };
     let lines = decided.iter().map(|(offsets, result)| {
-        let (first, last) = (offsets.start(), offsets.end());
+        let first = offsets.start();
+        let last = offsets.end();
         match result {
             Ok(()) => format!("offsets {first} to {last} are {done}"),
             Err(why) => format!("offsets {first} to {last} are not {done}: {}", plain(&why.to_string())),

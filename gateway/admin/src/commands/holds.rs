@@ -94,7 +94,8 @@ async fn apply(broker: Arc<Broker>, session: Session, command: HoldCommand) -> R
     let (HoldCommand::Place { topic, partner, reason, .. }
     | HoldCommand::Release { topic, partner, reason }
     | HoldCommand::Revoke { topic, partner, reason }) = &command;
-    let (ledgers, topic) = (&broker.ledgers, find_topic(&broker.naming, topic)?.id);
+    let ledgers = &broker.ledgers;
+    let topic = find_topic(&broker.naming, topic)?.id;
     let partner = parse_organisation(partner)?;
     let by = &if session.is_operator() { "the HTTP port".into() } else { session.context.principal.to_string() };
     match &command {

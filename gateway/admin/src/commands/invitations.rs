@@ -51,7 +51,8 @@ impl Inviter {
     /// Makes a code for an organisation, or with our own name for a further node.
     pub fn draft(&self, org: OrgId, role: Role, expires_ms: u64) -> Result<Draft, InvitationError> {
         let Inviter { network: Hex(network), node: Hex(entry) } = self;
-        let (is_ours, is_core) = (org == entry.org, role == Role::Core);
+        let is_ours = org == entry.org;
+        let is_core = role == Role::Core;
         if is_ours && is_core {
             return Err(InvitationError::RoleOfFurtherNode(org));
         }
@@ -189,7 +190,9 @@ fn apply(broker: &Broker, session: &Session, command: InvitationCommand) -> Resu
 
 /// Returns what the operator should know besides the code.
 fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) -> Result<String, InvitationError> {
-    let (ledgers, roster, org) = (&broker.ledgers, broker.ledgers.consensus.roster(), invitation.org.clone());
+    let ledgers = &broker.ledgers;
+    let roster = broker.ledgers.consensus.roster();
+    let org = invitation.org.clone();
     let key = roster.member(ledgers.node).ok_or(InvitationError::NodeLeft)?.key;
     let is_signed = signature.is_some();
     if signature.is_some_and(|signature| !key.verifies(&invitation.signed().0, &signature)) {
@@ -245,7 +248,8 @@ fn check_newcomer(
 
 fn withdraw(broker: &Broker, org: &OrgId) -> Result<String, InvitationError> {
     let Broker { ledgers, invitations, proposals, .. } = broker;
-    let (roster, now_ms) = (ledgers.consensus.roster(), ledgers.now_ms());
+    let roster = ledgers.consensus.roster();
+    let now_ms = ledgers.now_ms();
     let is_unfinished = |issued: &Issued| match issued.usage {
         Usage::Used { node, .. } => roster.owner(node).is_none(),
         _ => issued.is_open(now_ms),

@@ -115,7 +115,9 @@ impl Planner<'_> {
     }
 
     fn partners(&mut self) {
-        let (wanted, current, now) = (self.wanted, self.current, self.now.partners.clone());
+        let wanted = self.wanted;
+        let current = self.current;
+        let now = self.now.partners.clone();
         let exceptions = exceptions(wanted);
         for org in wanted.partners.keys().filter(|org| !current.in_network.contains(org.as_str())) {
             if org.as_str() == current.organisation {
@@ -213,7 +215,9 @@ impl Planner<'_> {
         let step = |topic: &str, expects, sender_header| {
             Step::Feed(FeedCommand { topic: topic.to_owned(), expects, sender_header })
         };
-        let (wanted, now, nothing) = (self.wanted, self.now.feeds.clone(), (Expectation::default(), false));
+        let wanted = self.wanted;
+        let now = self.now.feeds.clone();
+        let nothing = (Expectation::default(), false);
         let topics: BTreeSet<_> = wanted.feeds.keys().chain(now.keys()).collect();
         for topic in topics {
             let [(expects, has_header), before] = [&wanted.feeds, &now].map(|all| all.get(topic).unwrap_or(&nothing));
@@ -246,7 +250,8 @@ impl Planner<'_> {
     }
 
     fn acls_and_quotas(&mut self) {
-        let (wanted, now) = (self.wanted, std::mem::take(&mut self.now));
+        let wanted = self.wanted;
+        let now = std::mem::take(&mut self.now);
         for acl in wanted.acls.difference(&now.acls) {
             self.add(DENIALS, Step::AddAcl(Hex(acl.clone())));
         }
@@ -278,10 +283,8 @@ fn exceptions(wanted: &Wanted) -> BTreeMap<&OrgId, &TopicPattern> {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let acl = |acl: &Acl| {
-            let (may, rest) = (
-                if acl.allow { "may" } else { "must not" },
-                if acl.pattern == PatternKind::Prefixed { "*" } else { "" },
-            );
+            let may = if acl.allow { "may" } else { "must not" };
+            let rest = if acl.pattern == PatternKind::Prefixed { "*" } else { "" };
             let host = if acl.host == "*" { String::new() } else { format!(" from {}", acl.host) };
             format!("{} {may} {:?} {:?} {}{rest}{host}", acl.principal, acl.operation, acl.resource, acl.name)
         };

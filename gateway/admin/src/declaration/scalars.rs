@@ -43,7 +43,8 @@ pub(super) fn list<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D
 
 /// `retention.ms = 5` and `"retention.ms" = 5` are the same.
 pub(super) fn settings<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<String, String>, D::Error> {
-    let (mut left, mut flat) = (Vec::from_iter(BTreeMap::<String, Value>::deserialize(input)?), BTreeMap::new());
+    let mut left = Vec::from_iter(BTreeMap::<String, Value>::deserialize(input)?);
+    let mut flat = BTreeMap::new();
     while let Some((name, value)) = left.pop() {
         match value {
             Value::Table(table) => {

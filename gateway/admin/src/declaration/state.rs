@@ -49,8 +49,11 @@ pub struct Current {
 }
 
 pub(crate) fn current(broker: &Broker, session: &Session) -> Current {
-    let (ledgers, system, now_ms) = (&broker.ledgers, broker.ledgers.system(), broker.ledgers.now_ms());
-    let (roster, us) = (system.roster(), &ledgers.org);
+    let ledgers = &broker.ledgers;
+    let system = broker.ledgers.system();
+    let now_ms = broker.ledgers.now_ms();
+    let roster = system.roster();
+    let us = &ledgers.org;
     let others = roster.organisations_ever().filter(|org| *org != us);
     let (present, removed): (Vec<_>, Vec<_>) = others.partition(|org| roster.part(org).is_some());
     let codes = broker.invitations.all().into_iter().filter(|it| it.is_open(now_ms)).map(|it| it.invitation.org);
@@ -113,7 +116,8 @@ fn feed_entries(ledgers: &Ledgers) -> Vec<FeedEntry> {
     let entry = |topic: &Arc<Topic>| {
         let expects = feeds::expecting(ledgers, topic.id).map(|it| it.expectation);
         let Expectation { every, by, from, zone, days, holidays } = expects.unwrap_or_default();
-        let (sender_header, topic) = (feeds::has_sender_header(ledgers, topic.id), lasting_name(ledgers, topic));
+        let sender_header = feeds::has_sender_header(ledgers, topic.id);
+        let topic = lasting_name(ledgers, topic);
         FeedEntry { topic, every, by, from, zone, days, holidays, sender_header }
     };
     let mut all: Vec<_> = feeds::all(ledgers).into_iter().filter_map(|id| system.topic(id)).map(entry).collect();

@@ -18,7 +18,8 @@ fn suppliers(names: &[&str]) -> Declaration {
 
 /// The node has all that this file says, and globex is in the network.
 fn having(declaration: Declaration) -> Current {
-    let (in_network, readable) = (["globex".to_owned()].into(), ["globex.invoices".to_owned()].into());
+    let in_network = ["globex".to_owned()].into();
+    let readable = ["globex.invoices".to_owned()].into();
     Current { declaration, in_network, readable, now_ms: 1_000_000_000_000, ..Current::default() }
 }
 
@@ -52,7 +53,8 @@ fn a_second_run_changes_nothing_and_makes_no_second_code() {
 
 #[test]
 fn only_pruning_takes_anything_away_and_never_a_topic() {
-    let (nobody, current) = (suppliers(&[]), having(suppliers(&["globex"])));
+    let nobody = suppliers(&[]);
+    let current = having(suppliers(&["globex"]));
     let (kept, plan) = steps(&nobody, &current, false);
     assert_eq!((kept.len(), plan.unpruned), (0, 3));
     let expected =
@@ -103,7 +105,8 @@ fn an_end_in_the_past_is_refused_without_pruning() {
         let grant = json!({ "topics": "orders", "access": "read", "until": until });
         file(json!({ "partner": [{ "name": "globex", "grant": [grant] }] }))
     };
-    let (ended, current) = (until(json!("2000-01-01")), having(until(json!("2100-01-01"))));
+    let ended = until(json!("2000-01-01"));
+    let current = having(until(json!("2100-01-01")));
     let (kept, plan) = steps(&ended, &current, false);
     assert_eq!((kept.len(), plan.refused.len()), (0, 1));
     assert!(steps(&ended, &current, true).0[0].starts_with("revoke: globex may read orders"));

@@ -167,7 +167,8 @@ impl Wanted {
 
     fn add_feed(&mut self, entry: &FeedEntry, fill: &dyn Fn(&str) -> String) -> Result<(), String> {
         let FeedEntry { topic, every, by, from, zone, days, holidays, sender_header } = entry.clone();
-        let (topic, expectation) = (fill(&topic), Expectation { every, by, from, zone, days, holidays });
+        let topic = fill(&topic);
+        let expectation = Expectation { every, by, from, zone, days, holidays };
         // A full name may be longer than a topic's own.
         topic.split('.').filter(|part| !part.is_empty()).try_for_each(|part| topic_name(part.to_owned()).map(drop))?;
         if expectation != Expectation::default() || !sender_header {

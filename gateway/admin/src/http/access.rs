@@ -76,7 +76,9 @@ struct Granted {
 }
 
 fn granted(ledgers: &Ledgers) -> Vec<Granted> {
-    let (system, now_ms, us) = (ledgers.system(), ledgers.now_ms(), &ledgers.org);
+    let system = ledgers.system();
+    let now_ms = ledgers.now_ms();
+    let us = &ledgers.org;
     let mut all = Vec::new();
     for topic in system.topics().filter(|topic| topic.owner != *us) {
         let operations = [PartnerOperation::Read, PartnerOperation::Write];
@@ -162,7 +164,8 @@ struct Name {
 }
 
 fn listed(ledgers: &Ledgers) -> Listed {
-    let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
+    let system = ledgers.system();
+    let now_ms = ledgers.now_ms();
     let offers = system.offers_for(&ledgers.org).map(|state_machine::Offer { owner, topics, description, to }| Offer {
         to: to.map(OrgId::to_string),
         owner: owner.to_string(),
@@ -299,7 +302,8 @@ pub(super) async fn permissions(call: Call) -> Reply {
     }
     let global = call.ledgers().consensus.global().clone();
     let rows = spawn_blocking("http-request", move || audit::permissions(&global, &asked)).await?;
-    let (rows, mut out) = (rows.map_err(Refused::not_found)?, Vec::new());
+    let rows = rows.map_err(Refused::not_found)?;
+    let mut out = Vec::new();
     let (written, kind) = match json {
         true => (audit::write_json(rows.into_iter().map(Ok), &mut out), JSON),
         false => (audit::write_permissions_table(&rows, &mut out), TEXT),

@@ -8,7 +8,8 @@ use waybill_broker::observe::alerts::AlertView;
 /// Lists the alerts, oldest first, so that a terminal ends with the newest.
 pub(super) async fn list(call: Call) -> Reply {
     let broker = &call.port.broker;
-    let (mut alerts, names) = (broker.alerts.list(), broker.naming.names());
+    let mut alerts = broker.alerts.list();
+    let names = broker.naming.names();
     alerts.retain(|alert| is_visible(&call.session, alert));
     let views = alerts.iter().rev().map(|alert| AlertView::of(alert, &broker.ledgers.consensus, &names));
     match call.query() {

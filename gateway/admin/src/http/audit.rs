@@ -41,8 +41,12 @@ enum What {
 impl Asked {
     /// Parses a query for deliveries, of all topics if none is named.
     fn deliveries(topic: Option<&str>, query: &str) -> Result<Self, String> {
-        let (mut json, mut partition, mut group, mut organisation) = (false, None, None, None);
-        let ((mut from, mut to), (mut since, mut until)) = ((0, i64::MAX), (0, u64::MAX));
+        let mut json = false;
+        let mut partition = None;
+        let mut group = None;
+        let mut organisation = None;
+        let (mut from, mut to) = (0, i64::MAX);
+        let (mut since, mut until) = (0, u64::MAX);
         for (name, value) in pairs(query) {
             match name {
                 "partition" | "from" | "to" if topic.is_none() => {
@@ -62,14 +66,16 @@ impl Asked {
                 }
             }
         }
-        let (offsets, sent_ms) = (from..=to, since..=until);
+        let offsets = from..=to;
+        let sent_ms = since..=until;
         let query = Query { topic: topic.map(str::to_owned), partition, offsets, sent_ms, organisation, passed: None };
         Ok(Asked { what: What::Deliveries(query), group, json })
     }
 
     /// Parses a query for evidence, of all ledgers if no topic is named.
     fn evidence(topic: Option<&str>, query: &str) -> Result<Self, String> {
-        let (mut json, mut partition) = (false, None);
+        let mut json = false;
+        let mut partition = None;
         for (name, value) in pairs(query) {
             match name {
                 "partition" if topic.is_some() => partition = Some(number(name, &value)?),
@@ -151,7 +157,8 @@ async fn rows(ledgers: &Ledgers, mut asked: Asked) -> Reply {
     let (chunks, mut sent) = mpsc::channel(CHUNKS_WAITING);
     // Validate the query before sending the first row.
     let checked = {
-        let (global, asked) = (global.clone(), asked.clone());
+        let global = global.clone();
+        let asked = asked.clone();
         spawn_blocking("http-request", move || asked.check(&global).map_err(Refused::not_found))
     };
     checked.await??;

@@ -148,7 +148,8 @@ impl AdminCommand for Unbinding {
 
 /// Our own contracts, and those of the partners' topics that our clients see.
 pub(super) async fn list(call: Call) -> Reply {
-    let (ledgers, is_insider) = (call.ledgers(), call.is_insider());
+    let ledgers = call.ledgers();
+    let is_insider = call.is_insider();
     let mut topics = BTreeMap::<_, Vec<String>>::new();
     // A module that no shared topic uses may be private.
     if is_insider {
@@ -181,7 +182,8 @@ fn installed_table(all: &[Installed]) -> String {
 
 /// At the HTTP port, the command may have a user's name and password.
 pub(super) async fn decide(mut call: Call) -> Reply {
-    let (wanted, broker): (Deciding, _) = (call.command().await?, call.port.broker.clone());
+    let wanted: Deciding = call.command().await?;
+    let broker: _ = call.port.broker.clone();
     let (Some(user), address) = (&wanted.user, call.connection.address) else { return call.execute(wanted).await };
     if !call.session.is_operator() {
         return Err(Refused::bad_request("the decision is made as the logged-in user: leave out --user"));
@@ -195,7 +197,8 @@ pub(super) async fn decide(mut call: Call) -> Reply {
 
 /// The quarantined batches of a topic.
 pub(super) async fn quarantined(call: Call) -> Reply {
-    let (ledgers, topic) = (call.ledgers(), call.topic().unwrap_or_default());
+    let ledgers = call.ledgers();
+    let topic = call.topic().unwrap_or_default();
     let known = ledgers.consensus.global().topic(&topic);
     let known = known.ok_or_else(|| Refused::not_found(format!("there is no topic {topic}")))?;
     check_not_withheld(ledgers, &topic, None)?;

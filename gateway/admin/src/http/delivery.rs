@@ -99,7 +99,8 @@ impl AdminCommand for DeliveryCommand {
 
 /// Applies a decision, and describes the result.
 async fn apply(broker: Arc<Broker>, command: DeliveryCommand) -> Result<String, DeliveryError> {
-    let (naming, ledgers) = (&broker.naming, &broker.ledgers);
+    let naming = &broker.naming;
+    let ledgers = &broker.ledgers;
     if !ledgers.system().rules().know_conditions() {
         return Err(DeliveryError::RulesTooOld);
     }

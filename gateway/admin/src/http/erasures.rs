@@ -120,7 +120,8 @@ async fn apply(broker: Arc<Broker>, wanted: Erasing) -> Result<String, ErasingEr
 
 /// Lists a topic's erasures.
 pub(super) async fn tell(call: Call) -> Reply {
-    let (ledgers, topic) = (call.ledgers(), call.topic().unwrap_or_default());
+    let ledgers = call.ledgers();
+    let topic = call.topic().unwrap_or_default();
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     check_not_withheld(ledgers, &topic, None)?;
     let erased = erased(ledgers, &topic).map_err(Refused::not_found)?;
@@ -131,8 +132,8 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
     let known = ledgers.consensus.global().topic(topic).ok_or_else(|| UnknownTopic(topic.to_owned()))?;
     let mut all = Vec::new();
     for ledger in known.topic.ledgers() {
-        let (global, reader) =
-            (ledgers.consensus.global(), ledgers.consensus.replica(ledger).map(|replica| replica.reader.clone()));
+        let global = ledgers.consensus.global();
+        let reader = ledgers.consensus.replica(ledger).map(|replica| replica.reader.clone());
 
         // Our replica may have newer ones, but forgets those before the log start.
         let mut found = HashMap::new();

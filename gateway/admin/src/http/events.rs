@@ -55,7 +55,9 @@ impl Asked {
 pub(super) async fn stream(call: Call) -> Reply {
     let asked = Asked::parse(call.query(), &call.head.headers);
     let Asked { filter, from_start, after } = asked.map_err(Refused::bad_request)?;
-    let (is_insider, naming, connection) = (call.is_insider(), call.port.broker.naming.clone(), call.connection);
+    let is_insider = call.is_insider();
+    let naming = call.port.broker.naming.clone();
+    let connection = call.connection;
     let Ok(slot) = call.port.streams.clone().try_acquire_owned() else {
         let reason = format!(
             "this node serves {STREAMS_MAX} streams already: try later, or read the topic {}",
@@ -75,7 +77,8 @@ pub(super) async fn stream(call: Call) -> Reply {
     let mut last = after.unwrap_or_else(|| naming.ledgers.organisation().events(first));
     let (chunks, mut body) = mpsc::channel(1);
     call.port.tasks.job("event-stream", async move {
-        let (_slot, mut chunk) = (slot, keep_alive(last));
+        let _slot = slot;
+        let mut chunk = keep_alive(last);
         while chunks.send_timeout(chunk, STALLED_AFTER).await.is_ok() {
             let next = tokio::select! {
                 next = tokio::time::timeout(KEEP_ALIVE_EVERY, next_chunk(&naming, &filter, is_insider, &mut last)) => next,

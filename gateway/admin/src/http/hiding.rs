@@ -92,7 +92,8 @@ impl AdminCommand for Hiding {
 }
 
 async fn vote(ledgers: &Ledgers, is_given: bool) -> Result<(), HidingError> {
-    let (system, deadline) = (ledgers.system(), Instant::now() + TIMEOUT);
+    let system = ledgers.system();
+    let deadline = Instant::now() + TIMEOUT;
     if !system.rules().can_hide_members() {
         return Err(HidingError::RulesTooOld);
     }

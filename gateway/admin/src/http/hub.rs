@@ -8,7 +8,8 @@ use crate::reply::{Refused, Reply, json, text};
 use waybill_tasks::spawn_blocking;
 
 pub(super) async fn partner(call: Call) -> Reply {
-    let (broker, name) = (private(&call)?.port.broker.clone(), call.parameter(0).unwrap_or_default().to_owned());
+    let broker = private(&call)?.port.broker.clone();
+    let name = call.parameter(0).unwrap_or_default().to_owned();
     let unknown = format!(
         "there is no other organisation {name:?} in the network: see `waybill partner list`, and `waybill status` for invitations"
     );

@@ -123,7 +123,8 @@ async fn apply(
 
 pub(super) async fn tell(call: Call) -> Reply {
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
-    let (system, org) = (call.ledgers().system(), &call.ledgers().org);
+    let system = call.ledgers().system();
+    let org = &call.ledgers().org;
     let describe = |Loss { ledger, origin, offsets, batches, lack }| {
         let topic = system.topic(ledger.topic)?;
         let topic = if topic.owner == *org { topic.name.clone() } else { format!("{}.{}", topic.owner, topic.name) };

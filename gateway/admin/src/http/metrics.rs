@@ -45,7 +45,8 @@ fn page(broker: &Broker, recorded: Option<&PrometheusHandle>) -> String {
 }
 
 fn readiness(page: &mut Page, broker: &Broker) {
-    let (Ledgers { node, org, .. }, About { program, rules }) = (&broker.ledgers, About::this_program());
+    let Ledgers { node, org, .. } = &broker.ledgers;
+    let About { program, rules } = About::this_program();
 
     page.metric("waybill_build_info")
         .add(&[("node", node), ("organisation", org), ("version", &program), ("rules", &rules)], 1);
@@ -150,7 +151,8 @@ fn unwritable(page: &mut Page, broker: &Broker) {
 }
 
 fn backlogs(page: &mut Page, broker: &Broker) {
-    let (snapshot, now_ms) = (broker.lag.snapshot(), broker.ledgers.now_ms());
+    let snapshot = broker.lag.snapshot();
+    let now_ms = broker.ledgers.now_ms();
     let mut metric = |name, label: &str, value: &dyn Fn(&Backlog) -> f64| {
         let mut samples = page.metric(name);
         for backlog in &snapshot.backlogs {
@@ -163,8 +165,8 @@ fn backlogs(page: &mut Page, broker: &Broker) {
             }
         }
     };
-    let (records, age) =
-        (|backlog: &Backlog| backlog.records as f64, |backlog: &Backlog| backlog.age(now_ms).as_secs_f64());
+    let records = |backlog: &Backlog| backlog.records as f64;
+    let age = |backlog: &Backlog| backlog.age(now_ms).as_secs_f64();
     metric("waybill_partner_backlog_records", "partner", &records);
     metric("waybill_partner_backlog_seconds", "partner", &age);
     metric("waybill_group_lag_records", "group", &records);

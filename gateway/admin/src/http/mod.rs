@@ -155,7 +155,8 @@ impl UserRoutes {
 }
 
 fn router(broker: Arc<Broker>, metrics: Option<PrometheusHandle>, access: Access, tasks: Tasks) -> Router {
-    let (site, streams) = (Site::new(broker.clone()), Arc::new(Semaphore::new(events::STREAMS_MAX)));
+    let site = Site::new(broker.clone());
+    let streams = Arc::new(Semaphore::new(events::STREAMS_MAX));
     let port = Arc::new(Port { broker, metrics, site, access, streams, tasks });
     let handler = |route: Option<Arc<Route>>| {
         let port = port.clone();

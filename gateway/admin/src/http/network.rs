@@ -67,7 +67,8 @@ pub(super) async fn take(mut call: Call) -> Reply {
         if ledgers.consensus.is_hidden() && org != ledgers.org {
             continue;
         }
-        let (broker, is_forced) = (&call.port.broker, call.query() == "force");
+        let broker = &call.port.broker;
+        let is_forced = call.query() == "force";
         let begun = call.session.begin(noted(broker, "submit", &change).with("force", is_forced));
         begun
             .end_with_result(apply(broker, change, is_forced).await)

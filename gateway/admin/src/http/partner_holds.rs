@@ -29,7 +29,8 @@ pub(super) async fn tell(call: Call) -> Reply {
         "format" => is_json(&value),
         _ => Err(format!("{name}: unknown parameter; use format")),
     });
-    let (is_json, ledgers) = (format.map_err(Refused::bad_request)?, call.ledgers().clone());
+    let is_json = format.map_err(Refused::bad_request)?;
+    let ledgers = call.ledgers().clone();
     let rows = spawn_blocking("http-request", move || rows(&ledgers)).await?;
     let rows = rows.map_err(|error| Refused::internal(format!("the ledger cannot be read: {error}")))?;
     if is_json { json(&rows) } else { text(table(&rows)) }

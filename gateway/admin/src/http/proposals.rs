@@ -108,7 +108,8 @@ impl AdminCommand for ProposalCommand {
 
 /// Answers with what has become of the change.
 async fn apply(broker: Arc<Broker>, command: ProposalCommand) -> Result<String, NetworkError> {
-    let (proposals, revision) = (&broker.proposals, broker.ledgers.consensus.roster().revision());
+    let proposals = &broker.proposals;
+    let revision = broker.ledgers.consensus.roster().revision();
     let find = |id| proposals.all().into_iter().find(|filed| filed.id == id);
     let (id, change) = match command {
         ProposalCommand::Propose { change: Hex(change), force } => {

@@ -19,7 +19,8 @@ const SECTIONS_WAITING: usize = 2;
 
 /// In format 1 unless the query asks for another.
 pub(super) async fn of_offset(call: Call) -> Reply {
-    let (ledgers, topic) = (call.ledgers(), call.topic().unwrap_or_default());
+    let ledgers = call.ledgers();
+    let topic = call.topic().unwrap_or_default();
     let [partition, offset] = [1, 2].map(|index| call.parameter(index).unwrap_or_default());
     let (Ok(partition), Ok(offset)) = (partition.parse::<u32>(), offset.parse::<Offset>()) else {
         return Err(Refused::bad_request("partition and offset must be numbers"));
@@ -43,7 +44,8 @@ pub(super) async fn of_offset(call: Call) -> Reply {
     check_not_withheld(ledgers, &topic, Some(partition))?;
     let exported = spawn_blocking("http-request", move || {
         let known = global.topic(&topic).ok_or_else(|| ExportError::UnknownTopic(topic.clone()))?;
-        let (system, ledger) = (global.view(LedgerId::SYSTEM), global.view(LedgerId::new(known.topic.id, partition)));
+        let system = global.view(LedgerId::SYSTEM);
+        let ledger = global.view(LedgerId::new(known.topic.id, partition));
         receipt::export(global.genesis(), &system, &ledger, &topic, offset).map(|receipt| receipt.to_text())
     });
     text(exported.await?.map_err(refusal)?)
@@ -55,7 +57,8 @@ pub(super) async fn of_range(call: Call) -> Reply {
 }
 
 pub(super) async fn of_fork(call: Call) -> Reply {
-    let (node, topic) = (call.ledgers().consensus.clone(), call.topic().unwrap_or_default());
+    let node = call.ledgers().consensus.clone();
+    let topic = call.topic().unwrap_or_default();
     let partition = call.parameter(1).unwrap_or_default().parse::<u32>();
     let partition = partition.map_err(|_| Refused::bad_request("the partition must be a number"))?;
     let exported = spawn_blocking("http-request", move || {
@@ -69,7 +72,10 @@ pub(super) async fn of_fork(call: Call) -> Reply {
 }
 
 fn selection(topic: String, query: &str) -> Result<Selection, String> {
-    let (mut partition, mut from, mut to, mut receiver) = (None, 0, Offset::MAX, None);
+    let mut partition = None;
+    let mut from = 0;
+    let mut to = Offset::MAX;
+    let mut receiver = None;
     for (name, value) in pairs(query) {
         match name {
             "partition" => partition = Some(number(name, &value)?),

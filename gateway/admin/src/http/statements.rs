@@ -45,7 +45,8 @@ pub(super) async fn send(call: Call) -> Reply {
 }
 
 fn query(ledgers: &Ledgers, query: &str) -> Result<Query, Refused> {
-    let (mut partner, mut month) = (None, None);
+    let mut partner = None;
+    let mut month = None;
     for (name, value) in pairs(query) {
         match name {
             "partner" => partner = Some(value),

@@ -87,7 +87,8 @@ pub(super) async fn plan_founding(call: Call) -> Reply {
 
 /// The organisations in the query.
 fn without(call: &Call) -> Result<BTreeSet<OrgId>, Refused> {
-    let (ledgers, query) = (call.ledgers(), call.query());
+    let ledgers = call.ledgers();
+    let query = call.query();
     let names = query.strip_prefix("without=").or(query.is_empty().then_some(""));
     let names = names.ok_or_else(|| Refused::bad_request("the only parameter is without=ORG,ORG"))?;
     let roster = ledgers.consensus.roster();
@@ -109,7 +110,9 @@ pub(super) async fn plan(call: Call) -> Reply {
 pub(super) async fn apply(mut call: Call) -> Reply {
     let body = call.read(BODY_BYTES_MAX, "too many takeovers in one request").await?;
     let steps: Vec<String> = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
-    let (ledgers, session, mut under_way) = (call.ledgers(), &call.session, Vec::new());
+    let ledgers = call.ledgers();
+    let session = &call.session;
+    let mut under_way = Vec::new();
     for step in steps {
         let step = Planned::decode(&step).map_err(Refused::bad_request)?;
         under_way.push(async move {

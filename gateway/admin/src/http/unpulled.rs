@@ -62,7 +62,8 @@ pub(super) async fn tell(call: Call) -> Reply {
 
 impl<'a> From<&'a Unpulled> for Row<'a> {
     fn from(Unpulled { partition, sender, reader, offsets, batches }: &'a Unpulled) -> Self {
-        let (first, last) = (*offsets.start(), *offsets.end());
+        let first = *offsets.start();
+        let last = *offsets.end();
         Row { partition, sender: sender.as_str(), reader: reader.as_str(), first, last, batches: *batches }
     }
 }

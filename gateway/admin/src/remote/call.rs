@@ -64,7 +64,8 @@ impl Call {
 
     /// A topic of files, as the user may use it.
     pub fn files<'a>(&self, topic: &'a str) -> BoxFuture<'a, Result<FileTopic, FileError>> {
-        let (files, session) = (self.broker.files.clone(), self.session.clone());
+        let files = self.broker.files.clone();
+        let session = self.session.clone();
         Box::pin(async move { files.open(Some(&session), topic).await })
     }
 
@@ -77,12 +78,13 @@ impl Call {
         let too_long =
             || Refused(StatusCode::PAYLOAD_TOO_LARGE, format!("this request is limited to {bytes_max} bytes"));
         let length = self.body.size_hint().exact().filter(|it| *it <= bytes_max as u64).ok_or_else(too_long)? as usize;
-        let (share, idle_max) = (&self.connection.share, self.broker.settings.connection_idle_max);
+        let share = &self.connection.share;
+        let idle_max = self.broker.settings.connection_idle_max;
         if length > JSON_BYTES_MAX {
             self.place = Some(share.room_for(length).await);
         }
-        let (mut body, mut bytes) =
-            (std::mem::take(&mut self.body).into_data_stream(), BytesMut::with_capacity(length));
+        let mut body = std::mem::take(&mut self.body).into_data_stream();
+        let mut bytes = BytesMut::with_capacity(length);
         while bytes.len() < length {
             let place = self.place.as_ref();
             let displaced = async {

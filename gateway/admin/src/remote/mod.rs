@@ -107,7 +107,8 @@ fn operate(head: Parts, mut call: Call, operators: &UserRoutes) -> BoxFuture<'st
 }
 
 async fn serve(broker: Arc<Broker>, operators: UserRoutes, Handover { socket, context, share, stop }: Handover) {
-    let (idle_max, address) = (broker.settings.connection_idle_max, context.address);
+    let idle_max = broker.settings.connection_idle_max;
+    let address = context.address;
     let connection =
         Arc::new(Connection { share, stop: stop.clone(), upload: Default::default(), staged: Default::default() });
     let answer = move |request: Request<Incoming>| {

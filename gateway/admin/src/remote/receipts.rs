@@ -124,7 +124,8 @@ pub(super) async fn signed_genesis(call: Call, SignedGenesis { topic }: SignedGe
 
 pub(super) async fn of_file(mut call: Call) -> Reply {
     let OfFile { topic, name, offset, receiver } = call.json().await?;
-    let (broker, session) = (call.broker, call.session);
+    let broker = call.broker;
+    let session = call.session;
     session.accept_by_use(&topic).await.map_err(FileError::from)?;
     let which = offset.map_or(WhichFile::Latest(&name), |offset| WhichFile::Version(Some(&name), offset));
     let FileReceipt { receipt, exported, entry, missing } =
@@ -139,9 +140,12 @@ pub(super) async fn of_file(mut call: Call) -> Reply {
 pub(super) async fn of_records(mut call: Call) -> Reply {
     let request = serde_json::from_slice(&call.read(Listed::REQUEST_BYTES_MAX).await?).map_err(Refused::bad_request)?;
     let OfRecords { topic, partition, offsets: (from, to), receiver, whole_batches, only } = request;
-    let (broker, session) = (call.broker, call.session);
+    let broker = call.broker;
+    let session = call.session;
     let found = session.evidence_topic(&topic, AclOperation::Read).map_err(unread)?;
-    let (asked, topic, id) = (topic, found.name.clone(), found.topic.id);
+    let asked = topic;
+    let topic = found.name.clone();
+    let id = found.topic.id;
     if !session.trades() {
         return Err(Refused::bad_request(format!("{} only witnesses, and has no content", broker.ledgers.org)));
     }
@@ -163,10 +167,12 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     let missing = MissingEvidence::await_topic(&broker.ledgers.consensus, id, Awaited::Countersignature).await;
     // Before any content leaves: whoever reads it may then cut the export off.
     session.begin(change).end_with(None);
-    let (global, (sender, steps)) = (broker.ledgers.consensus.global().clone(), mpsc::channel(1));
+    let global = broker.ledgers.consensus.global().clone();
+    let (sender, steps) = mpsc::channel(1);
     let explaining = broker.clone();
     spawn_blocking("http-request", move || {
-        let (_turn, mut io) = (turn, Relay(sender));
+        let _turn = turn;
+        let mut io = Relay(sender);
         let extent = if whole_batches { Extent::WholeBatches } else { Extent::Exact };
         let exported = match only {
             Some(only) => only.export(&global, (id, selection), &mut io),
@@ -228,7 +234,8 @@ fn explained(broker: &Broker, id: TopicId, error: ExportError) -> FileError {
     if readable(&broker.exchange, LedgerId::new(id, 0)).is_some() {
         return unexported(error);
     }
-    let (org, owner) = (&broker.ledgers.org, &known.topic.owner);
+    let org = &broker.ledgers.org;
+    let owner = &known.topic.owner;
     let system = broker.ledgers.system();
     let cause = match system.topic(id) {
         None => "the topic is deleted".to_owned(),

@@ -201,7 +201,8 @@ pub(super) async fn write(mut call: Call) -> Reply {
 
 pub(super) async fn open_to_read(call: Call, asked: OpenToRead) -> Result<Option<Reading>, Refused> {
     check_count(asked.partitions.len())?;
-    let (place, isolation) = ((&*asked.topic, &*asked.partitions), isolation(asked.is_read_committed));
+    let place = (&*asked.topic, &*asked.partitions);
+    let isolation = isolation(asked.is_read_committed);
     let opened = records::open_to_read(&call.broker, &call.session, place, asked.from, isolation).await;
     let explained = |Failure { refusal, reason }| {
         let reason = reason.unwrap_or_else(|| format!("the records cannot be read: {}", why_unread(refusal)));
@@ -220,7 +221,8 @@ pub(super) async fn read(mut call: Call) -> Reply {
     check_count(offsets.len())?;
     let isolation = isolation(is_read_committed);
     let limits = (isolation, if is_one_batch { 1 } else { RESPONSE_BYTES_MAX });
-    let (node, topic) = ((&*call.broker, &call.connection.stop), (&*topic.name, topic.id.0));
+    let node = (&*call.broker, &call.connection.stop);
+    let topic = (&*topic.name, topic.id.0);
     let Outcomes { partitions: fetched, partition_count } =
         records::read(node, &call.session, topic, &offsets, limits).await.map_err(refused)?;
     // Otherwise a partition may be empty because the response is full.

@@ -303,8 +303,10 @@ fn summary(Broker { ledgers, .. }: &Broker, NamedTopic { name, topic, .. }: &Nam
 }
 
 fn description(broker: &Broker, session: &Session, named: &NamedTopic) -> Description {
-    let (ledgers, topic) = (&broker.ledgers, &*named.topic);
-    let (system, in_sync) = (ledgers.system(), broker.health.in_sync());
+    let ledgers = &broker.ledgers;
+    let topic = &*named.topic;
+    let system = ledgers.system();
+    let in_sync = broker.health.in_sync();
     let partitions = topic.ledgers().map(|ledger| {
         let state = Writability::of(broker, topic, ledger, &in_sync);
         let replica = ledgers.consensus.replica(ledger);

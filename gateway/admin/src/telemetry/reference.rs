@@ -77,8 +77,8 @@ mod tests {
         let used: BTreeSet<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
         let listed: BTreeSet<&str> = rows().map(|(name, _)| name).collect();
         assert_eq!(listed.len(), rows().count(), "a metric has two rows");
-        let (unlisted, unused): (Vec<_>, Vec<_>) =
-            (used.difference(&listed).collect(), listed.difference(&used).collect());
+        let unlisted: Vec<_> = used.difference(&listed).collect();
+        let unused: Vec<_> = listed.difference(&used).collect();
         assert!(unlisted.is_empty(), "add a row of four cells to docs/reference/metrics.md for {unlisted:#?}");
         assert!(unused.is_empty(), "docs/reference/metrics.md lists metrics that no source has: {unused:#?}");
         for (name, before) in &found {

@@ -29,7 +29,8 @@ pub(super) struct Decisions {
 impl Decisions {
     pub fn catch_up(&mut self, global: &GlobalLedger, org: &OrgId) -> Result<(), StoreError> {
         // The version is read first, so the state knows every node that signed one of these blocks.
-        let (version, system) = (global.system_version(), global.system());
+        let version = global.system_version();
+        let system = global.system();
         while let Some(height) = global.next_system_block(self.read_to).filter(|height| *height <= version) {
             let Some(leaves) = global.leaves(LedgerId::SYSTEM, height)? else { break };
             leaves.into_iter().for_each(|leaf| self.note(&system, org, leaf));

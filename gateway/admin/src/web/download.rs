@@ -26,7 +26,8 @@ pub(super) struct Download {
 impl Download {
     /// From an async task.
     pub async fn answer(self, broker: &Broker, query: &Fields) -> Result<Response, String> {
-        let (genesis, query) = (broker.signed_genesis.clone(), query.clone());
+        let genesis = broker.signed_genesis.clone();
+        let query = query.clone();
         blocking(move || self.respond(&genesis, &query)).await
     }
 

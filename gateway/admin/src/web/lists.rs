@@ -35,7 +35,8 @@ enum Key<'a, T> {
 
 impl<'a, T> List<'a, T> {
     pub fn new(visit: &'a Visit, name: &'a str, items: &'a [T]) -> Self {
-        let (items, keys) = (items.iter().collect(), Vec::new());
+        let items = items.iter().collect();
+        let keys = Vec::new();
         List { visit, name, items, keys, rows_per_page: ROWS_AMONG_OTHERS, has_own_search: !visit.has_search.get() }
     }
 
@@ -69,13 +70,16 @@ impl<'a, T> List<'a, T> {
 
     /// The page of items that the query asks for, with links to the pages around it.
     pub fn show(mut self, empty: &str, render: impl FnOnce(&[&T]) -> Markup) -> Markup {
-        let (form, had_items) = (self.own_search(), !self.items.is_empty());
+        let form = self.own_search();
+        let had_items = !self.items.is_empty();
         self.search();
         self.sort();
-        let (count, size) = (self.items.len(), self.rows_per_page);
+        let count = self.items.len();
+        let size = self.rows_per_page;
         let pages = count.div_ceil(size).max(1);
         let page = self.visit.query.number(self.name).unwrap_or(1).clamp(1, pages);
-        let (start, end) = ((page - 1) * size, count.min(page * size));
+        let start = (page - 1) * size;
+        let end = count.min(page * size);
         let link = |page: usize| self.link(&[(self.name, &page.to_string())]);
         html! {
             div.list id=(self.name) data-key=(self.name) {
@@ -150,7 +154,8 @@ impl<'a, T> List<'a, T> {
     }
 
     fn own_search(&self) -> Markup {
-        let (field, query) = (self.field("q"), &self.visit.query);
+        let field = self.field("q");
+        let query = &self.visit.query;
         let has_texts = self.keys.iter().any(|(_, key)| matches!(key, Key::Text(_)));
         if !(self.has_own_search && has_texts && self.is_long()) && query.text(&field).is_empty() {
             return html! {};
@@ -193,7 +198,8 @@ pub(super) fn search_form(action: &str, kept: &[(&str, &str)], (field, typed): (
 
 /// For rows that are few, or already one page of many.
 pub(super) fn table<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = Row<N>>, empty: &str) -> Markup {
-    let (rows, heads) = (Vec::from_iter(rows), columns.map(|column| html! { th scope="col" { (column) } }));
+    let rows = Vec::from_iter(rows);
+    let heads = columns.map(|column| html! { th scope="col" { (column) } });
     if rows.is_empty() {
         html! { p.empty { (empty) } }
     } else {

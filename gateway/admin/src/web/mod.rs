@@ -178,7 +178,8 @@ impl Site {
             }
             _ => Loaded::Nothing,
         };
-        let (site, permit) = (self.clone(), self.rendering.clone().acquire_owned().await);
+        let site = self.clone();
+        let permit = self.rendering.clone().acquire_owned().await;
         let rendered = spawn_blocking("web-page", move || {
             let _permit = permit;
             missing.attach(pages::answer(&Visit::new(&site, &viewer, &uri, &missing), loaded, notice))

@@ -60,7 +60,8 @@ struct Endpoints {
 
 impl Flow {
     pub fn new(client: ProviderClient) -> Result<Self, NoRandomness> {
-        let (key, requests) = (hmac::Key::new(hmac::HMAC_SHA256, random()?.as_bytes()), Semaphore::new(REQUESTS_MAX));
+        let key = hmac::Key::new(hmac::HMAC_SHA256, random()?.as_bytes());
+        let requests = Semaphore::new(REQUESTS_MAX);
         Ok(Flow { client, key, epoch: Instant::now(), endpoints: Mutex::default(), requests })
     }
 
@@ -105,7 +106,8 @@ impl Flow {
         if answer.text("code").is_empty() {
             return Err(format!("the provider has refused: {}", http::error_code(answer.text("error"))));
         }
-        let (ProviderClient { id, secret, name_claim, .. }, verifier) = (&self.client, self.derive("verifier", ticket));
+        let ProviderClient { id, secret, name_claim, .. } = &self.client;
+        let verifier = self.derive("verifier", ticket);
         let mut fields = vec![
             ("grant_type", "authorization_code"),
             ("code", answer.text("code")),
@@ -142,7 +144,8 @@ impl Flow {
         if let Some((endpoints, _)) = known.filter(|(_, fetched)| fetched.elapsed() < DESCRIPTION_LIFETIME) {
             return Ok(endpoints);
         }
-        let (issuer, _turn) = (&provider.settings.issuer, self.requests.acquire().await);
+        let issuer = &provider.settings.issuer;
+        let _turn = self.requests.acquire().await;
         let url = http::endpoint(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
         let description = provider.settings.keys.http.get(&url).await;
         let description =
@@ -168,8 +171,10 @@ mod tests {
     #[test]
     fn a_state_fits_only_its_own_recent_ticket() {
         let client = ProviderClient { id: "page".into(), secret: None, scope: "openid".into(), name_claim: None };
-        let (flow, other) = (Flow::new(client.clone()).unwrap(), Flow::new(client).unwrap());
-        let (ticket, now) = (flow.ticket("/ui/topics").unwrap(), Instant::now());
+        let flow = Flow::new(client.clone()).unwrap();
+        let other = Flow::new(client).unwrap();
+        let ticket = flow.ticket("/ui/topics").unwrap();
+        let now = Instant::now();
         let answer = Fields::parse(format!("state={}", flow.derive("state", &ticket)).as_bytes());
         assert_eq!(flow.redeem(&ticket, &answer, now).as_deref(), Some("/ui/topics"));
         assert_eq!(flow.redeem(&ticket, &answer, now + TICKET_LIFETIME), None);

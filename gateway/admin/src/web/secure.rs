@@ -56,7 +56,8 @@ pub(super) fn router(
 ) -> Router {
     let cookie = format!("__Host-waybill-{}", broker.ledgers.node.0);
     let sessions = Sessions::new(broker.ledgers.consensus.organisation().clone());
-    let (site, loaded) = (Site::new(broker), OnceCell::new());
+    let site = Site::new(broker);
+    let loaded = OnceCell::new();
     // Without random numbers no session could begin either.
     let flow = client.and_then(|client| Flow::new(client).ok());
     let door = Arc::new(SecureDoor { site, keystore, hosts, sessions, flow, cookie, loaded });
@@ -115,7 +116,8 @@ async fn change(
         Err(refusal) => return *refusal,
     };
     let viewer = Viewer::user(&door.site.broker, &session, address, &head);
-    let (user, path) = (session.user.user(), head.uri.path());
+    let user = session.user.user();
+    let path = head.uri.path();
     let (notice, next) = match Box::pin(actions::perform(&door.site.broker, &viewer, path, &form)).await {
         Ok(actions::Done { sentence, secret, next }) => {
             tracing::info!(?user, %address, action = path, result = ?sentence, "a change on the web page");

@@ -64,7 +64,8 @@ impl Sessions {
 
     /// Returns the new session's id.
     pub fn begin(&self, user: Authenticated, credentials: Credentials, now: Instant) -> Result<String, NoRandomness> {
-        let (id, token) = (random()?, random()?);
+        let id = random()?;
+        let token = random()?;
         let mut open = self.open.lock();
         open.retain(|_, session| now < session.ends);
         let own = || open.iter().filter(|(_, session)| session.user.user() == user.user());
@@ -125,8 +126,10 @@ mod tests {
     #[tokio::test]
     async fn sessions_expire_and_a_user_displaces_only_their_own() {
         let organisation = Arc::new(Organisation::new(1).unwrap());
-        let (alice, bob) = (signed_in(&organisation, "alice").await, signed_in(&organisation, "bob").await);
-        let (sessions, start) = (Sessions::new(organisation.clone()), Instant::now());
+        let alice = signed_in(&organisation, "alice").await;
+        let bob = signed_in(&organisation, "bob").await;
+        let sessions = Sessions::new(organisation.clone());
+        let start = Instant::now();
         let begin = |user: &Authenticated, second: usize| {
             let now = start + Duration::from_secs(second as u64);
             sessions.begin(user.clone(), Credentials::of(&organisation, user.user()), now).unwrap()

@@ -52,7 +52,8 @@ pub(super) async fn with_password(
     Extension(Connection { address, .. }): Extension<Connection>,
     Posted { head, form }: Posted,
 ) -> Response {
-    let (broker, name) = (&door.site.broker, form.text("user"));
+    let broker = &door.site.broker;
+    let name = form.text("user");
     let refuse = |status, reason: &str| door.form(status, &form, Some(reason));
     if !door.is_loaded().await {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, LOADING);
@@ -82,7 +83,8 @@ pub(super) async fn with_password(
 
 /// A link leads here, and not a form: the content security policy would stop a form's redirect to another origin.
 pub(super) async fn to_provider(State(door): Door, head: Parts) -> Response {
-    let (query, callback) = (query(&head), callback(&head));
+    let query = query(&head);
+    let callback = callback(&head);
     let Some((flow, provider)) = door.provider() else { return no_provider() };
     match timeout(door.site.broker.settings.authentication_timeout, flow.begin(provider, &callback, query.next())).await
     {
@@ -107,7 +109,9 @@ pub(super) async fn from_provider(
     Extension(Connection { address, .. }): Extension<Connection>,
     head: Parts,
 ) -> Response {
-    let (broker, answer, callback) = (&door.site.broker, query(&head), callback(&head));
+    let broker = &door.site.broker;
+    let answer = query(&head);
+    let callback = callback(&head);
     let Some((flow, provider)) = door.provider() else { return no_provider() };
     let refuse = |status, reason: &str| door.form(status, &Fields::default(), Some(reason));
     if !door.is_loaded().await {
@@ -124,7 +128,8 @@ pub(super) async fn from_provider(
         Ok(Err(reason)) => (None, Err(reason)),
         Err(_) => return refuse(StatusCode::TOO_MANY_REQUESTS, BUSY),
     };
-    let (mechanism, claimed) = (Mechanism::OAuthBearer, claimed.as_deref());
+    let mechanism = Mechanism::OAuthBearer;
+    let claimed = claimed.as_deref();
     door.conclude(&Attempt { address, mechanism, claimed, outcome: outcome.as_ref().map_err(String::as_str) });
     let (Ok(user), Some(next)) = (outcome, next) else {
         tokio::time::sleep(FAILURE_DELAY).await;
@@ -142,8 +147,8 @@ impl SecureDoor {
     fn conclude(&self, &Attempt { address, mechanism, claimed, outcome }: &Attempt<'_>) {
         let login = Login::of(mechanism, claimed, outcome);
         self.site.broker.gate.note_login(audit::Door::Web, address.ip(), mechanism.name(), login);
-        let (mechanism, user) =
-            (mechanism.name(), claimed.map(|it| &it[..it.floor_char_boundary(USER_NAME_BYTES_MAX)]));
+        let mechanism = mechanism.name();
+        let user = claimed.map(|it| &it[..it.floor_char_boundary(USER_NAME_BYTES_MAX)]);
         match outcome {
             Ok(_) => tracing::info!(user, %address, mechanism, "signed in to the web page"),
             // Not the name: people type their password into that field.

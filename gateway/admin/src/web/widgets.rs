@@ -53,7 +53,8 @@ pub(super) fn group_link(name: &str) -> Markup {
 }
 
 pub(super) fn receipt_link(topic: &str, partition: u32, offset: i64) -> Markup {
-    let (partition, offset) = (partition.to_string(), offset.to_string());
+    let partition = partition.to_string();
+    let offset = offset.to_string();
     html! { a href=(link("/ui/receipt", &[("topic", topic), ("partition", &partition), ("offset", &offset)])) { "Show receipt" } }
 }
 
@@ -131,7 +132,10 @@ pub(super) fn ago(time_ms: u64, now_ms: u64) -> Markup {
 
 /// A length of time, in its two largest units.
 pub(super) fn span(ms: u64) -> String {
-    let (seconds, minutes, hours, days) = (ms / 1000, ms / 60_000, ms / 3_600_000, ms / 86_400_000);
+    let seconds = ms / 1000;
+    let minutes = ms / 60_000;
+    let hours = ms / 3_600_000;
+    let days = ms / 86_400_000;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds} s"),
         (0, 0, _) => format!("{minutes} min"),

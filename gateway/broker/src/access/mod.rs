@@ -94,7 +94,9 @@ pub struct Gate {
 impl Gate {
     /// `detection` and `audit` are told what clients do, and are denied.
     pub fn new(naming: Naming, permissions: Permissions, detection: Arc<Detection>, audit: Arc<Audit>) -> Self {
-        let (ledgers, unwritable, names_by_id) = (naming.ledgers.clone(), LogLimiter::default(), DashMap::new());
+        let ledgers = naming.ledgers.clone();
+        let unwritable = LogLimiter::default();
+        let names_by_id = DashMap::new();
         Gate { ledgers, naming, permissions, detection, audit, unwritable, names_by_id }
     }
 }
@@ -290,7 +292,8 @@ impl Session {
 
     /// Ends a check that the ACLs have passed.
     fn admit(&self, topic: NamedTopic, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
-        let (name, owner) = (&topic.name, &topic.topic.owner);
+        let name = &topic.name;
+        let owner = &topic.topic.owner;
         let Err(failure) = self.among_partners(&topic, operation) else {
             self.note_access(operation, name);
             return Ok(Authorised(topic));
@@ -311,7 +314,8 @@ impl Session {
         if !matches!(operation, AclOperation::Describe | AclOperation::DescribeConfigs | AclOperation::Read) {
             topic.check_not_events()?;
         }
-        let (org, owner) = (&self.gate.ledgers.org, &topic.topic.owner);
+        let org = &self.gate.ledgers.org;
+        let owner = &topic.topic.owner;
         if owner == org {
             return Ok(());
         }
@@ -423,7 +427,8 @@ impl Session {
             ResourceKind::TransactionalId => (Refusal::TxnIdDenied, format!("transactional id '{name:.QUOTED_MAX$}'")),
             _ => (Refusal::ClusterDenied, "the cluster".to_owned()),
         };
-        let (principal, host) = (&self.context.principal, self.context.address.ip().to_canonical());
+        let principal = &self.context.principal;
+        let host = self.context.address.ip().to_canonical();
         let is_unnamed = self.trail.door == Door::Command && *principal == Principal::Anonymous;
         let remedy = if is_unnamed { ": log in with --command-config" } else { "" };
         Failure::new(

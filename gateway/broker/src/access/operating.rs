@@ -104,10 +104,12 @@ impl Session {
     }
 
     fn may_under_last_name(&self, operation: AclOperation, topic: &Topic) -> bool {
-        let (names, system) = (self.names(), self.gate.ledgers.system());
+        let names = self.names();
+        let system = self.gate.ledgers.system();
         // No ACL names a schema topic.
         let topic = system.described_topic(topic).map_or(topic, |described| described);
-        let (last, qualified) = (names.last_name_of(topic), format!("{}.{}", topic.owner, topic.name));
+        let last = names.last_name_of(topic);
+        let qualified = format!("{}.{}", topic.owner, topic.name);
         match names.find(&last) {
             Ok(named) => self.acls.may_use(operation, &named),
             // Rules that denied the topic under its plain name still apply when it has lost that name.

@@ -71,7 +71,8 @@ impl Rule {
             PatternKind::Prefixed => TopicPattern::Prefixed(acl.name),
         };
         let rule = |operation: &PartnerOperation| {
-            let (topics, partner) = (topics.clone(), partner.clone());
+            let topics = topics.clone();
+            let partner = partner.clone();
             Rule::Partner(Grant { topics, partner, operation: *operation, allow: acl.allow, until_ms: None })
         };
         Ok(operations.iter().map(rule).collect())
@@ -190,7 +191,8 @@ impl Session {
     /// All the organisation's unexpired rules.
     pub fn rules(&self) -> BTreeSet<Rule> {
         let ledgers = &self.gate.ledgers;
-        let (own, now_ms) = (ledgers.organisation().acls().into_iter().map(Rule::User), ledgers.now_ms());
+        let own = ledgers.organisation().acls().into_iter().map(Rule::User);
+        let now_ms = ledgers.now_ms();
         let partners = ledgers.system().grants_of(&ledgers.org).into_iter();
         let in_force = partners.filter(|rule| rule.until_ms.is_none_or(|until| now_ms < until));
         own.chain(in_force.map(Rule::Partner)).collect()
@@ -303,7 +305,8 @@ fn check_names(ledgers: &Ledgers, rule: &Grant) -> Result<(), Failure> {
 }
 
 fn divided(rules: Vec<Rule>) -> (Vec<Acl>, Vec<Grant>) {
-    let (mut acls, mut partners) = (Vec::new(), Vec::new());
+    let mut acls = Vec::new();
+    let mut partners = Vec::new();
     for rule in rules {
         match rule {
             Rule::User(acl) => acls.push(acl),

@@ -110,7 +110,8 @@ impl Session {
             ResourceKind::TransactionalId => "transactional-id",
             _ => "cluster",
         };
-        let (who, action) = (self.who(), &format!("{operation:?}"));
+        let who = self.who();
+        let action = &format!("{operation:?}");
         self.note(&Entry { resource, action, name, reason, ..Entry::new(&who, Event::Denied) });
     }
 
@@ -140,7 +141,8 @@ impl Session {
     }
 
     fn who(&self) -> Who {
-        let (context, Trail { door, request, .. }) = (&self.context, &self.trail);
+        let context = &self.context;
+        let Trail { door, request, .. } = &self.trail;
         let user = (!self.is_operator()).then(|| context.principal.shared_name());
         Who {
             user,

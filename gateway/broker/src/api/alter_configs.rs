@@ -165,7 +165,8 @@ async fn alter(
     }
     let change =
         Change::new(if kind == GROUP { "group" } else { "broker" }, "configure", name).with_settings(&settings);
-    let (begun, settings) = (session.begin(change), BTreeMap::from_iter(settings).into_iter().collect());
+    let begun = session.begin(change);
+    let settings = BTreeMap::from_iter(settings).into_iter().collect();
     begun.end(match ledgers.write_organisation(Command::Configure(Configure { resource, settings })).await {
         Ok(Answer::Refused(refusal)) => Err(Failure::new(Refusal::InvalidRequest, refusal)),
         written => written.map(drop).map_err(Failure::from),

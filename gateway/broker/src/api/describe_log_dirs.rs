@@ -27,7 +27,8 @@ pub fn handle(
     (ledgers, dir): (&Ledgers, &Path),
     request: &DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let (version, response) = (session.context.version, DescribeLogDirsResponse::default());
+    let version = session.context.version;
+    let response = DescribeLogDirsResponse::default();
     if let Err(failure) = session.cluster(AclOperation::Describe) {
         // As in Kafka, older clients see no directory at all.
         return if version < ERROR_SINCE { response } else { response.with_error_code(failure.refusal.code()) };

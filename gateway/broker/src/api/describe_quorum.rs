@@ -36,7 +36,8 @@ pub fn handle(session: &Session, ledgers: &Ledgers, mut request: DescribeQuorumR
 }
 
 fn quorum(ledgers: &Ledgers) -> Option<PartitionData> {
-    let (status, system) = (ledgers.consensus.global_status().current(), ledgers.system());
+    let status = ledgers.consensus.global_status().current();
+    let system = ledgers.system();
     let after = |index: Option<u64>| index.map_or(0, |index| index as i64 + 1);
     let voters = system.roster().generations().last()?.iter().map(|node| {
         let end = if *node == ledgers.node { after(status.last_index) } else { -1 };

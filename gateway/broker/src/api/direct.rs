@@ -200,7 +200,8 @@ async fn set_password(
     }
     let mut request = AlterUserScramCredentialsRequest::default();
     for mechanism in ScramMechanism::ALL {
-        let (name, number) = (user.clone().into(), mechanism as i8);
+        let name = user.clone().into();
+        let number = mechanism as i8;
         if let Some(password) = password.clone() {
             let (salt, salted) =
                 blocking(move || salt_anew(mechanism, &password)).await.map_err(|_| Refusal::Internal)?;

@@ -15,7 +15,8 @@ const PREFERRED: i8 = 0;
 
 /// Responds for each partition. As in Kafka, a request for all partitions omits those that need no election.
 pub async fn handle(session: &Session, ledgers: &Ledgers, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    let (serving, registered) = (ledgers.gateways(&session.context.listener), ledgers.organisation().gateways());
+    let serving = ledgers.gateways(&session.context.listener);
+    let registered = ledgers.organisation().gateways();
     let permitted = session.cluster(AclOperation::Alter).map_err(Refusal::from);
     let election = |topic: &str, index| {
         permitted?;
@@ -46,7 +47,8 @@ pub async fn handle(session: &Session, ledgers: &Ledgers, request: ElectLeadersR
     let wanted: BTreeMap<_, _> =
         planned.iter().flat_map(|(_, elections)| elections).filter_map(|(_, election)| election.ok()).collect();
     let change = || Change::new("cluster", "elect-leaders", "").with("partitions", wanted.len());
-    let (begun, count) = (permitted.is_ok().then(|| session.begin(change())), wanted.len());
+    let begun = permitted.is_ok().then(|| session.begin(change()));
+    let count = wanted.len();
     let elected = leaders::elect(ledgers, wanted).await;
     if let Some(begun) = begun {
         begun.end_with((elected.len() < count).then(|| format!("only {} have moved", elected.len())));

@@ -112,7 +112,8 @@ pub(super) async fn elected(
     groups: &coordinator::Coordinator,
     listener: &Listener,
 ) -> Option<(NodeId, Address)> {
-    let (mut coordinator_state, mut siblings) = (groups.state(), ledgers.consensus.siblings());
+    let mut coordinator_state = groups.state();
+    let mut siblings = ledgers.consensus.siblings();
     loop {
         let coordinator = match *coordinator_state.borrow_and_update() {
             CoordinatorState::Unknown => None,

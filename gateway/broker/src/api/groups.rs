@@ -32,7 +32,8 @@ pub async fn handle(
     request: Request,
     stop: &Tasks,
 ) -> Result<Response, ConnectionError> {
-    let (context, api) = (&session.context, request.api());
+    let context = &session.context;
+    let api = request.api();
     let answered = async {
         match request {
             Request::JoinGroup(request) => context.answer(api, &join(session, groups, request).await),

@@ -147,7 +147,8 @@ async fn find(
     isolation: Isolation,
     deadline: Instant,
 ) -> Result<(i64, i64, i32), Refusal> {
-    let (reader, ledgers) = (&partition.replica.reader, &exchange.ledgers);
+    let reader = &partition.replica.reader;
+    let ledgers = &exchange.ledgers;
     let epoch = partition.leader_epoch();
     let config = partition.config()?;
     // A client with only write access may see where the log starts and ends, but nothing about its content.

@@ -52,8 +52,10 @@ pub async fn handle(
     health: &Monitor,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    let (context, ledgers) = (&session.context, &topics.ledgers);
-    let (gateways, in_sync) = (Gateways::now(ledgers, context), health.in_sync());
+    let context = &session.context;
+    let ledgers = &topics.ledgers;
+    let gateways = Gateways::now(ledgers, context);
+    let in_sync = health.in_sync();
     let asks_operations = request.include_topic_authorized_operations && context.version >= TOPIC_OPERATIONS_SINCE;
     let describe = |topic: &Authorised<NamedTopic>| {
         let operations = if asks_operations { operations::on_topic(session, topic) } else { operations::NOT_ASKED };

@@ -111,7 +111,8 @@ async fn handle(
     stop: &Tasks,
 ) -> Result<Response, ConnectionError> {
     let Broker { dir, settings, ledgers, topics, exchange, groups, txns, commits, quotas, producer_ids, .. } = broker;
-    let (context, api) = (&session.context, request.api());
+    let context = &session.context;
+    let api = request.api();
     #[cfg(feature = "misbehave")]
     waybill_node::misbehave::handle_request(context.correlation_id);
     let response = match request {

@@ -307,7 +307,8 @@ fn stored(
 
 /// Removes partitions that a group has already asked for, and repeated requests for all of a group's offsets.
 fn without_repeats(mut groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
-    let (mut whole, mut named) = (HashSet::new(), HashMap::<_, HashMap<_, HashSet<i32>>>::new());
+    let mut whole = HashSet::new();
+    let mut named = HashMap::<_, HashMap<_, HashSet<i32>>>::new();
     groups.retain_mut(|group| {
         let Some(topics) = &mut group.topics else { return whole.insert(group.group_id.clone()) };
         let named = named.entry(group.group_id.clone()).or_default();

@@ -63,7 +63,8 @@ async fn abort(
     if asked.transaction_result || asked.producer_epoch < 0 {
         return Err(Refusal::InvalidRequest);
     }
-    let (ledgers, producer_id) = (&exchange.ledgers, asked.producer_id.0);
+    let ledgers = &exchange.ledgers;
+    let producer_id = asked.producer_id.0;
     let replica = exchange.partition(&session.topic(topic, AclOperation::Describe)?, index)?.replica;
     let txn = replica.reader.pending_txns().of(&ledgers.org, producer_id).ok_or(Refusal::InvalidTxnState)?.0.clone();
     ledgers.organisation_loaded().await?;

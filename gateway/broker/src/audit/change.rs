@@ -93,7 +93,9 @@ impl Begun {
 impl Drop for Begun {
     fn drop(&mut self) {
         let Change { event, resource, action, name, details } = &self.change;
-        let (details, outcome, reason) = (Some(details), Some(self.outcome), &*self.reason);
+        let details = Some(details);
+        let outcome = Some(self.outcome);
+        let reason = &*self.reason;
         let entry = Entry { who: &self.who, event: *event, resource, action, name, details, outcome, reason };
         match self.outcome {
             // Many applications try to create their topics at each start.

@@ -36,7 +36,8 @@ impl RotatedFile {
 
     /// Adds a line whole, or not at all.
     pub fn append(&mut self, line: &str, now_ms: u64) -> io::Result<()> {
-        let (path, ours) = (self.dir.join(CURRENT), self.file.metadata()?);
+        let path = self.dir.join(CURRENT);
+        let ours = self.file.metadata()?;
         // Somebody may have moved it away, as logrotate does.
         let is_there = fs::metadata(&path).is_ok_and(|there| (there.dev(), there.ino()) == (ours.dev(), ours.ino()));
         let is_full = ours.len() > 0 && ours.len() + line.len() as u64 >= self.segment_bytes;
@@ -46,7 +47,8 @@ impl RotatedFile {
             fs::rename(&path, self.dir.join([EARLIER.0, &time, EARLIER.1].concat()))?;
         }
         if !is_there || is_full {
-            (self.file, self.has_new_file) = (open(&self.dir)?, true);
+            self.file = open(&self.dir)?;
+            self.has_new_file = true;
         }
         if self.unsynced.last().is_none_or(|last| !Arc::ptr_eq(last, &self.file)) {
             self.unsynced.push(self.file.clone());

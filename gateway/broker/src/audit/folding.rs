@@ -29,13 +29,15 @@ struct Fold {
 impl Folds {
     /// Returns the line that is to be written now, if there is one.
     pub fn add(&mut self, hasher: &RandomState, mut key: u64, entry: &Entry<'_>) -> Option<Line> {
-        let (mut entry, vague) = (*entry, caller_of(entry));
+        let vague = caller_of(entry);
+        let mut entry = *entry;
         let mut caller = vague.as_ref().map(|who| hasher.hash_one((entry.event, who)));
         if let Some((who, known)) = vague.as_ref().zip(caller).filter(|_| !self.lines.contains_key(&key)) {
             let is_pooled = self.callers.len() >= CALLERS_MAX && !self.callers.contains_key(&known);
             if is_pooled || self.callers.get(&known).is_some_and(|count| *count >= LINES_PER_CALLER_MAX) {
                 entry = Entry { outcome: entry.outcome, reason: TOO_MANY, ..Entry::new(who, entry.event) };
-                (key, caller) = (if is_pooled { hasher.hash_one(entry.event) } else { known }, None);
+                key = if is_pooled { hasher.hash_one(entry.event) } else { known };
+                caller = None;
             } else {
                 *self.callers.entry(known).or_default() += 1;
             }

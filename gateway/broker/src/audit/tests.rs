@@ -93,7 +93,8 @@ fn repeats_are_counted_for_an_interval_and_once_for_each_request() {
     log.audit.write_repeats();
     log.deny("alice", "orders");
     let seen: Vec<_> = log.lines().iter().map(|line| json!([line["user"], line["repeats"]])).collect();
-    let (alice, bob) = (|repeats: Option<u64>| json!(["User:alice", repeats]), json!(["User:bob", null]));
+    let alice = |repeats: Option<u64>| json!(["User:alice", repeats]);
+    let bob = json!(["User:bob", null]);
     assert_eq!(seen, [alice(None), bob.clone(), alice(Some(3)), bob, alice(Some(1)), alice(None)]);
 }
 
@@ -173,7 +174,8 @@ fn nothing_is_written_while_it_is_off() {
 
 #[test]
 fn the_longest_line_is_one_entry_of_the_journal() {
-    let (dir, long) = (TempDir::new().unwrap(), "\u{7f}".repeat(100_000));
+    let dir = TempDir::new().unwrap();
+    let long = "\u{7f}".repeat(100_000);
     let path = dir.path().join("socket");
     assert!(Journal::open(&path).err().unwrap().to_string().contains("choose file"));
     let server = UnixDatagram::bind(&path).unwrap();

@@ -38,7 +38,8 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
         let limit = settings.events.enabled.then_some(events::cut_limit_ms as cutting::CutLimit);
         tasks.restarting("cutting", node(), move |node| cutting::follow(node, connector.clone(), kept, limit));
     }
-    let (check_every, policy) = (settings.retention_check_interval, settings.load_policy);
+    let check_every = settings.retention_check_interval;
+    let policy = settings.load_policy;
     tasks.restarting("configuring", node(), configuring::follow);
     tasks.restarting("ordering", ledgers.clone(), waybill_node::policy::ordering::follow);
     tasks.restarting("schema-topics", ledgers.clone(), waybill_node::policy::schema_topics::follow);

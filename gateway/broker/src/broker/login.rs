@@ -20,7 +20,9 @@ pub enum Proof<'a> {
 impl Broker {
     /// Checks a proof as a Kafka listener would, and tells the audit log. A refusal comes late, which slows guessing.
     pub fn log_in<'a>(&'a self, door: Door, address: IpAddr, proof: Proof<'a>) -> BoxFuture<'a, Option<Authenticated>> {
-        let (users, logins, gate) = (&self.users, &self.logins, &self.gate);
+        let users = &self.users;
+        let logins = &self.logins;
+        let gate = &self.gate;
         Box::pin(async move {
             let offered = &logins.settings.mechanisms;
             let provider = logins.provider.as_ref().filter(|_| offered.contains(&Mechanism::OAuthBearer));

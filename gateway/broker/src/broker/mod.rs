@@ -233,7 +233,8 @@ impl Broker {
         if let Err(error) = data_dir::record_network(&dir, &genesis) {
             tracing::warn!(%error, dir = %dir.display(), "cannot record the network in the data directory");
         }
-        let (tasks, settings) = (consensus.tasks().group(), Arc::new(settings));
+        let tasks = consensus.tasks().group();
+        let settings = Arc::new(settings);
         let trades = has_connector || settings.connector.is_some();
         let ledgers = Ledgers {
             org: identity.org.clone(),
@@ -256,7 +257,8 @@ impl Broker {
         tasks.restarting("copy-rule", copy_rule.clone(), CopyRule::follow);
         let evidence = Arc::new(EvidenceLedgers(consensus.clone(), copy_rule.clone(), restore_catch_up.clone()));
         let options = settings.payloads.clone();
-        let (mut embedded, startup) = (None, Startup::default());
+        let mut embedded = None;
+        let startup = Startup::default();
         let payloads: Option<Arc<dyn Payloads>> = match (entrances, settings.connector) {
             (None, None) => None,
             (None, Some(node)) => {
@@ -268,7 +270,9 @@ impl Broker {
                 let connector = Connector::open(&dir, context, evidence, options).await?;
                 detection.count_pulls(&connector);
                 connector.use_port(&port, dial_back::asking(&consensus));
-                let (restore_catch_up, startup, node) = (restore_catch_up.clone(), startup.clone(), consensus.clone());
+                let restore_catch_up = restore_catch_up.clone();
+                let startup = startup.clone();
+                let node = consensus.clone();
                 let permissions = OwnLedgers::new(consensus.clone()).unless_behind(move |ledger| {
                     restore_catch_up.withholds(ledger) || startup.withholds(&node) || node.superseded().is_some()
                 });
@@ -285,7 +289,8 @@ impl Broker {
         let failed = |source| BrokerError::File { path: group_key.path().display().to_string(), source };
         let secret = group_key.load().map_err(failed)?;
         let who = (ledgers.node, !settings.listeners.is_empty());
-        let (commits, timeout_ms_max) = (Arc::new(Commits::default()), settings.txn_timeout_ms_max);
+        let commits = Arc::new(Commits::default());
+        let timeout_ms_max = settings.txn_timeout_ms_max;
         let groups =
             Arc::new(Coordinator::start(consensus.clone(), who, settings.groups, commits.clone(), tasks.clone()));
         if settings.load_policy != Policy::Fixed {

@@ -71,7 +71,8 @@ impl Window {
     ) -> Result<Self, Failure> {
         let partition = exchange.partition(&session.topic(topic, AclOperation::Read)?, index)?;
         exchange.check_readable(&partition)?;
-        let (reader, org) = (&partition.replica.reader, &exchange.ledgers.org);
+        let reader = &partition.replica.reader;
+        let org = &exchange.ledgers.org;
         let log = reader.log_start_offset()..Isolation::ReadCommitted.end(reader);
         let first = match start {
             Start::Before(offset) => start_before(&partition, offset.min(log.end))?,
@@ -79,13 +80,18 @@ impl Window {
             Start::Time(ms) => reader.entry_for_timestamp(ms).map_err(internal)?.map_or(log.end, |it| it.base_offset),
         };
         let first = first.min(log.end).max(log.start);
-        let (mut end, mut records, mut bytes, mut unpulled, erasures) = (first, 0, 0, 0, reader.erasures());
+        let mut end = first;
+        let mut records = 0;
+        let mut bytes = 0;
+        let mut unpulled = 0;
+        let erasures = reader.erasures();
         for entry in reader.entries(first, ENTRIES_MAX).map_err(internal)? {
             if entry.base_offset >= log.end || records >= RECORDS_MAX as Offset || bytes >= BYTES_MAX {
                 break;
             }
             let size = served_bytes(&entry, &erasures);
-            (end, bytes) = (entry.last_offset() + 1, bytes + size);
+            end = entry.last_offset() + 1;
+            bytes = bytes + size;
             if !shows_records(&entry, size) {
                 continue;
             }
@@ -141,7 +147,9 @@ impl Window {
         batches: Vec<Stamped>,
         keep: fn(Record) -> T,
     ) -> Result<(Vec<T>, Range<Offset>), Failure> {
-        let (mut kept, mut first, mut next) = (Vec::new(), self.offsets.start, self.offsets.start);
+        let mut kept = Vec::new();
+        let mut first = self.offsets.start;
+        let mut next = self.offsets.start;
         for batch in batches {
             let header = batch.header();
             if batch.has_records() && !header.is_control() && batch.aborted_from.is_none() {
@@ -159,7 +167,8 @@ impl Window {
                 {
                     first = next.max(header.base_offset + Offset::from(found.offset_delta));
                 }
-                let (from, count) = (first - header.base_offset, RECORDS_MAX - kept.len());
+                let from = first - header.base_offset;
+                let count = RECORDS_MAX - kept.len();
                 let read = with_records(&batch, move |batch| read_some(batch, from, count, place)).await?;
                 let unreadable = |error| format!("the batch at offset {} cannot be shown: {error}", header.base_offset);
                 for (offset, record) in read.map_err(|error| Failure::new(Refusal::InvalidRecord, unreadable(error)))? {
@@ -179,7 +188,10 @@ impl Window {
 /// Goes back from `end` as far as the limits of one window allow.
 fn start_before(partition: &Partition, end: Offset) -> Result<Offset, Refusal> {
     let reader = &partition.replica.reader;
-    let (mut first, mut wanted, mut bytes, erasures) = (end, RECORDS_MAX as Offset, 0, reader.erasures());
+    let mut first = end;
+    let mut wanted = RECORDS_MAX as Offset;
+    let mut bytes = 0;
+    let erasures = reader.erasures();
     for _ in 0..ENTRIES_MAX {
         if wanted == 0 || first <= reader.log_start_offset() {
             break;
@@ -193,7 +205,8 @@ fn start_before(partition: &Partition, end: Offset) -> Result<Offset, Refusal> {
             break;
         }
         let taken = if shows_records(&entry, size) { wanted.min(first - entry.base_offset) } else { 0 };
-        (first, wanted) = (if taken > 0 { first - taken } else { entry.base_offset }, wanted - taken);
+        first = if taken > 0 { first - taken } else { entry.base_offset };
+        wanted = wanted - taken;
     }
     Ok(first)
 }

@@ -99,7 +99,9 @@ pub async fn read(
 ) -> Result<Vec<Stamped>, Refusal> {
     let Wanted { offsets, isolation, bytes_max, mut batch_count, first_whole } = wanted;
     let reader = &partition.replica.reader;
-    let (mut batches, mut bytes, mut next): (Vec<Stamped>, usize, Offset) = (Vec::new(), 0, offsets.start);
+    let mut batches: Vec<Stamped> = Vec::new();
+    let mut bytes: usize = 0;
+    let mut next: Offset = offsets.start;
     let is_compacted = partition.config()?.compacted;
     // Where the last batch begins, if it is an empty one.
     let mut empty_from = None;
@@ -122,7 +124,8 @@ pub async fn read(
         let mut entries = reader.entries(next, batch_count.clamp(1, ENTRIES_AT_ONCE)).map_err(internal)?;
         // Batches without records may be skipped in any number.
         batch_count = batch_count.max(2 * entries.len());
-        let (terms, erasures) = (reader.terms(), reader.erasures());
+        let terms = reader.terms();
+        let erasures = reader.erasures();
         let mut asked_bytes = bytes;
         let fitting = entries.iter().take_while(|entry| {
             let is_first = asked_bytes == 0;
@@ -248,7 +251,8 @@ pub(super) fn without_padding(batch: &Canonical) -> Option<Canonical> {
 }
 
 fn marker(entry: &BatchEntry, leader_epoch: i32) -> Option<Stamped> {
-    let (producer, ending) = (entry.send.producer?, entry.txn?.ending?);
+    let producer = entry.send.producer?;
+    let ending = entry.txn?.ending?;
     entry
         .is_marker()
         .then(|| Stamped::marker(entry.base_offset, producer, ending, entry.max_timestamp_ms(), leader_epoch))
@@ -289,7 +293,8 @@ pub async fn pieces(
     entries: &[Arc<BatchEntry>],
     deadline: Instant,
 ) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
-    let (config, org) = (partition.config()?, &exchange.ledgers.org);
+    let config = partition.config()?;
+    let org = &exchange.ledgers.org;
     let permit = |entry: &Arc<BatchEntry>| {
         let reader = &partition.replica.reader;
         let entry = &match reader.is_live(entry) {
@@ -422,7 +427,8 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &BatchEntry,
     }
     let refusal = match error {
         DeliverError::KeyLost | DeliverError::Pull(PullError::KeyLost { .. }) => {
-            let (reader, last) = (&partition.replica.reader, entry.last_offset());
+            let reader = &partition.replica.reader;
+            let last = entry.last_offset();
             if last < reader.log_start_offset() || reader.erasures().touch(entry.base_offset, last) {
                 // The key was removed with its batch during this fetch.
                 return Refusal::PayloadUnreachable;

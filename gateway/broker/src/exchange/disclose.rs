@@ -124,16 +124,19 @@ async fn copies_of(
     deadline: Instant,
 ) -> Result<Vec<Option<OwnBatch>>, Refusal> {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(Vec::new()) };
-    let (node, connector) = (&exchange.ledgers.consensus, exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?);
+    let node = &exchange.ledgers.consensus;
+    let connector = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?;
     let erased = || Erased::within(node, first.ledger, first.base_offset..=last.last_offset()).map_err(internal);
 
-    let (before, mut permits) = (erased()?, Vec::new());
+    let before = erased()?;
+    let mut permits = Vec::new();
     for entry in entries.iter().filter(|entry| is_wanted(entry)) {
         permits.extend(own_batches::permit(node, entry, &before).map_err(internal)?);
     }
     let payloads = connector.own_copies(&permits, only_at, deadline).await;
     // Something may have been erased while they were read.
-    let (after, mut copies) = (erased()?, BTreeMap::new());
+    let after = erased()?;
+    let mut copies = BTreeMap::new();
     for (entry, payload) in permits.iter().map(|permit| permit.entry()).zip(payloads) {
         if let Some(payload) = payload.map_err(|error| unavailable(entry, &error))?
             && after.spares(entry, payload.commitment())
@@ -203,11 +206,14 @@ async fn fetch(
     offsets: &[Offset],
     deadline: Instant,
 ) -> Result<BTreeMap<Offset, Opening>, Refusal> {
-    let (reader, config, org) = (&partition.replica.reader, partition.config()?, &exchange.ledgers.org);
+    let reader = &partition.replica.reader;
+    let config = partition.config()?;
+    let org = &exchange.ledgers.org;
     if offsets.last().is_some_and(|last| *last >= reader.log_end_offset()) {
         return Err(Refusal::GatewayBehind);
     }
-    let (mut entries, mut permits) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut permits = Vec::new();
     for offset in offsets {
         let Some(entry) = shown_at(reader, *offset)? else { continue };
         match may_fetch(exchange, partition, &entry) {
@@ -217,7 +223,8 @@ async fn fetch(
         permits.push(authorise_sender(&config, org, &entry).map_err(|_| Refusal::TopicDenied)?);
         entries.push(entry);
     }
-    let (node, roster) = (&exchange.ledgers.consensus, exchange.ledgers.consensus.roster());
+    let node = &exchange.ledgers.consensus;
+    let roster = exchange.ledgers.consensus.roster();
     let is_away =
         |entry: &Arc<BatchEntry>| !roster.nodes_of(&entry.sender).iter().any(|theirs| node.responds(theirs.id));
     let deadline = if entries.iter().all(is_away) { deadline.min(Instant::now() + WITHOUT_SENDER) } else { deadline };

@@ -145,7 +145,8 @@ impl Exchange {
 
     /// Says why the organisation cannot read a partition now, if it cannot.
     pub fn check_readable(&self, partition: &Partition) -> Result<(), Refusal> {
-        let (config, org) = (partition.config()?, &self.ledgers.org);
+        let config = partition.config()?;
+        let org = &self.ledgers.org;
         if !self.ledgers.trades {
             return Err(Refusal::TopicDenied);
         }

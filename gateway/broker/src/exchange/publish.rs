@@ -173,7 +173,8 @@ async fn drive(
     mut queue: mpsc::Receiver<Queued>,
     not_stored: Arc<NotStored>,
 ) {
-    let (submitter, mut keeping) = (payloads.submitter(replica.clone()), FuturesOrdered::new());
+    let submitter = payloads.submitter(replica.clone());
+    let mut keeping = FuturesOrdered::new();
     let submit = |(send, submitted): Kept| {
         let result = send.map_err(|error| refusal(replica.ledger, error, &not_stored)).and_then(|(send, stored)| {
             let commitment = send.commitment;
@@ -188,7 +189,9 @@ async fn drive(
         unconstrained(keep(&*payloads, replica.ledger, sealing, queued))
     };
     // Batches that wait for the rest of their producer's refill. New answers never prolong that.
-    let (mut held, mut held_until, mut begun) = (Vec::<Queued>::new(), None, 0);
+    let mut held = Vec::<Queued>::new();
+    let mut held_until = None;
+    let mut begun = 0;
     loop {
         tokio::select! {
             Some(group) = keeping.next(), if !keeping.is_empty() => {

@@ -92,8 +92,8 @@ impl Starts {
         if header.producer_id < 0 {
             return Start::Free;
         }
-        let (key, place) =
-            (self.hasher.hash_one((header.producer_id, partition)), (header.producer_epoch, header.base_sequence));
+        let key = self.hasher.hash_one((header.producer_id, partition));
+        let place = (header.producer_epoch, header.base_sequence);
         let mut known = self.known.lock();
         if let Some(started) = known.producers.get_mut(&key).filter(|started| started.applies(topic, now)) {
             started.topic = topic;
@@ -112,7 +112,8 @@ impl Starts {
             }
         }
         known.sweep(now);
-        let ((first, fate), next) = (watch::channel(Fate::Open), place.1.saturating_add(header.record_count));
+        let (first, fate) = watch::channel(Fate::Open);
+        let next = place.1.saturating_add(header.record_count);
         known.producers.insert(key, Started { lowest: place, next, fate, topic, seen_at: now });
         Start::First(first)
     }
@@ -166,7 +167,8 @@ mod tests {
 
     #[test]
     fn later_batches_wait_for_the_first_until_that_is_ordered() {
-        let (starts, now) = (Starts::default(), Instant::now());
+        let starts = Starts::default();
+        let now = Instant::now();
         let Start::First(refused) = arrive(&starts, 0, 0, 0, now) else { panic!("it is the first") };
         let Start::Later(second, _) = arrive(&starts, 0, 0, 1, now) else { panic!("it must wait") };
         drop(refused);
@@ -183,7 +185,8 @@ mod tests {
 
     #[test]
     fn the_next_batch_is_the_first_when_that_will_not_come_again() {
-        let (starts, now) = (Starts::default(), Instant::now());
+        let starts = Starts::default();
+        let now = Instant::now();
         let Start::First(first) = arrive(&starts, 0, 0, 0, now) else { panic!("it is the first") };
         first.send_replace(Fate::of(&Err::<(), _>(Refusal::BatchTooLarge)));
         assert!(matches!(arrive(&starts, 0, 0, 2, now), Start::Later(..)));
@@ -194,7 +197,8 @@ mod tests {
 
     #[test]
     fn a_new_topic_of_the_same_name_starts_anew() {
-        let (starts, now) = (Starts::default(), Instant::now());
+        let starts = Starts::default();
+        let now = Instant::now();
         let arrive = |topic: Option<u8>, sequence| {
             starts.arrive(0, topic.map(|id| TopicId([id; 16])), &header(0, sequence), now)
         };
@@ -207,7 +211,8 @@ mod tests {
 
     #[test]
     fn a_new_epoch_starts_anew_and_the_ledger_can_end_the_wait() {
-        let (starts, now) = (Starts::default(), Instant::now());
+        let starts = Starts::default();
+        let now = Instant::now();
         drop(arrive(&starts, 0, 0, 0, now));
         assert!(matches!(arrive(&starts, 0, 1, 0, now), Start::First(_)));
         let Start::Later(_, key) = arrive(&starts, 0, 1, 1, now) else { panic!("it must wait") };

@@ -70,9 +70,13 @@ impl Backlog {
 
     /// Gives `work` ascending pages of one sender, and takes from it the offsets that have failed. Never returns.
     pub async fn drive<F: Future<Output = Vec<Offset>>>(&self, page_max: usize, work: impl Fn(Vec<Offset>) -> F) {
-        let (mut changed, mut running, mut busy) = (self.changed.subscribe(), FuturesUnordered::new(), BTreeSet::new());
+        let mut changed = self.changed.subscribe();
+        let mut running = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
         loop {
-            let (now, mut due_at, mut pages) = (Instant::now(), None, Vec::new());
+            let now = Instant::now();
+            let mut due_at = None;
+            let mut pages = Vec::new();
             for (sender, lane) in self.lanes.lock().iter() {
                 if !lane.fresh.is_empty() && busy.insert((sender.clone(), false)) {
                     pages.push(((sender.clone(), false), Vec::from_iter(lane.fresh.iter().take(page_max).copied())));
@@ -123,7 +127,8 @@ mod tests {
 
     #[tokio::test]
     async fn what_fails_or_hangs_holds_up_nothing_else_and_stays() {
-        let (backlog, [away, here]) = (Backlog::default(), ["away", "here"].map(|org| OrgId::new(org).unwrap()));
+        let backlog = Backlog::default();
+        let [away, here] = ["away", "here"].map(|org| OrgId::new(org).unwrap());
         backlog.add(&away, 9);
         (1..6).for_each(|offset| backlog.add(&here, offset));
         let work = |page: Vec<Offset>| async move {

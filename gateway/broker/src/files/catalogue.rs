@@ -161,7 +161,8 @@ impl Catalogue {
     pub fn list(&self, Listing { prefix, delimiter, after, limit }: Listing) -> Page {
         let behind = |name: &str| self.names.range((Bound::Excluded((name.into(), Offset::MAX)), Bound::Unbounded));
         let mut names = if after < prefix { self.names.range((prefix.into(), 0)..) } else { behind(after) };
-        let (mut page, mut last) = (Page::default(), after);
+        let mut page = Page::default();
+        let mut last = after;
         while let Some(((name, _), file)) = names.next()
             && let Some(rest) = name.strip_prefix(prefix)
         {
@@ -208,7 +209,9 @@ mod tests {
     use waybill_types::Digest;
 
     fn add(catalogue: &mut Catalogue, file: Offset, sender: &str, name: &str) {
-        let (sender, name, zero) = (OrgId::new(sender).unwrap(), name.to_owned(), Digest::ZERO);
+        let sender = OrgId::new(sender).unwrap();
+        let name = name.to_owned();
+        let zero = Digest::ZERO;
         catalogue.add(Version { file, manifest: file, sender, time_ms: 0, stored_bytes: 0, named: None });
         let (size, metadata, chunks, layout, etag, in_place) = Default::default();
         catalogue
@@ -243,7 +246,8 @@ mod tests {
                 Some((folder, _)) if !delimiter.is_empty() => Some(format!("{prefix}{folder}{delimiter}")),
                 _ => Some(name.clone()),
             });
-            let (mut listed, mut next) = (Vec::new(), Some(String::new()));
+            let mut listed = Vec::new();
+            let mut next = Some(String::new());
             while let Some(after) = next {
                 let page = catalogue.list(Listing { prefix: &prefix, delimiter: &delimiter, after: &after, limit });
                 for file in &page.files {

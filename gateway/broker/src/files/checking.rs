@@ -52,7 +52,8 @@ struct Passed {
 }
 
 pub(super) async fn follow(topic: FileTopic) {
-    let (topic, checks) = (&topic, &topic.log.checks);
+    let checks = &topic.log.checks;
+    let topic = &topic;
     let checking =
         checks.unchecked.drive(FILES_AT_ONCE, |page| async move { check(topic, &page).await.unwrap_or(page) });
     let signing = async {
@@ -102,7 +103,9 @@ pub(super) fn is_signed(log: &Log, manifest: Offset) -> bool {
 
 /// Returns the files that are still to be checked.
 async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, FileError> {
-    let (log, checks, node) = (&topic.log, &topic.log.checks, &topic.log.ledgers().consensus);
+    let log = &topic.log;
+    let checks = &topic.log.checks;
+    let node = &topic.log.ledgers().consensus;
     let is_lazy = holds::pulls_lazily(node, log.ledger);
     checks.touched.lock().retain(|_, at| at.elapsed() < RECEIVED_WITHIN);
     let mut due = offsets.to_vec();

@@ -95,7 +95,8 @@ impl File {
     /// Reads it whole for nothing but the signature. That needs room for it in its sender's budget: a source may delete the
     /// original of a file that we have signed for.
     pub async fn check(&self) -> Result<(), FileError> {
-        let (log, sender) = (&self.topic.log, &self.entry.sender);
+        let log = &self.topic.log;
+        let sender = &self.entry.sender;
         let no_room = || FileError::Unavailable(format!("{sender} has used up its budget: see `waybill partner list`"));
         let tally = log.exchange.tally().filter(|_| sender != log.org());
         let unstored = || tally.map_or(0, |tally| tally.unstored(sender));
@@ -119,7 +120,8 @@ impl File {
     }
 
     pub(super) async fn layout(&self) -> Result<Arc<Layout>, FileError> {
-        let (log, manifest) = (&self.topic.log, &self.manifest);
+        let log = &self.topic.log;
+        let manifest = &self.manifest;
         if let Some((_, layout)) = log.layouts.lock().iter().find(|(file, _)| *file == self.id()) {
             return Ok(layout.clone());
         }
@@ -148,7 +150,8 @@ impl File {
 
     /// The whole file, if that is the chunk which was read with its manifest.
     fn only_chunk(&self) -> Option<Bytes> {
-        let ((entry, bytes), manifest) = (self.first_chunk.as_ref()?, &self.manifest);
+        let (entry, bytes) = self.first_chunk.as_ref()?;
+        let manifest = &self.manifest;
         let is_all = (manifest.chunks, manifest.layout, manifest.size) == (1, None, bytes.len() as u64)
             && manifest.root == leaf_hash(&entry.send.commitment.0.0)
             && entry.chunk().is_some_and(|it| (it.writer, it.index, it.size_bytes as usize) == (0, 0, bytes.len()));
@@ -196,7 +199,8 @@ impl Reading {
         };
         for bytes in &mut page {
             let within = |position: u64| position.saturating_sub(start).min(bytes.len() as u64) as usize;
-            let (from, to) = (within(self.range.start), within(self.range.end));
+            let from = within(self.range.start);
+            let to = within(self.range.end);
             start += bytes.len() as u64;
             *bytes = bytes.slice(from.min(to)..to);
         }
@@ -224,7 +228,8 @@ impl Reading {
         if self.range.is_empty() {
             return Ok((0, Vec::new()));
         }
-        let (log, place_of) = (&self.file.topic.log, |at| layout.chunks.partition_point(|(_, end)| *end <= at));
+        let log = &self.file.topic.log;
+        let place_of = |at| layout.chunks.partition_point(|(_, end)| *end <= at);
         let first = place_of(self.range.start);
         let mut pages = layout.chunks[first..=place_of(self.range.end - 1)].chunks(CHUNKS_AT_ONCE);
         let page = chunks(log, pages.next().unwrap_or_default()).await?;

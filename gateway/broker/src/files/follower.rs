@@ -57,7 +57,9 @@ pub(super) async fn follow(log: &Log) {
 
 impl Position {
     async fn advance(&mut self, log: &Log, reader: &Reader) -> Result<(), FileError> {
-        let (height, end, log_start) = (reader.executed_height(), reader.log_end_offset(), reader.log_start_offset());
+        let height = reader.executed_height();
+        let end = reader.log_end_offset();
+        let log_start = reader.log_start_offset();
         let mut dropped_through = *self.dropped.get_or_insert(height);
         while self.next < end {
             let entries = reader.entries(self.next.max(log_start), AT_ONCE)?;
@@ -111,12 +113,15 @@ impl Position {
         if !entry.is_manifest() {
             return;
         }
-        let (stored_bytes, mut catalogue) = (self.uploads.remove(&file).unwrap_or(0), log.catalogue.write());
+        let stored_bytes = self.uploads.remove(&file).unwrap_or(0);
+        let mut catalogue = log.catalogue.write();
         // Only a partner whose gateway ignores the limit gets this far.
         if catalogue.versions().len() >= 2 * FILES_MAX && entry.sender != *log.org() {
             return checking::refuse(log, entry, "the topic has too many files");
         }
-        let (manifest, sender, time_ms) = (entry.base_offset, entry.sender.clone(), entry.time_ms);
+        let manifest = entry.base_offset;
+        let sender = entry.sender.clone();
+        let time_ms = entry.time_ms;
         catalogue.add(Version { file, manifest, sender, time_ms, stored_bytes, named: None });
         log.unread.add(&entry.sender, manifest);
     }

@@ -84,7 +84,8 @@ impl Layout {
     pub async fn find(reader: &Reader, file: Offset, runs: &[Run]) -> Result<Self, FileError> {
         let places = Places::new(runs);
         let count: u64 = runs.iter().map(|run| u64::from(run.count)).sum();
-        let (mut found, mut pieces) = (BTreeMap::new(), reader.pieces([file], Height::MAX));
+        let mut found = BTreeMap::new();
+        let mut pieces = reader.pieces([file], Height::MAX);
         while (found.len() as u64) < count {
             for entry in pieces.next().ok_or(FileError::Mismatch)?? {
                 if let Some(chunk) = entry.chunk()
@@ -95,7 +96,10 @@ impl Layout {
             }
             tokio::task::coop::consume_budget().await;
         }
-        let (mut chunks, mut tree, mut end, mut in_place) = (Vec::new(), Frontier::default(), 0, false);
+        let mut chunks = Vec::new();
+        let mut tree = Frontier::default();
+        let mut end = 0;
+        let mut in_place = false;
         for (offset, chunk, commitment) in found.into_values() {
             end += u64::from(chunk.size_bytes);
             in_place |= chunk.in_place;

@@ -58,7 +58,8 @@ impl Log {
         let ledgers = &exchange.ledgers;
         let owner = ledgers.system().topic(id).map_or(&ledgers.org, |topic| &topic.owner).clone();
         let (seen, unread, checks, is_wanted, truncated, layouts) = Default::default();
-        let (catalogue, elsewhere) = (Catalogue::new(owner).into(), (Instant::now(), 0).into());
+        let catalogue = Catalogue::new(owner).into();
+        let elsewhere = (Instant::now(), 0).into();
         Log {
             exchange,
             ledger: LedgerId::new(id, 0),
@@ -110,7 +111,9 @@ impl Log {
     ///
     /// A node that has just started may not have executed again what it has acknowledged, so it also asks the replicas.
     async fn height_elsewhere(&self, partition: &Partition) -> Height {
-        let (node, arrived_at, replicas) = (&self.ledgers().consensus, Instant::now(), partition.replica.membership());
+        let node = &self.ledgers().consensus;
+        let arrived_at = Instant::now();
+        let replicas = partition.replica.membership();
         let mut ours: Vec<_> = node.roster().nodes_of(self.org()).iter().map(|other| other.id).collect();
         ours.retain(|other| *other != node.id());
         let strangers =
@@ -121,8 +124,8 @@ impl Log {
         }
         let mut known = self.elsewhere.lock().await;
         if known.0 <= arrived_at {
-            let (asked_at, (ours, strangers)) =
-                (Instant::now(), tokio::join!(self.heights(ours), self.heights(strangers)));
+            let asked_at = Instant::now();
+            let (ours, strangers) = tokio::join!(self.heights(ours), self.heights(strangers));
             // So many of them may lie.
             let believed = strangers.get((replicas.size() - 1) / 3);
             *known = (asked_at, ours.first().max(believed).copied().unwrap_or(0));
@@ -150,7 +153,8 @@ impl Log {
 
     /// The entries at these offsets, without those that are cut off. Ascending neighbours are looked up together.
     pub fn entries(&self, offsets: &[Offset]) -> Result<Vec<Arc<BatchEntry>>, FileError> {
-        let (reader, mut entries) = (self.reader()?, Vec::with_capacity(offsets.len()));
+        let reader = self.reader()?;
+        let mut entries = Vec::with_capacity(offsets.len());
         for near in offsets.chunk_by(|before, after| (1..16).contains(&(after - before))) {
             let found = reader.entries(near[0], (near[near.len() - 1] - near[0] + 1) as usize)?;
             entries.extend(found.into_iter().filter(|entry| near.binary_search(&entry.base_offset).is_ok()));

@@ -123,7 +123,8 @@ impl Files {
 
     /// Like [`open`](Self::open), but does not bind the name of a partner's topic: a visit to the web page changes nothing.
     pub async fn look_at(self: &Arc<Self>, session: Option<&Session>, name: &str) -> Result<FileTopic, FileError> {
-        let (ledgers, named) = (&self.exchange.ledgers, self.find(session, name, AclOperation::Describe)?);
+        let ledgers = &self.exchange.ledgers;
+        let named = self.find(session, name, AclOperation::Describe)?;
         if !ledgers.trades {
             return Err(FileError::Denied(format!("{} has no connector: it only witnesses", ledgers.org)));
         }

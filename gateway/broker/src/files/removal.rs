@@ -65,7 +65,8 @@ impl FileTopic {
     /// Erases every version and upload that has had a name: all if the organisation owns the topic, and else its own. Needs
     /// `Write` and `Delete`.
     pub async fn erase(&self, name: &str, reason: &str) -> Result<Erased, FileError> {
-        let (partition, org) = (self.allow(PartnerOperation::Write)?, self.log.org());
+        let partition = self.allow(PartnerOperation::Write)?;
+        let org = self.log.org();
         if let Some(session) = &self.session {
             session.may_erase(&self.files.find(Some(session), &self.name, AclOperation::Write)?)?;
         }
@@ -102,8 +103,11 @@ impl FileTopic {
         name: &str,
         sender: Option<&OrgId>,
     ) -> Result<(Vec<Arc<BatchEntry>>, usize), FileError> {
-        let (reader, mut found, mut unknown) = (self.log.reader()?, Vec::new(), 0);
-        let (mut next, end) = (reader.log_start_offset(), reader.log_end_offset());
+        let reader = self.log.reader()?;
+        let mut found = Vec::new();
+        let mut unknown = 0;
+        let mut next = reader.log_start_offset();
+        let end = reader.log_end_offset();
         while next < end {
             let mut entries = reader.entries(next, 4 * AT_ONCE)?;
             next = entries.last().map_or(end, |last| last.last_offset() + 1);
@@ -142,7 +146,8 @@ impl FileTopic {
                 .drop_files(nameless.iter().copied().filter(is_open).collect(), DropReason::Abandoned, None)
                 .await?;
         }
-        let (mut found, mut unknown) = (BTreeSet::new(), nameless.into_iter().filter(is_open).count());
+        let mut found = BTreeSet::new();
+        let mut unknown = nameless.into_iter().filter(is_open).count();
         for (first, note) in firsts.iter().zip(self.log.notes(&firsts, SEARCH_TIMEOUT).await?) {
             match note {
                 Ok(Note::Opening(description)) if description.name == name => _ = found.insert(first.base_offset),

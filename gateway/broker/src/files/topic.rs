@@ -114,7 +114,8 @@ impl FileTopic {
 
     /// The file whose manifest is at this offset, also if it is quarantined or dropped. Authorised like [`current`](Self::current).
     pub async fn version(&self, offset: Offset) -> Result<File, FileError> {
-        let (sender, mut entries) = (self.visible_sender()?, self.log.entries(&[offset])?);
+        let sender = self.visible_sender()?;
+        let mut entries = self.log.entries(&[offset])?;
         entries.retain(|entry| entry.is_manifest() && sender.is_none_or(|sender| *sender == entry.sender));
         let manifest = self.log.manifests(&entries, TIMEOUT).await?.pop().ok_or(FileError::NoFile)??;
         Ok(File::new(self.clone(), entries.remove(0), manifest))
@@ -190,7 +191,8 @@ impl FileTopic {
         if named.is_some_and(|named| named.topic.id != self.ledger().topic) || self.is_closed() {
             return Err(FileError::NoTopic(self.name.to_string()));
         }
-        let (partition, org) = (self.log.partition()?, self.log.org());
+        let partition = self.log.partition()?;
+        let org = self.log.org();
         if !partition.topic.allows(org, operation, self.log.ledgers().access_ms()) {
             return Err(FileError::Denied(format!(
                 "{} does not let {org} {verb} '{}'",
@@ -211,7 +213,9 @@ impl FileTopic {
 
     /// Checks that the organisation may change a name, and returns the guard that keeps `condition` true until the change.
     pub(super) async fn guard(&self, name: &str, condition: &Condition) -> Result<Guard, FileError> {
-        let (log, slot, is_conditional) = (&self.log, self.log.slot(name)?, *condition != Condition::None);
+        let log = &self.log;
+        let slot = self.log.slot(name)?;
+        let is_conditional = *condition != Condition::None;
         let may_collide = log.partition()?.topic.owner != *log.org();
         let seen = if is_conditional || may_collide { Some(log.settle().await?) } else { None };
         let is_in_slot = |it: &Arc<BatchEntry>| {

@@ -24,7 +24,10 @@ const NAMES_PER_LOOK: usize = 1024;
 const NAMELESS_MS: u64 = 4 * TIMEOUT.as_millis() as u64;
 
 pub(super) async fn follow(log: Arc<Log>, naming: Naming, check_every: Duration) {
-    let (node, mut after, mut expired_at, mut skips_checks) = (&log.ledgers().consensus, None, Instant::now(), true);
+    let node = &log.ledgers().consensus;
+    let mut after = None;
+    let mut expired_at = Instant::now();
+    let mut skips_checks = true;
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
         let skips_now = holds::pulls_lazily(node, log.ledger) || log.folders.lock().has_sinks();
@@ -59,8 +62,10 @@ pub(super) async fn follow(log: Arc<Log>, naming: Naming, check_every: Duration)
 }
 
 async fn abandon(log: &Log, Partition { topic, replica }: &Partition) -> Result<(), FileError> {
-    let (timeout_ms, now_ms) = (upload_timeout(&topic.policy.settings).as_millis() as u64, log.ledgers().removal_ms());
-    let (reader, mut due) = (&replica.reader, Vec::new());
+    let timeout_ms = upload_timeout(&topic.policy.settings).as_millis() as u64;
+    let now_ms = log.ledgers().removal_ms();
+    let reader = &replica.reader;
+    let mut due = Vec::new();
     for (file, upload) in reader.uploads().iter().filter(|(_, it)| [&it.sender, &topic.owner].contains(&log.org())) {
         let idle_ms = now_ms.saturating_sub(upload.touched_ms);
         let is_due = match upload.stage {
@@ -89,7 +94,8 @@ async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Ar
     // Somebody may be reading it.
     let old_ms =
         log.ledgers().removal_ms().saturating_sub(delete_delay(&partition.topic.policy.settings).as_millis() as u64);
-    let (mut refused, mut replaced) = (Vec::new(), Vec::new());
+    let mut refused = Vec::new();
+    let mut replaced = Vec::new();
     for name in names {
         let catalogue = log.catalogue.read();
         let history = catalogue.history(&name);
@@ -118,10 +124,12 @@ async fn expire(log: &Log, Partition { topic, replica }: &Partition) -> Result<(
     let Some(retention) = Settings::parse(&topic.policy.settings).ok().and_then(|it| it.retention) else {
         return Ok(());
     };
-    let (reader, now_ms) = (&replica.reader, log.ledgers().removal_ms());
+    let reader = &replica.reader;
+    let now_ms = log.ledgers().removal_ms();
     // Read in this order, each file is behind `end`, an upload, or in the catalogue. Manifests of dropped files stay as long as
     // records would.
-    let (end, uploads) = (reader.tail_start(retention, now_ms)?, reader.uploads());
+    let end = reader.tail_start(retention, now_ms)?;
+    let uploads = reader.uploads();
     log.settle().await?;
     let (mut expired, first_kept) =
         split(log.catalogue.read().versions().filter(|it| uploads.get(it.file).is_none()), retention, now_ms);
@@ -141,7 +149,8 @@ fn split<'a>(
     retention: Retention,
     now_ms: u64,
 ) -> (Vec<(Offset, Offset)>, Option<Offset>) {
-    let (mut versions, mut newer_bytes) = (Vec::from_iter(versions), 0);
+    let mut versions = Vec::from_iter(versions);
+    let mut newer_bytes = 0;
     versions.sort_by_key(|version| std::cmp::Reverse(version.manifest));
     let (expired, kept): (Vec<_>, Vec<_>) = versions.into_iter().partition(|version| {
         let is_excess = retention.bytes.is_some_and(|kept| newer_bytes >= kept);

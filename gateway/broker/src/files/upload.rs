@@ -100,7 +100,8 @@ impl FileTopic {
         hasher: Option<Hasher>,
         commit: Commit,
     ) -> Result<Prepared, FileError> {
-        let (name, mut metadata) = (description.name.clone(), description.metadata.clone());
+        let name = description.name.clone();
+        let mut metadata = description.metadata.clone();
         metadata.extend(commit.metadata);
         manifest::check(&name, &metadata)?;
         let found = Layout::find(&self.log.reader()?, file.unwrap_or_default(), &runs).await?;
@@ -113,7 +114,9 @@ impl FileTopic {
             [] | [Run { writer: 0, first: 0, .. }] => None,
             _ => Some(self.note(file, &Note::Layout(runs)).await?),
         };
-        let (size, chunks, Layout { root, in_place, .. }) = (found.size(), found.chunks.len() as u64, found);
+        let size = found.size();
+        let chunks = found.chunks.len() as u64;
+        let Layout { root, in_place, .. } = found;
         // An empty or a copied file has no chunk to say so.
         let in_place = in_place || self.has_originals;
         let manifest = Manifest { name, size, sha256, metadata, chunks, root, layout, etag: commit.etag, in_place };
@@ -135,11 +138,13 @@ impl Upload {
     /// A writer at the [position](Writer::position) where the last one stopped, for an upload without parts. The bytes before it
     /// are read back for their hash.
     pub async fn resume(&self) -> Result<Writer, FileError> {
-        let (reader, mut runs) = (self.topic.log.reader()?, Vec::<Run>::new());
+        let reader = self.topic.log.reader()?;
+        let mut runs = Vec::<Run>::new();
         let end = |runs: &[Run]| runs.last().map_or(0, |last| last.first + last.count);
         for page in reader.pieces([self.id], Height::MAX) {
             for chunk in page?.iter().filter_map(|entry| entry.chunk()) {
-                let (is_next, is_new) = (chunk.index == end(&runs), runs.iter().all(|run| run.writer != chunk.writer));
+                let is_next = chunk.index == end(&runs);
+                let is_new = runs.iter().all(|run| run.writer != chunk.writer);
                 match runs.last_mut() {
                     _ if !is_next || chunk.size_bytes < CHUNK_BYTES => {}
                     Some(last) if last.writer == chunk.writer => last.count += 1,
@@ -149,9 +154,12 @@ impl Upload {
             }
             tokio::task::coop::consume_budget().await;
         }
-        let (layout, mut writer) = (Layout::find(&reader, self.id, &runs).await?, self.part()?);
+        let layout = Layout::find(&reader, self.id, &runs).await?;
+        let mut writer = self.part()?;
         writer.hasher = Some(Box::pin(self.topic.read_back(&layout)).await?);
-        (writer.position, writer.run.first, writer.earlier) = (layout.size(), end(&runs), runs);
+        writer.position = layout.size();
+        writer.run.first = end(&runs);
+        writer.earlier = runs;
         Ok(writer)
     }
 
@@ -159,13 +167,15 @@ impl Upload {
     pub fn part(&self) -> Result<Writer, FileError> {
         let random = ring::rand::generate(&SystemRandom::new()).map_err(|_| Refusal::Internal)?;
         let mut writer = Writer::new(self.topic.clone(), self.description.clone(), Some(self.id));
-        (writer.run.writer, writer.hasher) = (u64::from_be_bytes(random.expose()).max(1), None);
+        writer.run.writer = u64::from_be_bytes(random.expose()).max(1);
+        writer.hasher = None;
         Ok(writer)
     }
 
     /// The last part that was finished under each number.
     pub async fn parts(&self) -> Result<BTreeMap<u16, Part>, FileError> {
-        let (log, mut parts) = (&self.topic.log, BTreeMap::new());
+        let log = &self.topic.log;
+        let mut parts = BTreeMap::new();
         for page in log.reader()?.pieces([self.id], Height::MAX) {
             let notes: Vec<_> = page?.into_iter().filter(|it| it.chunk().is_none() && !it.is_manifest()).collect();
             for note in log.notes(&notes, TIMEOUT).await? {

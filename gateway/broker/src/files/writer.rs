@@ -62,7 +62,8 @@ pub struct Writer {
 impl Writer {
     pub(super) fn new(topic: FileTopic, description: Description, file: Option<Offset>) -> Self {
         let (earlier, run, buffer, ordering) = Default::default();
-        let (is_alone, hasher) = (file.is_none(), Some(Hasher::untagged()));
+        let is_alone = file.is_none();
+        let hasher = Some(Hasher::untagged());
         Writer { topic, description, file, is_alone, earlier, run, hasher, position: 0, buffer, ordering }
     }
 
@@ -143,7 +144,9 @@ impl Writer {
         {
             ordering.offset().await?;
         }
-        let (bytes, mut hasher, now_ms) = (std::mem::take(&mut self.buffer), self.hasher.take(), self.topic.now_ms());
+        let bytes = std::mem::take(&mut self.buffer);
+        let mut hasher = self.hasher.take();
+        let now_ms = self.topic.now_ms();
         let Run { writer, first, count } = self.run;
         let in_place = self.topic.original.is_some();
         let chunk = Chunk { writer, index: first + count, size_bytes: bytes.len() as u32, in_place };
@@ -154,7 +157,8 @@ impl Writer {
         .await?;
         let piece = Piece { file: self.file, kind: PieceKind::Chunk(chunk) };
         self.ordering.push_back(self.topic.publish(batch.map_err(Refusal::from)?, piece).await?);
-        (self.hasher, self.run.count) = (hasher, count + 1);
+        self.hasher = hasher;
+        self.run.count = count + 1;
         Ok(())
     }
 }
@@ -181,9 +185,11 @@ impl FileTopic {
 
     /// Queues a piece as a producer's batch with `acks=all`. A guard that has failed is [`FileError::ConditionFailed`].
     pub(super) async fn publish(&self, mut canonical: Canonical, piece: Piece) -> Result<Ordering, FileError> {
-        let (exchange, size_bytes) = (self.log.exchange.clone(), canonical.facts().size_bytes);
+        let exchange = self.log.exchange.clone();
+        let size_bytes = canonical.facts().size_bytes;
         self.charge(PartnerOperation::Write, size_bytes as usize).await;
-        let (partition, mut declaration) = (self.writable().await?, None);
+        let partition = self.writable().await?;
+        let mut declaration = None;
         member_limits::check_room(&exchange.ledgers, &partition.topic)?;
         if let (PieceKind::Manifest { .. }, Some(module)) = (piece.kind, partition.replica.reader.contract()) {
             check_for_files(&module)?;
@@ -201,8 +207,8 @@ impl FileTopic {
             (canonical, declaration) = Box::pin(prepared).await.map(|(batch, declared)| (batch, Some(declared)))?;
         }
         let room = self.files.room.clone().acquire_many_owned(size_bytes).await.map_err(|_| Refusal::Internal)?;
-        let (acks, after) =
-            (Acks::All(min_insync(&partition.topic.policy.settings)), partition.replica.reader.executed_height());
+        let acks = Acks::All(min_insync(&partition.topic.policy.settings));
+        let after = partition.replica.reader.executed_height();
         let in_place = match (piece.kind, self.original.clone()) {
             (PieceKind::Chunk(Chunk { index, size_bytes, .. }), Some(original)) => {
                 let extent = Extent { original, position: u64::from(index) * u64::from(CHUNK_BYTES), size_bytes };
@@ -216,7 +222,9 @@ impl FileTopic {
         metrics::counter!("waybill_produced_bytes_total").increment(size_bytes.into());
         // A job of its own, since erasures wait for undecided batches, and a client may pause for long.
         Ok(Ordering(self.log.exchange.tasks.job("file-piece", async move {
-            let (since, deadline, replica) = (Instant::now(), Instant::now() + TIMEOUT, &partition.replica);
+            let since = Instant::now();
+            let deadline = Instant::now() + TIMEOUT;
+            let replica = &partition.replica;
             let executed = exchange.quorums.wait(&partition, (since, deadline), publication.executed()).await;
             let (executed, commitment) = executed.map_err(|error| FileError::Unavailable(error.to_string()))??;
             let offset = match executed.outcome {

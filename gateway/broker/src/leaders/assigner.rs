@@ -67,7 +67,8 @@ struct Assigner<'a> {
 impl<'a> Assigner<'a> {
     fn new(ledgers: &'a Ledgers, policy: Policy, epoch: u64) -> Self {
         let (busy, registered, serving, reports, led) = Default::default();
-        let (judge, all_at) = (Judge::new(policy), Instant::now());
+        let judge = Judge::new(policy);
+        let all_at = Instant::now();
         Assigner { ledgers, policy, epoch, judge, busy, all_at, registered, serving, reports, led }
     }
 
@@ -81,8 +82,10 @@ impl<'a> Assigner<'a> {
 
     /// The changes to write, each with its reason if it is a move.
     fn round(&mut self) -> Vec<(LeaderChange, Option<Reason>)> {
-        let (ledgers, now_ms) = (self.ledgers, self.ledgers.now_ms());
-        let (organisation, system) = (ledgers.organisation(), ledgers.system());
+        let ledgers = self.ledgers;
+        let now_ms = self.ledgers.now_ms();
+        let organisation = ledgers.organisation();
+        let system = ledgers.system();
         let remove = |ledger| (LeaderChange { ledger, assignment: None }, None);
         if self.policy == Policy::Fixed {
             return organisation.assigned().into_iter().map(remove).collect();
@@ -92,7 +95,8 @@ impl<'a> Assigner<'a> {
             serving.remove(&ledgers.node);
         }
         let looks_at_all = serving != self.serving || self.all_at <= Instant::now();
-        (self.serving, self.registered) = (serving, organisation.gateways());
+        self.serving = serving;
+        self.registered = organisation.gateways();
         self.take_reports(now_ms);
         let reassigned = system.moves().map(|(ledger, _)| ledger);
         let mut looked_at: BTreeSet<_> =

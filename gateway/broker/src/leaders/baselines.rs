@@ -32,12 +32,14 @@ impl TwoChoices {
 
     /// None unless the better of the two has less load than the leader.
     pub(super) fn choose(&self, situation: &Situation, leader: &Candidate, now_ms: u64) -> Option<NodeId> {
-        let (candidates, random) = (&situation.candidates, self.random.hash_one((situation.ledger, now_ms)) as usize);
+        let candidates = &situation.candidates;
+        let random = self.random.hash_one((situation.ledger, now_ms)) as usize;
         let first = random.checked_rem(candidates.len())?;
         let second = (first + 1 + (random / candidates.len()).checked_rem(candidates.len() - 1)?) % candidates.len();
         let load =
             |candidate: &Candidate| self.estimate_ms(candidate.node, 0.0, now_ms) * (candidate.others_led + 1) as f64;
-        let (first, second) = (&candidates[first], &candidates[second]);
+        let first = &candidates[first];
+        let second = &candidates[second];
         let better = if load(first) <= load(second) { first } else { second };
         (load(better) < load(leader)).then_some(better.node)
     }

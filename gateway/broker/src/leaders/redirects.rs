@@ -62,7 +62,8 @@ impl Redirects {
 
     /// Whether clients may come from a gateway that is further than this one. For a learner that stays so: they can come much later.
     pub fn may_trail(&self, partition: &Partition) -> bool {
-        let (node, ledger) = (&self.ledgers.consensus, partition.replica.ledger);
+        let node = &self.ledgers.consensus;
+        let ledger = partition.replica.ledger;
         has_just_moved(node, ledger)
             || last_move(node, ledger).is_some() && !partition.replica.progress().borrow().member
     }

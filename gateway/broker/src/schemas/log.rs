@@ -57,7 +57,8 @@ impl Listed {
     }
 
     fn of(part: Option<RecordPart>, schema: &Schema, offset: Offset) -> Self {
-        let (guid, digest) = (schema.guid.as_deref().and_then(|guid| guid.parse().ok()), schema.digest());
+        let guid = schema.guid.as_deref().and_then(|guid| guid.parse().ok());
+        let digest = schema.digest();
         Listed { part, subject: schema.subject.clone(), version: schema.version, id: schema.id, guid, digest, offset }
     }
 }
@@ -108,7 +109,8 @@ impl Log {
     /// Waits until our replica has caught up with the others and applied our grant. A record can arrive before either.
     pub async fn await_replicas(&self) -> Result<(), Failure> {
         let partition = self.partition().ok_or_else(behind)?;
-        let (node, replica) = (&self.exchange.ledgers.consensus, &partition.replica);
+        let node = &self.exchange.ledgers.consensus;
+        let replica = &partition.replica;
         // Schemas stay readable while their replicas are away.
         let believed = node.height_of_replicas(replica).await.unwrap_or(0);
         let mut progress = replica.progress();
@@ -126,7 +128,9 @@ impl Log {
     pub async fn catch_up(&self) -> Result<(), Failure> {
         let partition = self.partition().ok_or_else(behind)?;
         let unread = self.note_entries(&partition)?;
-        let (mut rest, mut outcome, deadline) = (&unread[..], Ok(()), Instant::now() + READ_TIMEOUT);
+        let mut rest = &unread[..];
+        let mut outcome = Ok(());
+        let deadline = Instant::now() + READ_TIMEOUT;
         while let Some(page) = rest.split_off(..at_once(rest)).filter(|page| !page.is_empty()) {
             let batches = deliver::pieces(&self.exchange, &partition, page, deadline).await;
             for (entry, batch) in page.iter().zip(batches.map_err(|refusal| self.undelivered(refusal))?) {
@@ -168,7 +172,8 @@ impl Log {
         for entry in entries {
             // Another request may have noted it meanwhile.
             if entry.base_offset >= index.end && from <= index.end && index.seen < SCHEMAS_MAX {
-                (index.end, index.seen) = (entry.last_offset() + 1, index.seen + 1);
+                index.end = entry.last_offset() + 1;
+                index.seen = index.seen + 1;
                 index.unread.extend(counts(&entry).then_some((entry.base_offset, entry)));
             }
         }
@@ -201,24 +206,28 @@ impl Log {
         if self.index.read().listed.values().any(is_same) {
             return Ok(());
         }
-        let (exchange, partition, since) = (&self.exchange, self.partition().ok_or_else(behind)?, Instant::now());
+        let exchange = &self.exchange;
+        let partition = self.partition().ok_or_else(behind)?;
+        let since = Instant::now();
         let key = part.map_or_else(|| "reference".into(), |part| part.to_string());
         let json = serde_json::to_vec(schema).map_err(|_| Refusal::Internal)?;
         let canonical = Canonical::single(exchange.ledgers.now_ms() as i64, Some(key.as_bytes()), &json);
         let canonical = canonical.map_err(|_| Refusal::Internal)?;
-        let (size_bytes, reader) = (canonical.facts().size_bytes, &partition.replica.reader);
+        let size_bytes = canonical.facts().size_bytes;
+        let reader = &partition.replica.reader;
         if self.index.read().seen >= SCHEMAS_MAX || size_bytes > BATCH_BYTES_MAX {
             let reason = format!("a topic shares up to {SCHEMAS_MAX} schemas of up to {BATCH_BYTES_MAX} bytes each");
             return Err(Failure::new(Refusal::InvalidRecord, reason));
         }
         exchange.check_writable(&partition, &*partition.config()?, since).await?;
-        let (acks, room) =
-            (Acks::All(min_insync(&partition.topic.policy.settings)), exchange.room_for_batch(size_bytes).await?);
+        let acks = Acks::All(min_insync(&partition.topic.policy.settings));
+        let room = exchange.room_for_batch(size_bytes).await?;
         let batch = Batch { canonical, acks, txn_number: None, declaration: None, piece: None, in_place: None };
         let ordering = exchange.publisher(&partition)?.publish(batch, room)?.executed();
         let executed = exchange.quorums.wait(&partition, (since, since + APPEND_TIMEOUT), ordering).await;
         let (executed, _) = executed.map_err(|reason| Failure::new(Refusal::QuorumUnavailable, reason))??;
-        let (offset, mut progress) = (acknowledge(executed.outcome)?, partition.replica.progress());
+        let offset = acknowledge(executed.outcome)?;
+        let mut progress = partition.replica.progress();
         // A separate connector can know the outcome before our replica does.
         while reader.log_end_offset() <= offset {
             timeout(READ_TIMEOUT, progress.changed()).await.ok().and_then(Result::ok).ok_or_else(behind)?;

@@ -40,7 +40,8 @@ impl Schemas {
             let Err(failure) = self.check(topic, &registry, batch).await else { return Ok(()) };
             // Only a record's own fault is final.
             let refusal = Some(failure.refusal).filter(|it| *it == Refusal::InvalidRecord);
-            let (refusal, reason) = (refusal.unwrap_or(Refusal::QuorumUnavailable), failure.into_parts().1);
+            let refusal = refusal.unwrap_or(Refusal::QuorumUnavailable);
+            let reason = failure.into_parts().1;
             let kind = if refusal == Refusal::InvalidRecord { "invalid" } else { "unavailable" };
             metrics::counter!("waybill_schema_refusals_total", "reason" => kind).increment(1);
             // librdkafka shows its users only the code.
@@ -52,7 +53,8 @@ impl Schemas {
     }
 
     async fn check(&self, topic: &NamedTopic, registry: &OrgId, batch: &Canonical) -> Result<(), Failure> {
-        let (ledgers, settings) = (&self.exchange.ledgers, &topic.topic.policy.settings);
+        let ledgers = &self.exchange.ledgers;
+        let settings = &topic.topic.policy.settings;
         let mut parts = vec![RecordPart::Key, RecordPart::Value];
         parts.retain(|part| subjects::are_wanted(settings, *part));
         // With more than a topic can have, one of those that are returned is unknown.
@@ -100,7 +102,8 @@ impl Schemas {
         named: Named,
         deadline: Instant,
     ) -> Result<(), Failure> {
-        let (ledgers, (part, id)) = (&self.exchange.ledgers, named);
+        let ledgers = &self.exchange.ledgers;
+        let (part, id) = named;
         let Some(source) = self.source.clone() else {
             let reason =
                 format!("a {part} names the new schema {id}, but node {} has no schema.registry.url", ledgers.node);
@@ -149,7 +152,8 @@ async fn share(source: &Source, log: &Log, (part, id): Named, subjects: &[String
         }
     }
     let Some(schema) = source.named(id, subjects).await? else {
-        let (subjects, setting) = (subjects.join(", "), subjects::setting(part));
+        let subjects = subjects.join(", ");
+        let setting = subjects::setting(part);
         let reason = format!(
             "a {part} names schema {id}, which the registry does not have under {subjects:.500}: register it there, or see {setting}"
         );
@@ -161,7 +165,8 @@ async fn share(source: &Source, log: &Log, (part, id): Named, subjects: &[String
 
 /// Each is appended as it arrives, so that only one is in memory.
 async fn share_references(source: &Source, log: &Log, schema: &Schema) -> Result<(), Failure> {
-    let (mut seen, mut due) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut due = Vec::new();
     let mut note = |schema: &Schema, due: &mut Vec<_>| {
         let references = schema.references().iter().map(|it| (it.subject.clone(), it.version));
         due.extend(references.filter(|reference| seen.insert(reference.clone())));

@@ -201,7 +201,8 @@ impl Source {
             return Err(Failure::new(Refusal::InvalidRecord, reason));
         }
         let _turn = self.state.requests.acquire().await.map_err(|_| Refusal::Internal)?;
-        let (first, mut failure) = (self.state.preferred.load(Relaxed), String::new());
+        let first = self.state.preferred.load(Relaxed);
+        let mut failure = String::new();
         for place in (0..self.urls.len()).map(|step| (first + step) % self.urls.len()) {
             let mut url = self.urls[place].clone();
             url.path_segments_mut().map_err(|()| Refusal::Internal)?.pop_if_empty().extend(path);

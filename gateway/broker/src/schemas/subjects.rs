@@ -28,7 +28,8 @@ pub(super) fn of(
     part: RecordPart,
     allowed: Option<&[String]>,
 ) -> Vec<String> {
-    let (usual, given) = (format!("{name}-{part}"), given(settings, part));
+    let usual = format!("{name}-{part}");
+    let given = given(settings, part);
     let is_allowed = |subject: &String| allowed.is_none_or(|allowed| *subject == usual || allowed.contains(subject));
     let subjects: Vec<_> = given.into_iter().map(str::to_owned).filter(is_allowed).collect();
     if subjects.is_empty() { vec![usual] } else { subjects }

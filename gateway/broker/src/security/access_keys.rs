@@ -111,10 +111,12 @@ impl AccessKeys {
 
     /// Asks for the secrets, and passes them on to the organisation's other nodes.
     pub(crate) async fn follow(self: Arc<Self>) {
-        let (mut changes, mut done) = (Changes::of(&self.ledgers), (Arc::default(), Vec::new()));
+        let mut changes = Changes::of(&self.ledgers);
+        let mut done = (Arc::default(), Vec::new());
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
         loop {
-            let (list, others) = (self.list(), self.others());
+            let list = self.list();
+            let others = self.others();
             if Arc::ptr_eq(&list, &done.0) && others == done.1 {
                 changes.next().await;
                 continue;
@@ -131,11 +133,13 @@ impl AccessKeys {
 
     /// Takes one step. Its change of the list leads to the next.
     async fn share(&self, list: &KeyList) -> Result<(), KeyError> {
-        let (node, own) = (self.ledgers.node, self.own().await?.0);
+        let node = self.ledgers.node;
+        let own = self.own().await?.0;
         if list.recipients.get(&node) != Some(&own) {
             return self.write(KeyChange::Enrol((node, own))).await;
         }
-        let (recipients, mut shared) = (self.recipients(list).await?, BTreeMap::new());
+        let recipients = self.recipients(list).await?;
+        let mut shared = BTreeMap::new();
         for (id, key) in &list.keys {
             if shared.len() < SHARED_AT_ONCE
                 && recipients.iter().any(|recipient| !key.secrets.contains_key(recipient))
@@ -179,7 +183,8 @@ impl AccessKeys {
     async fn own(&self) -> Result<&(Recipient, RootOpener), KeyError> {
         let unusable = || KeyError::Unavailable("this node cannot read or create its s3.key: see its log");
         let loading = || async {
-            let (file, fresh) = (self.file.clone(), random()?);
+            let file = self.file.clone();
+            let fresh = random()?;
             let seed =
                 blocking(move || file.map_or(Some(fresh), |file| load(&file, fresh))).await.ok_or_else(unusable)?;
             let pair = Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| unusable())?;

@@ -116,7 +116,8 @@ mod tests {
     #[test]
     fn equal_passwords_have_different_salts_and_keys_of_their_mechanisms_length() {
         for mechanism in ScramMechanism::ALL {
-            let (one, other) = (derive(mechanism, "secret").unwrap(), derive(mechanism, "secret").unwrap());
+            let one = derive(mechanism, "secret").unwrap();
+            let other = derive(mechanism, "secret").unwrap();
             assert_ne!(one.salt, other.salt);
             assert_ne!(one.stored_key, other.stored_key);
             assert_ne!(one.stored_key, one.server_key);

@@ -269,7 +269,8 @@ impl Dialogue {
     }
 
     fn conclude(&self, mechanism: Option<Mechanism>, outcome: Result<&Authenticated, &str>) {
-        let (claimed, is_repeated) = (self.claimed.as_deref(), self.before.is_some());
+        let claimed = self.claimed.as_deref();
+        let is_repeated = self.before.is_some();
         self.logins.conclude(&Attempt {
             client: self.client,
             listener: &self.listener,
@@ -378,7 +379,8 @@ mod tests {
     #[tokio::test]
     async fn a_refused_token_ends_the_session_and_the_dialogue() {
         for name in ["ANONYMOUS", "", "a\nb", &"a".repeat(256)] {
-            let (mut dialogue, error) = (with_provider(""), AuthenticationError::Token(TokenError::Name));
+            let mut dialogue = with_provider("");
+            let error = AuthenticationError::Token(TokenError::Name);
             bearer(&mut dialogue, "", "alice", 120).await.unwrap();
             let step = bearer(&mut dialogue, "", name, 120).await.unwrap();
             assert_eq!((step.authenticated, &*step.reply), (None, bearer::REFUSAL.as_bytes()));

@@ -25,10 +25,13 @@ impl ScramClient {
 
     /// The final message, and the answer of a server that knows the user. `None` if the challenge is malformed or too weak.
     pub fn prove(self, password: &str, challenge: &[u8]) -> Option<(String, String)> {
-        let (mechanism, challenge) = (self.mechanism, str::from_utf8(challenge).ok()?);
+        let mechanism = self.mechanism;
+        let challenge = str::from_utf8(challenge).ok()?;
         let mut fields = challenge.split(',');
         let mut field = |name: &str| fields.next()?.strip_prefix(name);
-        let (nonce, salt, iterations) = (field("r=")?, STANDARD.decode(field("s=")?).ok()?, field("i=")?.parse().ok()?);
+        let nonce = field("r=")?;
+        let salt = STANDARD.decode(field("s=")?).ok()?;
+        let iterations = field("i=")?.parse().ok()?;
         if !nonce.starts_with(&self.nonce) || !(SCRAM_ITERATIONS_MIN..=SCRAM_ITERATIONS_MAX).contains(&iterations) {
             return None;
         }

@@ -212,7 +212,8 @@ mod tests {
             let (_, users) = with_alice("one");
             let checked = Cell::new(0);
             let wrong = join_all((0..40).map(|number| {
-                let (users, checked) = (&users, &checked);
+                let users = &users;
+                let checked = &checked;
                 async move {
                     assert!(!users.check_password(host, &name(number), "wrong").await);
                     checked.set(checked.get() + 1);
@@ -233,7 +234,8 @@ mod tests {
         let users = Users::new(Arc::new(Organisation::new(1).unwrap()), b"secret");
         let decoy = |user: &str, mechanism| users.lookup(user, mechanism).credential;
         for mechanism in ScramMechanism::ALL {
-            let (one, real) = (decoy("eve", mechanism), derive(mechanism, "x").unwrap());
+            let one = decoy("eve", mechanism);
+            let real = derive(mechanism, "x").unwrap();
             assert!(!users.lookup("eve", mechanism).exists);
             assert_eq!(one, decoy("eve", mechanism), "asked twice it answers the same");
             assert_ne!(one.salt, decoy("eva", mechanism).salt);

@@ -269,7 +269,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
 
     /// Writes a response together with any following ones that are ready.
     async fn answer(&mut self, first: Option<Response>, in_flight: &mut InFlight) -> Result<(), ConnectionError> {
-        let (mut responses, mut count): (Vec<Response>, usize) = (first.into_iter().collect(), 1);
+        let mut responses: Vec<Response> = first.into_iter().collect();
+        let mut count: usize = 1;
         while let Some(next) = futures_util::FutureExt::now_or_never(in_flight.next()).flatten() {
             match next {
                 Ok(response) => {

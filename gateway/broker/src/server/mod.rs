@@ -106,7 +106,10 @@ async fn serve_listener(
             metrics::counter!("waybill_kafka_connections_refused_total").increment(1);
             continue;
         };
-        let (broker, acceptor, budget, stop) = (broker.clone(), bound.acceptor.clone(), budget.clone(), stop.clone());
+        let broker = broker.clone();
+        let acceptor = bound.acceptor.clone();
+        let budget = budget.clone();
+        let stop = stop.clone();
         let commands = commands.clone();
         connections.job("kafka-connection", async move {
             connection::drive(broker, acceptor, stream, address, &budget, &commands, stop).await;

@@ -90,7 +90,8 @@ impl ConnectionError {
             Self::Withdrawn { .. } | Self::Stalled | Self::Unacknowledged(_) | Self::Encode(_) => {}
         }
         let user = if let Self::Withdrawn { subject, .. } = self { subject.as_deref() } else { None };
-        let (remedy, listener) = (self.remedy(listener), format!("{}://{}", listener.protocol, listener.address));
+        let remedy = self.remedy(listener);
+        let listener = format!("{}://{}", listener.protocol, listener.address);
         // As a string field, the user's name is quoted and escaped: it cannot forge a line.
         tracing::warn!(%client, %listener, user, reason = %self, remedy, "connection closed");
     }

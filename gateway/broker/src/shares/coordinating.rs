@@ -17,7 +17,8 @@ impl Shares {
     }
 
     async fn try_answer(&self, Call { group: name, holder, step }: Call) -> Result<Reply, Refusal> {
-        let (groups, settings) = (&self.groups, self.groups.share_settings(&name));
+        let groups = &self.groups;
+        let settings = self.groups.share_settings(&name);
         match step {
             Step::Acquire(demand) => {
                 let ledgers = self.ledgers.clone();

@@ -55,7 +55,8 @@ struct Letter {
 
 /// Writes letters whenever this node is the coordinator, until it stops.
 pub async fn follow(groups: &Coordinator, exchange: &Exchange, naming: &Naming) {
-    let (mut state, logged) = (groups.state(), LogLimiter::default());
+    let mut state = groups.state();
+    let logged = LogLimiter::default();
     loop {
         let is_active = matches!(*state.borrow_and_update(), CoordinatorState::Active(_));
         let waiting = if is_active { groups.ledger().dead_letters() } else { Vec::new() };
@@ -150,7 +151,8 @@ async fn contents(
     index: u32,
     letters: &[Letter],
 ) -> Result<BTreeMap<Offset, Content>, Refusal> {
-    let (ledgers, mut contents) = (&exchange.ledgers, BTreeMap::new());
+    let ledgers = &exchange.ledgers;
+    let mut contents = BTreeMap::new();
     let (source, log_start) = if named.topic.id == events_topic::ID {
         (Source::Events, ledgers.organisation().events(|log| log.start()))
     } else if named.topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.access_ms()) {
@@ -171,7 +173,8 @@ async fn contents(
         return Err(refusal);
     }
     for stamped in delivery.batches {
-        let (base_offset, wanted) = (stamped.header().base_offset, wanted.clone());
+        let base_offset = stamped.header().base_offset;
+        let wanted = wanted.clone();
         let (header, records) = stamped.into_parts();
         let select = move |batch: &Canonical| {
             let mut found = Vec::new();
@@ -205,7 +208,9 @@ impl Origin<'_> {
         now_ms: i64,
         bytes_max: usize,
     ) -> (Bytes, usize) {
-        let (mut builder, mut bytes, mut count) = (Builder::new(now_ms), HEADER_BYTES, 0);
+        let mut builder = Builder::new(now_ms);
+        let mut bytes = HEADER_BYTES;
+        let mut count = 0;
         for letter in letters {
             let headers = self.headers(letter);
             let bare = OVERHEAD_BYTES
@@ -242,7 +247,8 @@ impl Origin<'_> {
 }
 
 async fn publish(exchange: &Exchange, partition: &Partition, bytes: Bytes) -> Result<(), Failure> {
-    let (canonical, since) = (batch::produced(bytes).map_err(Refusal::from)?, Instant::now());
+    let canonical = batch::produced(bytes).map_err(Refusal::from)?;
+    let since = Instant::now();
     member_limits::check_room(&exchange.ledgers, &partition.topic)?;
     exchange.check_writable(partition, &*partition.config()?, since).await?;
     let room = exchange.room_for_batch(canonical.facts().size_bytes).await?;

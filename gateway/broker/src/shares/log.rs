@@ -49,7 +49,8 @@ impl Log for PartitionLog {
 
     fn batch_at(&mut self, offset: Offset) -> Option<Batch> {
         if !self.looked_up.contains(&offset) {
-            let (reader, count) = (&self.replica.reader, (2 * self.batches.len()).clamp(ENTRIES_MIN, ENTRIES_MAX));
+            let reader = &self.replica.reader;
+            let count = (2 * self.batches.len()).clamp(ENTRIES_MIN, ENTRIES_MAX);
             let entries = reader.entries(offset, count).or_log("a share group waits at this offset")?;
             let erasures = reader.erasures();
             let batches = entries.iter().map(|entry| {

@@ -58,10 +58,13 @@ pub async fn read(
     acquired: &[Acquired],
     deadline: Instant,
 ) -> Delivery {
-    let (mut batches, mut gaps, mut refusal) = (Vec::new(), Vec::new(), None);
+    let mut batches = Vec::new();
+    let mut gaps = Vec::new();
+    let mut refusal = None;
     let mut read_until = Offset::MIN;
     'reading: for near in acquired.chunk_by(|one, next| next.start - one.end <= BETWEEN_MAX) {
-        let (start, end) = (near[0].start, near[near.len() - 1].end);
+        let start = near[0].start;
+        let end = near[near.len() - 1].end;
         while read_until < end {
             let from = read_until.max(start);
             let found = match source.read(exchange, from..end, isolation, deadline).await {
@@ -153,7 +156,8 @@ fn divide(acquired: &[Acquired], gaps: &[(Offset, Offset)], read_until: Offset) 
     let mut delivery = Delivery::default();
     delivery.unserved.gaps = gaps.to_vec();
     for records in acquired {
-        let (mut start, end) = (records.start, records.end.min(read_until));
+        let mut start = records.start;
+        let end = records.end.min(read_until);
         let among = gaps[gaps.partition_point(|(_, end)| *end <= start)..].iter().take_while(|(start, _)| *start < end);
         for (gap_start, gap_end) in among.copied().chain([(end, end)]) {
             if start < gap_start {

@@ -50,7 +50,9 @@ impl Shares {
             return Err(Refusal::TooManyShareSessions);
         }
         open.insert(key(member), ShareSession { epoch: OPENING, partitions: BTreeSet::new(), _is_open: is_open });
-        let (shares, member, closed) = (self.clone(), member.clone(), connection.ended());
+        let shares = self.clone();
+        let member = member.clone();
+        let closed = connection.ended();
         self.tasks.job("share-session", async move {
             tokio::select! {
                 _ = &mut ended => return,

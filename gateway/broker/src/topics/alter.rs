@@ -27,7 +27,8 @@ const MOVE_WAIT: Duration = Duration::from_secs(10);
 /// Says who has yet to agree that a topic's owner orders it, and how.
 fn without_consent(refusal: Refusal, topic: &Topic, partners: &BTreeSet<&OrgId>) -> Failure {
     let partners = Vec::from_iter(partners.iter().map(|org| org.as_str())).join(", ");
-    let (owner, name) = (&topic.owner, &topic.name);
+    let owner = &topic.owner;
+    let name = &topic.name;
     let reason = format!(
         "{name} leaves the network's ordering only with the consent of its readers and writers. It is missing from {partners}: \
          `waybill access consent {owner}.{name}` there gives it"
@@ -121,7 +122,9 @@ impl Topics {
             assigned.iter().try_for_each(|nodes| check_ordering(&system, topic, nodes))?;
             return Ok(on(assigned));
         }
-        let (orderer, first, added) = (orderer_of(&system, topic), system.planned(topic, 0), now as u32..count as u32);
+        let orderer = orderer_of(&system, topic);
+        let first = system.planned(topic, 0);
+        let added = now as u32..count as u32;
         let is_on_its_way = system.due_orderer(topic).is_some() && system.are_of_one_organisation(first);
         let placements: Vec<_> =
             if orderer == Orderer::Network && topic.visibility() == Visibility::Parties && !is_on_its_way {
@@ -139,7 +142,8 @@ impl Topics {
     /// Adds partitions to a topic of ours, and waits until this node serves them.
     pub async fn add_partitions(&self, planned: AddPartitions, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
-        let (id, count) = (planned.topic.id, planned.topic.partitions.len());
+        let id = planned.topic.id;
+        let count = planned.topic.partitions.len();
         // With three nodes, only an operator gives a partition one.
         if let Some(topic) = self.ledgers.system().topic(id).filter(|_| self.ledgers.consensus.organisation_size() >= 3)
         {
@@ -248,7 +252,8 @@ impl Topics {
         let Some((_, value)) = settings.iter().find(|(name, value)| name == SCHEMAS && !value.is_empty()) else {
             return Ok(());
         };
-        let (system, own) = (self.ledgers.system(), &self.ledgers.org);
+        let system = self.ledgers.system();
+        let own = &self.ledgers.org;
         let before = topic.and_then(|topic| system.schema_topic(topic)).map(|(_, registry)| registry);
         let reason = match (registry_in(settings), before) {
             (Some(registry), Some(before)) if registry == before => return Ok(()),

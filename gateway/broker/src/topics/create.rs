@@ -67,7 +67,9 @@ impl Topics {
         settings.extend(by_hand.map(|flags| (settings::PLACED_BY_HAND.to_owned(), flags)));
         let begins_private = !reaches_system && default.and(ordering).is_some();
         let later_readers = begins_private.then(|| std::mem::take(&mut readers));
-        let (name, writers, beginnings) = (new.name.clone(), Vec::new(), Vec::new());
+        let name = new.name.clone();
+        let writers = Vec::new();
+        let beginnings = Vec::new();
         let mut create = CreateTopic { name, id, partitions: Vec::new(), readers, writers, settings, beginnings };
         let topic = Topic::new(self.ledgers.org.clone(), &create, 0, 0);
         let topic = if begins_private { topic } else { system.as_granted(topic) };
@@ -105,7 +107,8 @@ impl Topics {
 
     /// Those of `default.readers` that are in the network, and could pull this topic's batches.
     fn default_readers(&self, topic: &str) -> impl Iterator<Item = OrgId> {
-        let (system, own) = (self.ledgers.system(), &self.ledgers.org);
+        let system = self.ledgers.system();
+        let own = &self.ledgers.org;
         let partners = self.settings.default_readers.iter();
         let is_alone = system.roster().is_alone();
         let partners = partners.filter(move |org| *org != own && !is_alone);
@@ -118,7 +121,8 @@ impl Topics {
             is_there
         });
         let can_pull = in_network.filter(move |org| {
-            let (topics, partner) = (TopicPattern::Literal(topic.to_owned()), Some((*org).clone()));
+            let topics = TopicPattern::Literal(topic.to_owned());
+            let partner = Some((*org).clone());
             let grant = Grant { topics, partner, operation: PartnerOperation::Read, allow: true, until_ms: None };
             let refused =
                 |reason: &_| tracing::warn!("a new topic is not shared with one of default.readers: {reason}");

@@ -22,7 +22,8 @@ pub async fn install(
     bind: &[String],
     deadline: Instant,
 ) -> Result<Binding, Failure> {
-    let (ledgers, invalid) = (&topics.ledgers, |reason: String| Failure::new(Refusal::InvalidRequest, reason));
+    let ledgers = &topics.ledgers;
+    let invalid = |reason: String| Failure::new(Refusal::InvalidRequest, reason);
     topics.check_rules_know_conditions()?;
     check_topic_name(&name)
         .map_err(|error| invalid(format!("a contract's name must be a valid topic name: {error}")))?;

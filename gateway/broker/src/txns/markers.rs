@@ -33,7 +33,9 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
         {
             tracing::debug!(%ledger, %error, "a dormant partition cannot be started for a marker yet");
         }
-        let (system, org, now_ms) = (ledgers.system(), &ledgers.org, ledgers.now_ms());
+        let system = ledgers.system();
+        let org = &ledgers.org;
+        let now_ms = ledgers.now_ms();
         let is_shut_out = system
             .topic(ledger.topic)
             .is_some_and(|topic| topic.owner != *org && !topic.allows(org, PartnerOperation::Write, now_ms));
@@ -56,7 +58,8 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
 /// Streams restores its state up to a partition's end, and would lose committed updates if a node that has just taken
 /// over reported an earlier end.
 pub async fn catch_up(ledgers: &Ledgers, replica: &ReplicaHandle) -> bool {
-    let (org, reader) = (&ledgers.org, &replica.reader);
+    let org = &ledgers.org;
+    let reader = &replica.reader;
     let may_have_some = super::are_in_use(ledgers)
         && reader.rules().is_some_and(Rules::know_txns)
         && reader.config().is_some_and(|config| may_write(&config, org) && may_read(&config, org));

@@ -175,7 +175,8 @@ impl TxnCoordinator {
         let key = (txn.marker.producer_id, txn.marker.number);
         let start = || {
             let (running, finished) = watch::channel(());
-            let (coordinator, id) = (self.clone(), id.to_owned());
+            let coordinator = self.clone();
+            let id = id.to_owned();
             self.tasks.job("txn", async move {
                 // After a panic the transaction stays prepared, and must be free to be finished again.
                 let _ = contain("txn", coordinator.finish(&id, txn)).await;

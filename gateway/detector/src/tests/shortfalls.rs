@@ -8,7 +8,8 @@ const CHANGE: u64 = 5 * WEEK;
 
 /// The ends of the hours at which a shortfall is reported, counted from the change, which is on a Monday's midnight.
 fn reported(hours: u64, mut bytes: impl FnMut(u64) -> u64) -> Vec<i64> {
-    let (mut detector, feed) = (Detector::new(THRESHOLD, 0), series("Org:globex", 1, Signal::SentBytes));
+    let mut detector = Detector::new(THRESHOLD, 0);
+    let feed = series("Org:globex", 1, Signal::SentBytes);
     let run = |hour: &u64| {
         detector.observe(&feed, Tally::of(bytes(*hour))).unwrap();
         detector.advance((hour + 1) * HOUR_MS);
@@ -60,7 +61,8 @@ fn a_feed_that_comes_at_random_is_not_reported_for_its_lulls() {
 
 #[test]
 fn hours_in_which_no_detector_ran_are_no_shortfall() {
-    let (mut detector, feed) = (Detector::new(THRESHOLD, 0), series("Org:globex", 1, Signal::SentBytes));
+    let mut detector = Detector::new(THRESHOLD, 0);
+    let feed = series("Org:globex", 1, Signal::SentBytes);
     for hour in (0..CHANGE).chain([CHANGE + 9]) {
         detector.advance(hour * HOUR_MS);
         detector.observe(&feed, Tally::of(MB)).unwrap();

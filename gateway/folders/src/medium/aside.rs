@@ -144,7 +144,8 @@ mod tests {
             Aside::take(&root, "a.csv", stamp).unwrap();
             Aside::of("a.csv", stamp)
         };
-        let (grown, unchanged) = (take("half"), take("whole"));
+        let grown = take("half");
+        let unchanged = take("whole");
         fs::write(dir.path().join(&grown.step).join("a.csv"), "half, and the rest").unwrap();
         fs::write(&path, "new").unwrap();
 

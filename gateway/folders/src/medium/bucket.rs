@@ -113,7 +113,8 @@ impl Bucket {
         if range.is_empty() {
             return Ok((Bytes::new(), self.stamp(name).await?));
         }
-        let (key, options) = (self.key(name)?, GetOptions { range: Some(range.clone().into()), ..Default::default() });
+        let key = self.key(name)?;
+        let options = GetOptions { range: Some(range.clone().into()), ..Default::default() };
         let reading = async {
             let answer = self.store.get_opts(&key, options).await?;
             let stamp = stamp_of(&answer.meta);
@@ -130,7 +131,8 @@ impl Bucket {
 
     pub(crate) async fn delete(&self, name: &str, stamp: Stamp) -> io::Result<()> {
         // One turn for both requests keeps the time between them short.
-        let (key, _turn) = (self.key(name)?, self.requests.acquire().await);
+        let key = self.key(name)?;
+        let _turn = self.requests.acquire().await;
         stamp.check(stamp_of(&self.store.head(&key).await.map_err(without_key)?))?;
         self.store.delete(&key).await.map_err(without_key)
     }

@@ -49,7 +49,8 @@ impl Folder {
         self: &Arc<Self>,
         work: impl FnOnce(&Root) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (folder, turn) = (self.clone(), self.threads.clone().acquire_owned().await);
+        let folder = self.clone();
+        let turn = self.threads.clone().acquire_owned().await;
         let working = blocking(move || {
             let _turn = turn;
             work(&Root::open(&folder.path).map_err(|error| folder.failed(&error))?)
@@ -175,7 +176,8 @@ pub(super) fn move_to(from: &Place, name: &str, stamp: Stamp, destination: &Root
 }
 
 fn copy(from: &Place, stamp: Stamp, to: &Place) -> io::Result<()> {
-    let (mut original, mut copy) = (from.open()?, to.create()?);
+    let mut original = from.open()?;
+    let mut copy = to.create()?;
     // Not every file system has permissions and times.
     let _ = rustix::fs::fchmod(&copy, (original.metadata()?.mode() & 0o777).into());
     io::copy(&mut original, &mut copy)?;

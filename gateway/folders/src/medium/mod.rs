@@ -172,7 +172,8 @@ impl Medium {
 
     /// A file's chunks from a position on, as long as it has this stamp. There is at least one, which may be empty.
     pub(crate) fn content(&self, name: &Arc<str>, stamp: Stamp, from: u64) -> BoxStream<'static, io::Result<Bytes>> {
-        let (medium, name) = (self.clone(), name.clone());
+        let medium = self.clone();
+        let name = name.clone();
         let read = move |at: u64| medium.clone().read(name.clone(), at..stamp.size.min(at + u64::from(CHUNK_BYTES)));
         let chunks = stream::iter((from..stamp.size.max(from + 1)).step_by(CHUNK_BYTES as usize)).map(read);
         chunks.buffered(CHUNKS_AHEAD).map(move |read| read.and_then(|it| stamp.check(it.1).map(|()| it.0))).boxed()

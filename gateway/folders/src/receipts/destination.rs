@@ -72,7 +72,8 @@ impl Destination {
     /// Whether an archive is there. Creates the folder, unless its disk is away.
     pub async fn is_begun(&self) -> io::Result<bool> {
         if let Medium::Folder(folder) = &self.medium {
-            let (folder, mount) = (folder.clone(), self.mount.clone());
+            let folder = folder.clone();
+            let mount = self.mount.clone();
             blocking(move || create(&folder, mount)).await?;
         }
         let Some(text) = unless_absent(self.read(GENESIS_FILE).await)? else { return Ok(false) };
@@ -155,7 +156,8 @@ impl Destination {
         };
         // At most one file of each kind is unfinished, so the next replaces what a crash has left.
         let tag = format!("node{}.{}", self.node, name.rsplit('.').next().unwrap_or_default());
-        let (name, data_dir) = (name.to_owned(), self.data_dir.clone());
+        let name = name.to_owned();
+        let data_dir = self.data_dir.clone();
         let creating = folder.with_root(move |root| {
             if needs_genesis {
                 unless_absent(root.find(GENESIS_FILE)?.metadata())?.ok_or_else(away)?;

@@ -299,7 +299,8 @@ impl<'a> Session<'a> {
     /// Writes all that is due in one ledger before a mark.
     async fn pass(&mut self, topic: &Topic, ledger: LedgerId, mark: Mark) -> Result<(), Setback> {
         let archive = self.archive;
-        let (node, org) = (&archive.broker.ledgers.consensus, &archive.broker.ledgers.org);
+        let node = &archive.broker.ledgers.consensus;
+        let org = &archive.broker.ledgers.org;
         // A mark takes a deleted topic whose rows are damaged for an empty one.
         node.global().check_readable(ledger.topic).map_err(Setback::unavailable)?;
         let stored = self.state.read::<Cursor>(Row::Archived(ledger))?;
@@ -313,7 +314,8 @@ impl<'a> Session<'a> {
         let mut cursor = stored.unwrap_or_default();
         rewrites::look_for(archive, ledger, mark, &mut cursor).await?;
         loop {
-            let (global, us) = (node.global().clone(), org.clone());
+            let global = node.global().clone();
+            let us = org.clone();
             let stepping = blocking(move || cursor.step(&global, (ledger, &us), mark).map(|due| (cursor, due)));
             let (next, due) = stepping.await.map_err(Setback::unavailable)?;
             cursor = next;

@@ -50,7 +50,8 @@ impl Sink {
 }
 
 async fn put(bucket: &Bucket, Admitted { file, name, replaces, .. }: &Admitted) -> Result<(), Failure> {
-    let (key, size) = (bucket.key(name)?, file.manifest.size);
+    let key = bucket.key(name)?;
+    let size = file.manifest.size;
     if size <= GROUP_BYTES {
         let content: Vec<_> = file.read(0..size).try_collect().await?;
         return Ok(bucket.ask(bucket.store.put(&key, PutPayload::from_iter(content))).await.map(drop)?);
@@ -82,8 +83,10 @@ async fn put_parts(
     upload: &mut dyn MultipartUpload,
     part_bytes: usize,
 ) -> Result<(), Failure> {
-    let (mut content, mut sending) = (file.read(0..u64::MAX), FuturesUnordered::new());
-    let (mut part, mut room) = (Vec::new(), part_bytes);
+    let mut content = file.read(0..u64::MAX);
+    let mut sending = FuturesUnordered::new();
+    let mut part = Vec::new();
+    let mut room = part_bytes;
     loop {
         let mut bytes = tokio::select! {
             Some(sent) = sending.next() => {

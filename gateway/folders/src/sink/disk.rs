@@ -49,13 +49,15 @@ impl Disk {
 
     /// Creates the folders if need be.
     pub async fn open(self: &Arc<Self>, state: &Arc<State>) -> io::Result<Opened> {
-        let (disk, state) = (self.clone(), state.clone());
+        let disk = self.clone();
+        let state = state.clone();
         blocking(move || disk.open_now(&state)).await
     }
 
     /// The folder in which the last session had its temporary files, and its entries.
     pub async fn list_last_temporary_dir(self: &Arc<Self>, state: &Arc<State>) -> io::Result<(Root, Vec<String>)> {
-        let (disk, state) = (self.clone(), state.clone());
+        let disk = self.clone();
+        let state = state.clone();
         blocking(move || disk.list_last_now(disk.open_now(&state)?, &state)).await
     }
 
@@ -65,7 +67,8 @@ impl Disk {
         names: Vec<String>,
         is_partner: bool,
     ) -> io::Result<Vec<Occupant>> {
-        let (disk, state) = (self.clone(), state.clone());
+        let disk = self.clone();
+        let state = state.clone();
         let looking = blocking(move || {
             let root = disk.open_now(&state)?.root;
             let look = |name: &String| {

@@ -82,7 +82,8 @@ impl Sink {
             self.alert_before_writing(written).await;
             written.iter().for_each(|it| state.write(self.rows_of_written(it).into_iter().chain(it.row.clone())));
             state.sync().await?;
-            let (files, permissions) = (Vec::from_iter(written.iter().cloned().zip(places.clone())), disk.permissions);
+            let files = Vec::from_iter(written.iter().cloned().zip(places.clone()));
+            let permissions = disk.permissions;
             // While this has the state, no later session can begin its recovery.
             let renaming = blocking(move || {
                 let mut failed = files
@@ -174,7 +175,8 @@ async fn write_small(folder: Root, group: &[Admitted], places: Vec<Place>) -> Ou
 
 /// Reads on while a thread writes.
 async fn stream(file: &File, place: Place) -> Result<(), Setback> {
-    let ((queue, mut queued), size) = (mpsc::channel::<Bytes>(CHUNKS_QUEUED), file.manifest.size);
+    let (queue, mut queued) = mpsc::channel::<Bytes>(CHUNKS_QUEUED);
+    let size = file.manifest.size;
     let mut content = file.read(0..size);
     let reading = async move {
         while let Some(bytes) = content.next().await {
@@ -190,7 +192,9 @@ async fn stream(file: &File, place: Place) -> Result<(), Setback> {
         if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < size {
             return Err(Errno::NOSPC.into());
         }
-        let (mut file, mut position, mut started) = (place.create()?, 0, 0);
+        let mut file = place.create()?;
+        let mut position = 0;
+        let mut started = 0;
         while let Some(bytes) = queued.blocking_recv() {
             if let Err(error) = file.write_all(&bytes) {
                 // FUSE and NFS would keep an open file under another name.

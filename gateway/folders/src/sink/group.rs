@@ -22,7 +22,8 @@ type Stopped = Option<(Offset, Setback)>;
 
 impl Sink {
     pub(super) async fn write_files(&self, offsets: &[Offset]) -> Result<Stopped, Failure> {
-        let (mut wanted, mut stopped) = (Vec::new(), None);
+        let mut wanted = Vec::new();
+        let mut stopped = None;
         for &offset in offsets {
             match self.why_dropped(offset)? {
                 Some(setback) => stopped = self.unless_final(offset, setback).await?,
@@ -66,7 +67,8 @@ impl Sink {
 
     /// Takes the next files, whose names no other group may write meanwhile. A trigger must know the outcomes of all before it.
     fn claim_group(&self, files: &mut VecDeque<File>) -> Vec<(Key, File)> {
-        let (mut group, mut bytes) = (Vec::new(), 0_u64);
+        let mut group = Vec::new();
+        let mut bytes = 0_u64;
         while let Some(file) = files.front() {
             let key = self.session.state.key(file.manifest.name.as_bytes());
             bytes = bytes.saturating_add(file.manifest.size);
@@ -85,7 +87,8 @@ impl Sink {
             Ok(occupants) => occupants,
             Err(setback) => return Ok(Some((group[0].entry.base_offset, setback))),
         };
-        let (mut admitted, mut stopped) = (Vec::new(), None);
+        let mut admitted = Vec::new();
+        let mut stopped = None;
         for (file, occupant) in group.iter().zip(occupants) {
             match self.admit(file, occupant).await {
                 Ok(file) => admitted.push(file),
@@ -135,7 +138,8 @@ impl Sink {
     }
 
     fn on_written(&self, written: &Admitted) {
-        let (offset, sender) = (written.offset(), &written.file.entry.sender);
+        let offset = written.offset();
+        let sender = &written.file.entry.sender;
         self.unwritten.lock().remove(offset);
         if written.is_asked_again {
             self.session.state.write([Row::Again(offset).unset()]);

@@ -128,7 +128,8 @@ impl Sink {
         // Fails unless the organisation may read.
         topic.files_at(&[]).await?;
         let session = status.begin(topic, &format!("sink-{}", hex::encode(&settings.path_hash()))).await?;
-        let (state, reader) = (&session.state, session.reader()?);
+        let state = &session.state;
+        let reader = session.reader()?;
         let ledgers = &status.broker.ledgers;
         let began = state.read(Row::Began)?.unwrap_or_else(|| Began {
             configured_ms,
@@ -293,7 +294,8 @@ impl SinkView for Sink {
 
     fn write_again<'a>(&'a self, manifest: &'a BatchEntry) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let (state, offset) = (&self.session.state, manifest.base_offset);
+            let state = &self.session.state;
+            let offset = manifest.base_offset;
             let has_arrived = state.read(Row::Next).map_err(|error| error.to_string())? > Some(offset);
             if !has_arrived || self.unwritten.lock().get(offset).is_some() {
                 return Ok(());

@@ -66,13 +66,15 @@ impl Sink {
     }
 
     pub(super) async fn admit(&self, file: &File, occupant: Occupant) -> Result<Admitted, Setback> {
-        let (state, name) = (&self.session.state, &file.manifest.name);
+        let state = &self.session.state;
+        let name = &file.manifest.name;
         if self.settings.exclude.covers(name) {
             return Err(Setback::Skipped("it matches `exclude`".into()));
         }
         self.check_turn(file)?;
 
-        let (offset, row) = (file.entry.base_offset, Row::Name(state.key(name.as_bytes())));
+        let offset = file.entry.base_offset;
+        let row = Row::Name(state.key(name.as_bytes()));
         let earlier: Option<Written> = state.read(row)?;
         let mut written = Written {
             manifest: earlier.as_ref().map_or(offset, |earlier| earlier.manifest.max(offset)),
@@ -128,7 +130,9 @@ impl Sink {
     }
 
     fn check_turn(&self, file: &File) -> Result<(), Setback> {
-        let (sender, name, offset) = (&file.entry.sender, &file.manifest.name, file.entry.base_offset);
+        let sender = &file.entry.sender;
+        let name = &file.manifest.name;
+        let offset = file.entry.base_offset;
         if self.keeps_versions() && self.unwritten.lock().has_version_before(sender, name, offset) {
             return Err(Setback::Behind("an earlier version is not written yet"));
         }
@@ -177,7 +181,8 @@ impl Sink {
 
     /// A file that waits for its name does not read the same occupant twice.
     async fn content_of_occupant(&self, file: &File, name: &str, stamp: Stamp) -> io::Result<Key> {
-        let (offset, is_own_name) = (file.entry.base_offset, name == file.manifest.name);
+        let offset = file.entry.base_offset;
+        let is_own_name = name == file.manifest.name;
         let known = self.unwritten.lock().get(offset).and_then(|waiting| waiting.occupant);
         if let Some((_, content)) = known.filter(|(known, _)| is_own_name && *known == stamp) {
             return Ok(content);

@@ -120,7 +120,8 @@ mod tests {
     use super::*;
 
     fn with_files(count: Offset) -> (Unwritten, OrgId) {
-        let (mut unwritten, acme) = (Unwritten::default(), OrgId::new("acme").unwrap());
+        let mut unwritten = Unwritten::default();
+        let acme = OrgId::new("acme").unwrap();
         (0..count).for_each(|offset| unwritten.add(offset, &acme, offset, 0));
         (unwritten, acme)
     }
@@ -142,7 +143,8 @@ mod tests {
     #[test]
     fn stuck_files_share_one_timeout() {
         let (mut unwritten, acme) = with_files(2);
-        let (start, timeout) = (Instant::now(), Duration::from_secs(60));
+        let start = Instant::now();
+        let timeout = Duration::from_secs(60);
         assert_eq!([start, start + timeout].map(|now| unwritten.is_overdue(0, now, timeout)), [false, true]);
         unwritten.add(2, &acme, 2, 0);
         assert_eq!([1, 2].map(|offset| unwritten.is_overdue(offset, start + timeout, timeout)), [true, false]);

@@ -78,8 +78,10 @@ impl Sink {
 
     /// Tells the organisation's nodes which files to keep. A report that is late only keeps more.
     pub(super) async fn drive_reports(&self) -> Result<Infallible, Failure> {
-        let (node, state) = (&self.session.status.broker.ledgers.consensus, &self.session.state);
-        let (id, topic) = (self.settings.id(), self.session.topic.ledger().topic);
+        let node = &self.session.status.broker.ledgers.consensus;
+        let state = &self.session.state;
+        let id = self.settings.id();
+        let topic = self.session.topic.ledger().topic;
         let is_known = || node.organisation().sinks().get(&(node.id(), id)).is_some_and(|last| last.topic == topic);
         while !is_known() && !kept_files::report(node, id, Some(Unwritten::new(topic, BTreeSet::new(), 0))).await {
             tick(REPORT_EVERY).await;
@@ -151,8 +153,8 @@ impl Sink {
         let oldest =
             unwritten.iter().find(|(_, it)| it.event.as_ref().is_none_or(|event| event.stage != Stage::Refused));
         let wait = oldest.map(|(offset, Waiting { sender, event, .. })| {
-            let (sink, cause) =
-                (&self.settings.medium, event.as_ref().map_or("it has not arrived whole", |event| &event.reason));
+            let sink = &self.settings.medium;
+            let cause = event.as_ref().map_or("it has not arrived whole", |event| &event.reason);
             (
                 offset.unsigned_abs(),
                 format!("the sink {sink} waits for the file of {sender} at offset {offset}: {cause}"),

@@ -109,7 +109,8 @@ impl Attempt {
     }
 
     async fn send_if_new(&self) -> Result<Result<(), Obstacle>, Failure> {
-        let (source, Seen { name, stamp, is_trigger, .. }) = (&self.source, &self.seen);
+        let source = &self.source;
+        let Seen { name, stamp, is_trigger, .. } = &self.seen;
         if *is_trigger && self.awaits_data() {
             return Ok(Err(Obstacle::AwaitsData));
         }
@@ -142,7 +143,8 @@ impl Attempt {
 
     /// Whether the file is a new version. The earlier one is withdrawn if its readers can no longer get it.
     async fn supersedes(&self, earlier: Sent, inspected: Inspected) -> Result<bool, Failure> {
-        let (source, size) = (&self.source, self.seen.stamp.size);
+        let source = &self.source;
+        let size = self.seen.stamp.size;
         let dropped = source.dropped(earlier.manifest)?;
         if dropped == Some(DropReason::Withdrawn) {
             return Ok(true);
@@ -179,7 +181,8 @@ impl Attempt {
     /// Whether a file with the same content and a new stamp has been written again. `chmod`, `chown` and `ln` change a stamp too, and
     /// show in the attributes. `cp -p` keeps both those and the modification time.
     fn is_written_again(&self, earlier: Sent, inspected: Inspected) -> Result<bool, Failure> {
-        let (session, modified_ns) = (&self.source.session, self.seen.stamp.modified_ns);
+        let session = &self.source.session;
+        let modified_ns = self.seen.stamp.modified_ns;
         Ok(match earlier.stamp {
             Some(before) => {
                 before.modified_ns != modified_ns

@@ -43,7 +43,8 @@ struct Watched {
 impl Asides {
     /// Watches an original for this long, unless that has begun already. If it `is_due`, it is also looked at now.
     pub fn see(&self, aside: Aside, is_due: bool, watch: Duration) {
-        let (mut all, now) = (self.watched.lock(), Instant::now());
+        let mut all = self.watched.lock();
+        let now = Instant::now();
         let watched =
             all.entry(aside).or_insert(Watched { until: now + watch, attempt_at: now + watch, alert_at: None });
         if is_due && watched.alert_at.is_none() {
@@ -54,7 +55,8 @@ impl Asides {
 
     /// True if an alert is due.
     fn postpone(&self, aside: &Aside) -> bool {
-        let (mut all, now) = (self.watched.lock(), Instant::now());
+        let mut all = self.watched.lock();
+        let now = Instant::now();
         let Some(watched) = all.get_mut(aside) else { return false };
         watched.attempt_at = now + RETRY_PAUSE;
         let is_due = watched.alert_at.is_none_or(|at| at <= now);
@@ -111,7 +113,8 @@ impl Source {
     }
 
     async fn clear_aside(&self, folder: &Arc<Folder>, aside: Aside) {
-        let (after, cleared) = (self.origin.settings.after.clone(), aside.clone());
+        let after = self.origin.settings.after.clone();
+        let cleared = aside.clone();
         let has_been_watched = self.asides.watched.lock().get(&aside).is_some_and(|it| it.until <= Instant::now());
         let clearing = folder.with_root(move |root| match after {
             AfterDelivery::Move(Medium::Folder(to)) => {

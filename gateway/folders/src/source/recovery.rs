@@ -20,12 +20,15 @@ const ENTRIES_AT_ONCE: usize = 1024;
 
 impl Source {
     pub(super) async fn recover(self: &Arc<Self>) -> Result<(), Failure> {
-        let (topic, state, source) = (&self.session.topic, &self.session.state, self.clone());
+        let topic = &self.session.topic;
+        let state = &self.session.state;
+        let source = self.clone();
         let Some(connector) = &self.session.status.broker.connector else { return Ok(()) };
         topic.await_published().await?;
         blocking(move || source.load()).await?;
         let reader = self.session.reader()?;
-        let (mut next, end) = (state.read(Row::Next)?.unwrap_or(0), reader.log_end_offset());
+        let mut next = state.read(Row::Next)?.unwrap_or(0);
+        let end = reader.log_end_offset();
         while next < end {
             let mut entries = reader.entries(next.max(reader.log_start_offset()), ENTRIES_AT_ONCE)?;
             next = entries.last().map_or(end, |last| last.last_offset() + 1);
@@ -34,14 +37,16 @@ impl Source {
             try_join_all(adopting).await?.into_iter().flatten().for_each(|(key, outcome)| self.note(key, outcome));
             tokio::task::yield_now().await;
         }
-        let (uploads, id) = (topic.uploads().await?, state.id());
+        let uploads = topic.uploads().await?;
+        let id = state.id();
         let ours = uploads.into_iter().filter(|upload| upload.description.attributes.get(SOURCE) == Some(&id));
         self.uploads.lock().extend(ours.map(|upload| (state.key(upload.description.name.as_bytes()), upload)));
         Ok(())
     }
 
     fn load(&self) -> io::Result<()> {
-        let (mut tracker, now) = (self.tracker.lock(), Instant::now());
+        let mut tracker = self.tracker.lock();
+        let now = Instant::now();
         for row in self.session.state.all(Row::Name(Key::default())) {
             let (key, sent) = row?;
             tracker.on_outcome(key, Outcome::Remember(sent), now);
@@ -51,7 +56,8 @@ impl Source {
 
     /// What a manifest of this node, or of the one that it replaces, means for the state.
     async fn adopt(&self, connector: &Connector, entry: &BatchEntry) -> Result<Option<(Key, Outcome)>, Failure> {
-        let (manifest, state) = (entry.base_offset, &self.session.state);
+        let manifest = entry.base_offset;
+        let state = &self.session.state;
         let file = match self.file(manifest).await {
             Err(_) if self.is_lost(entry) => None,
             file => file?,

@@ -58,7 +58,8 @@ codec_struct!(Mount { path, inode, depth });
 
 impl Source {
     pub(super) async fn drive_scans(self: &Arc<Self>) -> Result<Infallible, Failure> {
-        let (settings, status) = (&self.origin.settings, &self.session.status);
+        let settings = &self.origin.settings;
+        let status = &self.session.status;
         let mut alert_at = Instant::now();
         loop {
             self.session.reader()?;
@@ -118,7 +119,8 @@ impl Source {
             }
         };
 
-        let (left_out, now) = (scan.left_out.into_inner(), Instant::now());
+        let left_out = scan.left_out.into_inner();
+        let now = Instant::now();
         self.tracker.lock().end_scan(left_out.unreadable.is_empty(), now);
         *self.left_out.lock() = left_out;
         let settled_at = self.unsent.lock().end_scan(began, now + self.origin.settings.settle);
@@ -127,7 +129,8 @@ impl Source {
     }
 
     fn raise_alerts(&self, skipped_at: &mut Instant) {
-        let (status, now) = (&self.session.status, Instant::now());
+        let status = &self.session.status;
+        let now = Instant::now();
         if let Some(complaint) = self.left_out.lock().complaint.as_ref().filter(|_| now >= *skipped_at) {
             status.alert(Check::SourceSkipped, complaint, None);
             *skipped_at = now + ALERT_EVERY;
@@ -140,7 +143,8 @@ impl Source {
     /// Fails if the root looks like the mount point of a disk that is not there. Its files would otherwise count as removed.
     fn check_mount(&self, folder: &Folder, root: &Root) -> io::Result<()> {
         self.origin.settings.mount.as_deref().map_or(Ok(()), mounts::require)?;
-        let (state, metadata) = (&self.session.state, root.0.metadata()?);
+        let state = &self.session.state;
+        let metadata = root.0.metadata()?;
         let is_alongside = |above: &&Path| above.metadata().is_ok_and(|above| above.dev() == metadata.dev());
         let depth = folder.resolved().ancestors().take_while(is_alongside).count() as u32;
         let now = Mount { path: state.key(folder.path.as_os_str().as_encoded_bytes()), inode: metadata.ino(), depth };

@@ -56,7 +56,8 @@ impl Attempt {
     }
 
     async fn upload(&self) -> Result<Sent, Failure> {
-        let (source, Seen { stamp, .. }) = (&self.source, &self.seen);
+        let source = &self.source;
+        let Seen { stamp, .. } = &self.seen;
         let room = source.room.take(stamp.size).await;
         let (writer, upload) = source.writer(self.key, &self.seen).await?;
         let mut id = writer.id();
@@ -121,7 +122,8 @@ impl Source {
         key: Key,
         Seen { name, stamp, is_trigger, .. }: &Seen,
     ) -> Result<(Writer, Option<Upload>), Failure> {
-        let (topic, state) = (&self.session.topic, &self.session.state);
+        let topic = &self.session.topic;
+        let state = &self.session.state;
         let original = Original { topic: topic.ledger().topic, name: name.to_string(), stamp: *stamp }.to_bytes();
         let mut description = Description { name: name.to_string(), ..Description::default() };
         if *is_trigger {

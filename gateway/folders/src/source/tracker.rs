@@ -206,7 +206,8 @@ mod tests {
 
     #[test]
     fn a_sent_file_needs_nothing_until_it_is_suspect_or_missing() {
-        let (mut tracker, now) = (Tracker::new(true), Instant::now());
+        let mut tracker = Tracker::new(true);
+        let now = Instant::now();
         let sent = Sent { manifest: 5, size: 1, content: KEY, stamp: Some(STAMP) };
         tracker.on_outcome(KEY, Outcome::Remember(sent), now);
         tracker.on_delivered(KEY, 3, now);
@@ -222,7 +223,8 @@ mod tests {
 
     #[test]
     fn a_long_absence_of_a_reader_does_not_lengthen_the_wait_after_its_return() {
-        let (mut tracker, mut now) = (Tracker::new(true), Instant::now());
+        let mut tracker = Tracker::new(true);
+        let mut now = Instant::now();
         let sent = Sent { manifest: 5, size: 1, content: KEY, stamp: Some(STAMP) };
         tracker.on_outcome(KEY, Outcome::Remember(sent), now);
         for _ in 0..10 {

@@ -105,7 +105,8 @@ impl Unsent {
     pub fn see(&mut self, key: Key, seen: Seen, now: Instant) -> bool {
         let step = Step::Settling { scan: self.scan, until: None };
         let Some(entry) = self.entries.get_mut(&key) else {
-            let (began_ns, last_scan) = (seen.finished_ns, self.scan);
+            let began_ns = seen.finished_ns;
+            let last_scan = self.scan;
             let (has_changed, obstacle, pause) = Default::default();
             self.entries.insert(
                 key,
@@ -124,8 +125,11 @@ impl Unsent {
         let was_queued = matches!(entry.step, Step::Placed(place) if self.queue.remove(&place).is_some());
         let is_overwritten =
             was_queued && entry.obstacle.is_none() && entry.seen.stamp.modified_ns != seen.stamp.modified_ns;
-        (entry.seen, entry.step, entry.has_changed) = (seen, step, true);
-        (entry.obstacle, entry.pause) = (None, None);
+        entry.seen = seen;
+        entry.step = step;
+        entry.has_changed = true;
+        entry.obstacle = None;
+        entry.pause = None;
         is_overwritten
     }
 
@@ -270,7 +274,8 @@ mod tests {
 
     #[test]
     fn a_file_is_sent_once_it_has_stayed_the_same_for_long_enough() {
-        let (mut unsent, start) = (Unsent::default(), Instant::now());
+        let mut unsent = Unsent::default();
+        let start = Instant::now();
         let scans = [(0, 1), (9, 2), (18, 2), (19, 2), (40, 2)];
         let sent = scans.map(|(at, time)| scan(&mut unsent, start + Duration::from_secs(at), &[("a", time)]));
         assert_eq!(sent, ["", "", "", "a", ""]);
@@ -278,7 +283,8 @@ mod tests {
 
     #[test]
     fn a_file_that_one_scan_has_missed_keeps_its_place_and_a_growing_one_has_none() {
-        let (mut unsent, start) = (Unsent::default(), Instant::now());
+        let mut unsent = Unsent::default();
+        let start = Instant::now();
         assert_eq!(scan(&mut unsent, start, &[("a", 9), ("log", 1)]), "");
         assert_eq!(scan(&mut unsent, start + SETTLE, &[("a", 9), ("b", 8), ("log", 2)]), "");
         // The log may have been finished just before `b`, until it changes once more.
@@ -289,7 +295,8 @@ mod tests {
 
     #[test]
     fn more_files_than_fit_go_in_order() {
-        let (mut unsent, start) = (Unsent::default(), Instant::now());
+        let mut unsent = Unsent::default();
+        let start = Instant::now();
         let files = [("g", 7), ("a", 1), ("i", 9), ("e", 5), ("h", 8), ("c", 3), ("f", 6), ("b", 2), ("d", 4)];
         let sent = [0, 1, 2, 3, 4, 5].map(|round| scan(&mut unsent, start + round * SETTLE, &files));
         assert_eq!(sent, ["", "a b c d", "", "e f g h", "", "i"]);

@@ -27,7 +27,8 @@ impl ConsumerGroup {
         generation: i32,
         catalog: &dyn Catalog,
     ) -> Option<Self> {
-        let (mut state, mut held) = (State { assignment_epoch: generation, ..State::default() }, Held::new());
+        let mut state = State { assignment_epoch: generation, ..State::default() };
+        let mut held = Held::new();
         for member in classic.members {
             let (names, owned) = subscribed(classic.protocol_type.as_deref()?, &member.protocols, catalog)?;
             let assignment = if member.assignment.is_empty() {

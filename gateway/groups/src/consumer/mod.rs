@@ -193,7 +193,8 @@ impl ConsumerGroup {
     /// Restores the group from its saved state, and restarts its members' time-outs.
     pub fn restore(limits: Limits, now_ms: u64, mut state: State) -> Self {
         for member in state.members.values_mut() {
-            (member.heard_ms, member.awaited_ms) = (now_ms, member.awaited_ms.and(Some(now_ms)));
+            member.heard_ms = now_ms;
+            member.awaited_ms = member.awaited_ms.and(Some(now_ms));
         }
         let held = state.members.values().flat_map(|member| member.assigned.union(&member.revoking)).copied().collect();
         ConsumerGroup { limits, saved_bytes: state.to_bytes().len(), state, held, is_unsaved: false }
@@ -232,7 +233,9 @@ impl ConsumerGroup {
         match beat.epoch {
             AWAY if member.instance_id.is_some() => self.change(&beat.member_id, |member, held| {
                 member.release(&Partitions::new(), held);
-                (member.epoch, member.previous_epoch, member.heard_ms) = (AWAY, AWAY, now_ms);
+                member.epoch = AWAY;
+                member.previous_epoch = AWAY;
+                member.heard_ms = now_ms;
             }),
             AWAY | LEAVING => self.remove(&beat.member_id),
             epoch if epoch == member.epoch || has_missed_one => return self.serve(now_ms, beat, catalog),
@@ -293,8 +296,9 @@ impl ConsumerGroup {
             }
             self.next_epoch();
         }
-        let (instance_id, client_id, client_host) =
-            (beat.instance_id.clone(), beat.client_id.clone(), beat.client_host.clone());
+        let instance_id = beat.instance_id.clone();
+        let client_id = beat.client_id.clone();
+        let client_host = beat.client_host.clone();
         let member = Member { instance_id, client_id, client_host, classic, ..former.unwrap_or_default() };
         self.saved_bytes += id.len() + member.to_bytes().len();
         self.state.members.insert(id.clone(), member);
@@ -345,7 +349,8 @@ impl ConsumerGroup {
             return Ok(false);
         }
         let member = self.state.member(&beat.member_id, None)?;
-        let (mut interest, before) = (self.state.interest(member), (member.subscription, member.assignor));
+        let mut interest = self.state.interest(member);
+        let before = (member.subscription, member.assignor);
         interest.names = beat.names.clone().unwrap_or(interest.names);
         if let Some(pattern) = &beat.pattern {
             interest.pattern = (!pattern.is_empty()).then(|| (pattern.clone(), catalog.user()));

@@ -78,7 +78,8 @@ fn uniform_moves_only_what_a_new_member_needs() {
         let before = world.owned();
         world.clients.insert(client, joining(client, &[5, 8]));
         world.settle();
-        let (after, fair) = (world.owned(), 13 / world.clients.len());
+        let after = world.owned();
+        let fair = 13 / world.clients.len();
         assert!(after.iter().all(|owned| (fair..=fair + 1).contains(&owned.len())), "{after:?}");
         assert!(
             before.iter().zip(&after).all(|(before, after)| after.iter().all(|partition| before.contains(partition)))
@@ -135,7 +136,8 @@ proptest! {
     fn each_partition_gets_one_owner_whatever_members_do_and_whenever_the_coordinator_restarts(
         steps in prop::collection::vec((0..8, 0_u8..5, prop::collection::vec(1_u32..6, 0..3)), 0..80),
     ) {
-        let (mut world, mut saved) = (World::of([]), State::default());
+        let mut world = World::of([]);
+        let mut saved = State::default();
         for (step, client, topics) in steps {
             match step {
                 0 | 1 => world.clients.entry(client).or_insert(joining(client, &[])).names = joining(client, &topics).names,

@@ -8,7 +8,8 @@ use super::{Group, State};
 
 impl Group {
     pub(super) fn handle_join(&mut self, now_ms: u64, join: Join) {
-        let (token, member_id) = (join.token, join.member_id.clone());
+        let token = join.token;
+        let member_id = join.member_id.clone();
         let admitted = self.check_join(now_ms, &join).and_then(|()| {
             if member_id.is_empty() { self.join_unknown(now_ms, join) } else { self.join_known(now_ms, join) }
         });

@@ -72,13 +72,16 @@ impl SharePartition {
             self.runs.iter().filter(|(_, run)| run.lock().is_some()).map(|(first, run)| first.abs_diff(run.end));
         let mut locks_left = settings.locks_max.saturating_sub(locked.sum());
         let mut room = room.min(PARTITION_RECORDS_MAX.saturating_sub(self.outstanding()));
-        let (mut acquired, mut at, mut paid_until) = (Vec::<Acquired>::new(), 0, 0);
+        let mut acquired = Vec::<Acquired>::new();
+        let mut at = 0;
+        let mut paid_until = 0;
         for _ in 0..BATCHES_MAX {
             let Some((available, deliveries)) = self.available(at..log.end()) else { break };
             let Some(batch) = log.batch_at(available.start) else { break };
             let is_before_batch = available.start < batch.offsets.start;
             let end = available.end.min(if is_before_batch { batch.offsets.start } else { batch.offsets.end });
-            let (start, length) = (available.start, available.start.abs_diff(end));
+            let start = available.start;
+            let length = available.start.abs_diff(end);
             at = end;
             let Some(bytes) = batch.bytes.filter(|_| !is_before_batch) else {
                 self.skip(start..end);
@@ -107,7 +110,8 @@ impl SharePartition {
             if count == 0 {
                 break;
             }
-            let (end, delivery_count) = (start + count as Offset, deliveries + 1);
+            let end = start + count as Offset;
+            let delivery_count = deliveries + 1;
             let is_last = u64::from(delivery_count) >= settings.deliveries_max;
             let lock = Lock {
                 holder: holder.clone(),
@@ -120,7 +124,8 @@ impl SharePartition {
                 Some(last) if (last.end, last.delivery_count) == (start, delivery_count) => last.end = end,
                 _ => acquired.push(Acquired { start, end, delivery_count }),
             }
-            (at, paid_until) = (end, batch.offsets.end);
+            at = end;
+            paid_until = batch.offsets.end;
             locks_left = locks_left.saturating_sub(count);
             budget.records = if isolated.is_some() { 0 } else { budget.records.saturating_sub(count) };
             budget.bytes = budget.bytes.saturating_sub(bytes);

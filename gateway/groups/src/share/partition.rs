@@ -159,7 +159,9 @@ impl SharePartition {
     pub(super) fn position(&self) -> SharePosition {
         let mut outstanding = Vec::<Outstanding>::new();
         for (&first, run) in &self.runs {
-            let (count, deliveries, dead_letter) = (first.abs_diff(run.end) as u16, run.deliveries, run.dead_letter());
+            let count = first.abs_diff(run.end) as u16;
+            let deliveries = run.deliveries;
+            let dead_letter = run.dead_letter();
             let continues = |last: &Outstanding| {
                 (last.first + Offset::from(last.count), last.deliveries, last.dead_letter)
                     == (first, deliveries, dead_letter)

@@ -63,7 +63,8 @@ fn budget(records: u64, is_exact: bool) -> Budget {
 
 impl Fixture {
     fn new(lengths: &[Offset]) -> Self {
-        let (limits, saved) = (Limits::default(), SharePosition::at(0));
+        let limits = Limits::default();
+        let saved = SharePosition::at(0);
         let group = ShareGroup::restore(limits, 0, Members::default(), [(LEDGER, saved.clone())].into(), 1);
         Fixture { group, log: Batches::of(lengths), settings: ShareSettings::of(&[], &limits), now_ms: 0, saved }
     }
@@ -186,7 +187,8 @@ fn a_record_that_crashes_its_readers_takes_no_other_with_it() {
 fn dead_letters_outlast_their_coordinator_and_retention_until_they_are_written() {
     use waybill_ledger::organisation::DeadLetter::{Exhausted, Rejected};
     let mut it = Fixture::new(&[3]);
-    (it.settings.has_dead_letters, it.settings.deliveries_max) = (true, 2);
+    it.settings.has_dead_letters = true;
+    it.settings.deliveries_max = 2;
     it.acquire("a", 3);
     it.acknowledge("a", &[(0..1, Outcome::Reject), (1..2, Outcome::Release), (2..3, Outcome::Accept)]).unwrap();
     assert_eq!(it.acquire("a", 3), [(1..2, 2)]);
@@ -283,7 +285,8 @@ fn nothing_is_delivered_before_the_first_position_is_stored() {
     let by_duration = OffsetReset::ByDuration { ms: 2 };
     for (offset_reset, start) in [(OffsetReset::Earliest, 1), (OffsetReset::Latest, 10), (by_duration, 4)] {
         let mut it = Fixture { group: ShareGroup::new(Limits::default()), now_ms: 6, ..Fixture::new(&[10]) };
-        (it.log.start, it.settings.offset_reset) = (1, offset_reset);
+        it.log.start = 1;
+        it.settings.offset_reset = offset_reset;
         it.acquire("a", 10);
         let failed = it.group.take_unsaved("workers", 0, false);
         assert_eq!((it.acquire("a", 10), failed.positions[&LEDGER].start()), (vec![], start));
@@ -337,7 +340,8 @@ fn every_member_and_every_partition_gets_an_even_part() {
         let assigned: Vec<_> = group.members().assignments().map(|topics| topics[0].1.clone()).collect();
         let readers = (0..partitions as i32).map(|index| assigned.iter().filter(|its| its.contains(&index)).count());
         for counts in [Vec::from_iter(readers), Vec::from_iter(assigned.iter().map(Vec::len))] {
-            let (least, most) = (*counts.iter().min().unwrap(), *counts.iter().max().unwrap());
+            let least = *counts.iter().min().unwrap();
+            let most = *counts.iter().max().unwrap();
             assert!(least >= 1 && most <= least + 1, "{members} members: {assigned:?}");
         }
     }

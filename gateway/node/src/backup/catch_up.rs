@@ -67,7 +67,8 @@ impl RestoreState {
 
     /// That of a restore that has done nothing yet.
     pub fn begun(predecessor: NodeId, backup_ms: u64) -> Self {
-        let (behind, committed) = (BTreeSet::new(), BTreeSet::new());
+        let behind = BTreeSet::new();
+        let committed = BTreeSet::new();
         RestoreState {
             predecessor,
             backup_ms,
@@ -191,8 +192,8 @@ impl RestoreCatchUp {
                     .or_log("the partition stays withheld")
                     .is_some_and(|takeovers| takeovers.iter().all(|it| it.without.is_empty()))
         };
-        let (knows_revocations, mut barriers) =
-            (node.is_hidden() || node.replica(LedgerId::SYSTEM).is_some_and(|it| is_whole(&it)), Vec::new());
+        let knows_revocations = node.is_hidden() || node.replica(LedgerId::SYSTEM).is_some_and(|it| is_whole(&it));
+        let mut barriers = Vec::new();
         for replica in self.behind(node).into_iter().filter(is_whole) {
             if !knows_revocations && !self.withholds_received(replica.ledger) {
                 continue;
@@ -236,7 +237,8 @@ impl RestoreCatchUp {
     async fn change(&self, change: impl FnOnce(&mut RestoreState) + Send + 'static) -> io::Result<()> {
         let Some(shared) = self.0.clone() else { return Ok(()) };
         let saving = spawn_blocking("backup", move || {
-            let (_one_at_a_time, mut state) = (shared.saving.lock(), shared.state.read().clone());
+            let _one_at_a_time = shared.saving.lock();
+            let mut state = shared.state.read().clone();
             change(&mut state);
             state.save(&shared.dir).map(|()| *shared.state.write() = state)
         });
@@ -257,7 +259,8 @@ fn is_followed(replica: &ReplicaHandle) -> bool {
 /// Ends the open transactions of lost nodes. One is committed if the backup or any partition shows that it was, so none is aborted
 /// before all partitions have been heard, or `may_abort` for another reason. True if none is left.
 async fn end_txns(node: &Node, state: &RestoreState, may_abort: bool) -> bool {
-    let (mut replicas, mut is_done) = (node.replicas(), true);
+    let mut replicas = node.replicas();
+    let mut is_done = true;
     replicas.retain(is_followed);
     for replica in &replicas {
         let pending = replica.reader.pending_txns();
@@ -306,7 +309,8 @@ pub fn may_have_sent(reader: &Reader, org: &OrgId) -> bool {
 
 /// Searches a partition backwards, as far as the time at which the transaction began, which is its number.
 fn shows_commit(reader: &Reader, txn: &TxnId) -> Result<bool, ReadError> {
-    let (start, mut end) = (reader.log_start_offset(), reader.log_end_offset());
+    let start = reader.log_start_offset();
+    let mut end = reader.log_end_offset();
     while end > start {
         let from = start.max(end - ENTRIES_AT_ONCE);
         let entries = reader.entries(from, ENTRIES_AT_ONCE as usize)?;

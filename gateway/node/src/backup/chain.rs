@@ -12,7 +12,8 @@ const COUNTERSIGNED_PER_PIECE: usize = 16_384;
 impl Copier<'_> {
     /// Makes the backup begin the ledger anew if its chain is a branch that this node has left.
     pub(super) fn forget_branch(&mut self) -> Result<(), Failure> {
-        let (reader, ledger) = (&self.replica.reader, self.replica.ledger);
+        let reader = &self.replica.reader;
+        let ledger = self.replica.ledger;
         let Some(last) = self.out.index.evidence.get(&ledger).and_then(|evidence| evidence.last) else { return Ok(()) };
         let is_branch = match reader.header(last.height)? {
             Some(header) => header.hash() != last.head,
@@ -31,7 +32,8 @@ impl Copier<'_> {
 
     /// Brings the blocks up to a certified height.
     pub(super) async fn copy_chain(&mut self, certified: Height) -> Result<(), Failure> {
-        let (reader, unusable) = (&self.replica.reader, self.unusable);
+        let reader = &self.replica.reader;
+        let unusable = self.unusable;
         let is_usable = |blocks: &Blocks| !unusable.contains(&blocks.piece.digest);
         let first = reader.membership_at(1).as_ref().clone();
         let empty = Chain { cluster: reader.cluster(), first, cut: None, blocks: Vec::new() };
@@ -51,10 +53,13 @@ impl Copier<'_> {
             chain.blocks.pop_if(|last| last.piece.size_bytes < SMALL_PIECE_BYTES);
         }
         loop {
-            let (mut last, mut stretches, mut size_bytes) = (chain.height(), Vec::new(), 0);
+            let mut last = chain.height();
+            let mut stretches = Vec::new();
+            let mut size_bytes = 0;
             while last < certified && size_bytes < PIECE_BYTES {
                 let (end, stretch) = Stretch::blocks(reader, last, certified)?;
-                (last, size_bytes) = (end, size_bytes + stretch.size_bytes());
+                last = end;
+                size_bytes = size_bytes + stretch.size_bytes();
                 stretches.push(stretch);
                 tokio::task::yield_now().await;
             }
@@ -70,7 +75,8 @@ impl Copier<'_> {
     }
 
     fn note_chain(&mut self, chain: &Chain) -> Result<(), Failure> {
-        let (reader, height) = (&self.replica.reader, chain.height());
+        let reader = &self.replica.reader;
+        let height = chain.height();
         self.out.index.ledgers.entry(self.replica.ledger).or_default().chain = Some(chain.clone());
         if let Some(header) = reader.header(height)? {
             let epoch = reader.membership_at(height).epoch;
@@ -81,7 +87,8 @@ impl Copier<'_> {
 
     /// They arrive after their blocks, so they have pieces of their own.
     async fn copy_countersignatures(&mut self, chain: &Chain) -> Result<(), Failure> {
-        let (global, ledger) = (self.node.global(), self.replica.ledger);
+        let global = self.node.global();
+        let ledger = self.replica.ledger;
         let cut = chain.cut.map_or(0, |cut| cut.last);
         let mut pieces = self.evidence().countersignatures.clone();
         pieces.truncate(pieces.iter().take_while(|it| !self.unusable.contains(&it.piece.digest)).count());

@@ -225,7 +225,8 @@ fn preimage(content: &[u8]) -> Vec<u8> {
 
 /// The encoding of the fields that version 1 lacks, all empty.
 fn later_fields() -> Bytes {
-    let (received, evidence) = (BTreeMap::<LedgerId, Kept>::new(), BTreeMap::<LedgerId, Evidence>::new());
+    let received = BTreeMap::<LedgerId, Kept>::new();
+    let evidence = BTreeMap::<LedgerId, Evidence>::new();
     ((None::<Statement>, 0_u64), (received, evidence)).to_bytes()
 }
 
@@ -395,7 +396,8 @@ mod tests {
             step in 1_usize..30,
         ) {
             let wire: Vec<u8> = pieces.iter().flat_map(|piece| Frame::Piece(piece.clone().into()).to_wire()).collect();
-            let (mut received, mut taken) = (bytes::BytesMut::new(), Vec::new());
+            let mut received = bytes::BytesMut::new();
+            let mut taken = Vec::new();
             for chunk in wire.chunks(step) {
                 received.extend_from_slice(chunk);
                 while let Some(Frame::Piece(piece)) = Frame::take(&mut received).unwrap() {

@@ -53,7 +53,8 @@ pub(super) struct Point {
 impl Point {
     pub async fn now(node: &Node, connector: Option<&Connector>, replica: &ReplicaHandle) -> Self {
         let has_copies = connector.is_some_and(|connector| !connector.tally().of(replica.ledger).is_empty());
-        let (reader, org) = (&replica.reader, node.org());
+        let reader = &replica.reader;
+        let org = node.org();
         let is_ours = replica.ledger == LedgerId::SYSTEM || reader.membership().is_only_of(org);
         let has_chain = || {
             is_ours
@@ -61,7 +62,8 @@ impl Point {
                 || has_copies
                 || node.global().last_received(replica.ledger, org).or_log("the backup gets the blocks") != Some(None)
         };
-        let (height, tree_size) = (reader.executed_height(), reader.tree_size());
+        let height = reader.executed_height();
+        let tree_size = reader.tree_size();
         let offsets = reader.log_start_offset()..reader.log_end_offset();
         let executed =
             Point { is_ours, has_chain: false, log_end: offsets.end, height, tree_size, offsets: offsets.clone() };
@@ -186,7 +188,8 @@ impl Copier<'_> {
 
     /// Returns whether it lacks batches that will probably be here soon.
     async fn copy_batches(&mut self, point: &Point, origin: Origin) -> Result<bool, Failure> {
-        let (mut awaits, mut settled) = (false, point.offsets.end);
+        let mut awaits = false;
+        let mut settled = point.offsets.end;
         if let Some(connector) = self.connector {
             let selection = Selection { node: self.node, connector, replica: self.replica, origin };
             let Kept { end, erased_through, rewritten_below, .. } = *self.kept(origin);
@@ -204,7 +207,9 @@ impl Copier<'_> {
             awaits |= self.append(selection, point.offsets.end).await?;
         }
         let kept = self.kept(origin);
-        (kept.end, kept.erased_through, kept.rewritten_below) = (settled, point.height, point.tree_size);
+        kept.end = settled;
+        kept.erased_through = point.height;
+        kept.rewritten_below = point.tree_size;
         Ok(awaits)
     }
 

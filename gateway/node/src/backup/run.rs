@@ -162,7 +162,8 @@ impl Backups {
         has_received: bool,
         frames: mpsc::Sender<Bytes>,
     ) -> Result<Run, BeginError> {
-        let (node, system) = (&self.node, self.node.global().system());
+        let node = &self.node;
+        let system = self.node.global().system();
         let part = system.roster().part(node.org()).filter(|_| system.roster().member(node.id()).is_some());
         let part = part.filter(|_| node.global().height(LedgerId::SYSTEM) > 0);
         let part = part.ok_or(BeginError::NotInNetwork)?;
@@ -176,7 +177,9 @@ impl Backups {
         if let Some(storing) = storing.filter(|_| self.connector.is_none()) {
             return Err(BeginError::NoPayloads(storing.id));
         }
-        let (network, org, root) = (node.network(), node.org().clone(), part.org.root_key);
+        let network = node.network();
+        let org = node.org().clone();
+        let root = part.org.root_key;
         let mut index = Index {
             network,
             org,
@@ -193,7 +196,9 @@ impl Backups {
         for file in &indexes {
             let earlier = self.check(file)?;
             if (earlier.node, earlier.root) == (index.node, index.root) {
-                (index.ledgers, index.received, index.evidence) = (earlier.ledgers, earlier.received, earlier.evidence);
+                index.ledgers = earlier.ledgers;
+                index.received = earlier.received;
+                index.evidence = earlier.evidence;
             }
         }
         let lock = RootLock::new(&root).ok_or(BeginError::UnusableRoot)?;
@@ -243,7 +248,8 @@ impl Run {
     }
 
     async fn copy(&mut self) -> Result<Frame, Failure> {
-        let (node, mut lacking) = (self.of.node.clone(), Vec::new());
+        let node = self.of.node.clone();
+        let mut lacking = Vec::new();
         self.out.index.statement = Some(node.history().statement().await?);
         // The first progress frame claims the destination for this node.
         self.out.note_progress().await?;
@@ -253,7 +259,8 @@ impl Run {
         if !node.is_hidden() && node.replica(LedgerId::SYSTEM).is_none_or(|system| system.lost_blocks().is_some()) {
             return Err("this node lacks blocks of the system ledger: see `waybill status`".into());
         }
-        let (organisation, system) = (node.organisation().snapshot(), node.global().system());
+        let organisation = node.organisation().snapshot();
+        let system = node.global().system();
         self.out.index.organisation_entries = node.organisation_entries();
         let mut replicas = node.replicas();
         let is_kept = |ledger: LedgerId| {
@@ -295,7 +302,8 @@ impl Run {
     /// The ledgers with batches that belong into the backup, and no running replica to copy them from.
     async fn stopped_with_evidence(&self, running: &BTreeSet<LedgerId>) -> Result<Vec<LedgerId>, Failure> {
         let node = &self.of.node;
-        let (global, system) = (node.global(), node.global().system());
+        let global = node.global();
+        let system = node.global().system();
         let mut found = Vec::new();
         for (ledger, _) in global.ledgers() {
             if running.contains(&ledger) || system.topic(ledger.topic).is_none() || node.has_dropped(ledger.topic) {
@@ -362,7 +370,8 @@ impl Run {
     }
 
     async fn state(&self, organisation: Bytes) -> Result<State, Failure> {
-        let (global, own) = (self.of.node.global().clone(), self.of.files.clone());
+        let global = self.of.node.global().clone();
+        let own = self.of.files.clone();
         let s3_key =
             self.of.identity.dir().map(|dir| OwnFile { name: S3_KEY_FILE.into(), path: dir.join(S3_KEY_FILE) });
         let removal = self.of.dir.join(REMOVAL_FILE);

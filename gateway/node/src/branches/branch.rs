@@ -45,7 +45,8 @@ impl Branch {
         shared: Height,
         certified: Height,
     ) -> Result<Self, ReadError> {
-        let (mut certified, cut) = (certified.min(shared), node.global().cut_at(reader.ledger()).height);
+        let mut certified = certified.min(shared);
+        let cut = node.global().cut_at(reader.ledger()).height;
         while certified > cut
             && reader.certificate_covering(certified)?.is_none_or(|it| it.checkpoint.height != certified)
         {

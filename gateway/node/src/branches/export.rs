@@ -59,7 +59,8 @@ pub(super) async fn write(
     branch: &Branch,
     parent: &Path,
 ) -> Result<Vec<Content>, Failure> {
-    let (reader, ledger) = (&branch.reader, branch.reader.ledger());
+    let reader = &branch.reader;
+    let ledger = branch.reader.ledger();
     let (Some(config), true) = (reader.config(), branch.certified < reader.executed_height()) else {
         return Ok(Vec::new());
     };
@@ -68,10 +69,13 @@ pub(super) async fn write(
         .map(|header| hex::encode(&header.hash().0[..4]))
         .unwrap_or_default();
     let dir = format!("{}.{:.150}-{}-{head}", config.owner, config.topic, ledger.partition);
-    let (ours, copy, path) = (node.clone(), branch.clone(), parent.join(&dir));
+    let ours = node.clone();
+    let copy = branch.clone();
+    let path = parent.join(&dir);
     blocking(move || write_evidence(&ours, &copy, &path)).await?;
 
-    let (mut written, mut next) = (Vec::new(), branch.offsets.start);
+    let mut written = Vec::new();
+    let mut next = branch.offsets.start;
     while let (Some(connector), Some(mut entries)) = (connector, page(branch, &mut next)?) {
         let content = Content {
             ledger,
@@ -89,7 +93,8 @@ pub(super) async fn write(
         }
         if !openings.is_empty() {
             written.push(content.clone());
-            let (node, parent) = (node.clone(), parent.to_owned());
+            let node = node.clone();
+            let parent = parent.to_owned();
             blocking(move || write_content(&node, &entries, openings, &content, &parent)).await?;
         }
     }

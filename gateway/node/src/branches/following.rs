@@ -92,7 +92,8 @@ pub fn will_rewind(data_dir: &Path) -> bool {
 /// A ledger's branch. That of the system ledger is followed by the whole partitions that were registered in it, except our own that were
 /// private before: those are published again.
 pub fn with_dependants(node: &Node, branch: Branch) -> Result<Vec<Branch>, Failure> {
-    let (ledger, shared) = (branch.reader.ledger(), branch.shared);
+    let ledger = branch.reader.ledger();
+    let shared = branch.shared;
     let mut branches = vec![branch];
     if ledger == LedgerId::SYSTEM {
         branches.extend(unknown_to(node, &node.global().system_at(shared)?)?);
@@ -102,7 +103,8 @@ pub fn with_dependants(node: &Node, branch: Branch) -> Result<Vec<Branch>, Failu
 
 /// Our partitions that a state of the system ledger lacks, each as a whole.
 fn unknown_to(node: &Node, system: &Arc<SystemState>) -> Result<Vec<Branch>, Failure> {
-    let (system, mut replicas) = (system.with_home(&node.organisation().home()), node.replicas());
+    let system = system.with_home(&node.organisation().home());
+    let mut replicas = node.replicas();
     replicas.retain(|replica| replica.ledger != LedgerId::SYSTEM && system.membership(replica.ledger).is_none());
     Ok(replicas.iter().map(|replica| Branch::after(node, &replica.reader, 0)).collect::<Result<_, _>>()?)
 }
@@ -170,7 +172,8 @@ impl Follower {
         pending.retain(|ledger, _| exists(*ledger));
         let known = pending.len();
         for diverged in node.diverged() {
-            let (ledger, successor) = (diverged.takeover.last.ledger, diverged.takeover.successor.node);
+            let ledger = diverged.takeover.last.ledger;
+            let successor = diverged.takeover.successor.node;
             if !pending.contains_key(&ledger) && exists(ledger) {
                 let found = Pending::read(node, diverged).await?;
                 if found.diverged.extract.is_none() {
@@ -209,7 +212,9 @@ impl Follower {
     /// True if any branch was chosen. The node then starts again.
     async fn leave(&self, is_chosen: impl Fn(&Pending) -> bool) -> Result<bool, Failure> {
         let mut guard = self.pending.lock().await;
-        let (mut branches, mut rewinds, mut extract) = (Vec::new(), Rewinds::new(), None);
+        let mut branches = Vec::new();
+        let mut rewinds = Rewinds::new();
+        let mut extract = None;
         for pending in guard.iter_mut().flat_map(BTreeMap::values_mut).filter(|pending| is_chosen(pending)) {
             pending.halt(self.node()).await?;
             *pending = Pending::read(self.node(), pending.diverged.clone()).await?;

@@ -144,7 +144,8 @@ impl Branches {
     }
 
     async fn tell_successors(&self) -> Result<(), Failure> {
-        let (untold, mut silent) = (self.state.lock().await.untold.clone(), BTreeSet::new());
+        let untold = self.state.lock().await.untold.clone();
+        let mut silent = BTreeSet::new();
         for request in untold {
             let (successor, shown) = request.clone();
             if !silent.contains(&successor) && restrictions::tell(&self.ledgers.consensus, successor, shown).await {
@@ -158,7 +159,8 @@ impl Branches {
 
     /// As a successor: takes a follower's blocks.
     async fn hear(&self, shown: Shown) -> Result<(), Failure> {
-        let (node, ledger) = (self.ledgers.consensus.clone(), shown.start.ledger);
+        let node = self.ledgers.consensus.clone();
+        let ledger = shown.start.ledger;
         // After an error the follower shows them again. After a success it never does.
         let mut found = blocking(move || restrictions::ours_in(&node, &shown)).await?;
         let heard = self.state.lock().await.heard.clone();

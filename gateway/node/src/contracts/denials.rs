@@ -52,7 +52,8 @@ impl Denials {
 
     pub(super) fn add(&self, partition: &Partition, hook: Hook, reason: String, time_ms: u64) {
         log(partition, hook, &reason);
-        let (topic, partition) = (partition.topic.clone(), partition.replica.ledger.partition);
+        let topic = partition.topic.clone();
+        let partition = partition.replica.ledger.partition;
         let mut pending = self.pending.lock();
         let count = 1 + pending.remove(&topic.id).map_or(0, |earlier| earlier.count);
         if pending.len() == TOPICS_MAX

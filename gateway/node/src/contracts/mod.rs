@@ -31,7 +31,8 @@ const BLOCK_WITHIN: Duration = Duration::from_secs(2);
 /// Whether a partition has applied the settings by which its contract judges a batch. Until then, a batch could bypass a
 /// condition, or be refused by a limit that the owner has raised.
 pub fn has_settings(partition: &Partition) -> bool {
-    let (reader, given) = (&partition.replica.reader, &partition.topic.policy.settings);
+    let reader = &partition.replica.reader;
+    let given = &partition.topic.policy.settings;
     let (Some(config), Ok(wanted)) = (reader.config(), Settings::parse(given)) else { return false };
     let has_times = config.timestamp_after_ms_max == wanted.timestamp_after_ms_max
         || !reader.rules().is_some_and(Rules::timestamps_can_be_loosened);

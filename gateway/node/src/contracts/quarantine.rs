@@ -63,8 +63,8 @@ pub async fn decide(
     let mut decisions = Vec::new();
     for (first, batch) in partition.replica.reader.quarantine().iter() {
         if first <= *offsets.end() && batch.last >= *offsets.start() {
-            let (batch, decide) =
-                (first..=batch.last, Decide { offset: first, ruling, principal, reason: reason.into() });
+            let batch = first..=batch.last;
+            let decide = Decide { offset: first, ruling, principal, reason: reason.into() };
             decisions.push(async move { (batch, submit(partition, decide).await) });
         }
     }
@@ -76,7 +76,8 @@ pub async fn decide(
 
 async fn submit(partition: &Partition, decide: Decide) -> Result<(), NotDecided> {
     let reader = &partition.replica.reader;
-    let (offset, after) = (decide.offset, reader.executed_height());
+    let offset = decide.offset;
+    let after = reader.executed_height();
     Err(match order(&partition.replica, LedgerEntry::Decide(decide)).await {
         Ok(Outcome::Recorded) => return Ok(()),
         Ok(Outcome::Rejected(Rejection::ContractDenied)) => {

@@ -26,7 +26,8 @@ pub(crate) fn needs_tending(replica: &ReplicaHandle) -> bool {
 
 /// Looks after one partition for as long as it [needs that](needs_tending).
 pub(crate) async fn tend(node: Node, replica: ReplicaHandle) {
-    let (reader, mut progress) = (&replica.reader, replica.progress());
+    let reader = &replica.reader;
+    let mut progress = replica.progress();
     // The time until there is work to do.
     let due = || match reader.awaits_contract() {
         true => Some(Duration::ZERO),
@@ -41,7 +42,8 @@ pub(crate) async fn tend(node: Node, replica: ReplicaHandle) {
             _ = tokio::time::timeout(wait, progress.changed()).await;
             continue;
         }
-        let (config, now_ms) = (reader.config(), node.time().removal_ms());
+        let config = reader.config();
+        let now_ms = node.time().removal_ms();
         if config.as_ref().is_some_and(|config| config.owner != *node.org()) {
             sleep(STAND_BY).await;
         }

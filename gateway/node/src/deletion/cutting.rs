@@ -64,7 +64,8 @@ pub async fn follow(
     loop {
         let before = |age: Duration| node.time().removal_ms().saturating_sub(age.as_millis() as u64);
         let own_evidence = retention.own_evidence.filter(|_| Instant::now() >= forget_at);
-        let (cut_ms, forget_ms) = (before(retention.blocks), own_evidence.map(before));
+        let cut_ms = before(retention.blocks);
+        let forget_ms = own_evidence.map(before);
         let living = node.global().ledgers().into_iter().map(|(ledger, _)| ledger);
         for ledger in living.chain(node.global().deleted_ledgers(None)) {
             if node.global().deleted_before(ledger) == 0 {

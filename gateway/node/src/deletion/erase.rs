@@ -90,7 +90,8 @@ pub async fn erase(
         return Err(EraseError::RulesTooOld);
     }
     check_reason(reason)?;
-    let (batches, owner) = (whole_batches(partition, &offsets)?, &partition.topic.owner);
+    let batches = whole_batches(partition, &offsets)?;
+    let owner = &partition.topic.owner;
     let is_sender = reader.are_sent_by(org, offsets.clone())?;
     if !is_sender && org != owner {
         return Err(EraseError::NotOurs {
@@ -100,7 +101,8 @@ pub async fn erase(
         });
     }
     if reader.has_files() {
-        let (mut files, mut next) = (BTreeSet::new(), *batches.start());
+        let mut files = BTreeSet::new();
+        let mut next = *batches.start();
         while let entries @ [.., last] = &reader.entries(next, FILES_AT_ONCE)?[..]
             && next <= *batches.end()
         {
@@ -112,7 +114,8 @@ pub async fn erase(
     // Whole batches need no rewrite, so their erasure does not wait for the connector that holds them.
     let records_only = is_sender && (org != owner || offsets != batches);
     let (first, last) = if records_only { offsets } else { batches }.into_inner();
-    let (erasures, sender) = (reader.erasures(), records_only.then_some(org));
+    let erasures = reader.erasures();
+    let sender = records_only.then_some(org);
     if let Some(known) = [None, sender].into_iter().find_map(|by| erasures.overlapping(by, first, last).first()) {
         return Err(EraseError::AlreadyErased(known.first..=known.last));
     }
@@ -131,7 +134,8 @@ pub async fn erase_files(
     deadline: Instant,
 ) -> Result<(), EraseError> {
     check_reason(reason)?;
-    let (reader, records_only) = (&partition.replica.reader, *org != partition.topic.owner);
+    let reader = &partition.replica.reader;
+    let records_only = *org != partition.topic.owner;
     let start = first_erasable(reader)?;
     let mut named = BTreeMap::new();
     for page in reader.pieces(files, reader.executed_height()) {
@@ -141,7 +145,8 @@ pub async fn erase_files(
             }
         }
     }
-    let (erasures, sender) = (reader.erasures(), records_only.then_some(org));
+    let erasures = reader.erasures();
+    let sender = records_only.then_some(org);
     named.retain(|_, at| [None, sender].iter().all(|by| erasures.overlapping(*by, *at, *at).is_empty()));
     check_room(erasures.by(sender).len() + named.len())?;
     for some in Vec::from_iter(named).chunks(FILES_AT_ONCE) {
@@ -206,7 +211,8 @@ fn whole_batches(
     offsets: &RangeInclusive<Offset>,
 ) -> Result<RangeInclusive<Offset>, EraseError> {
     let reader = &partition.replica.reader;
-    let (start, end) = (first_erasable(reader)?, reader.log_end_offset());
+    let start = first_erasable(reader)?;
+    let end = reader.log_end_offset();
     if offsets.is_empty() || *offsets.start() < start || *offsets.end() >= end {
         return Err(EraseError::OutOfRange(start..end));
     }

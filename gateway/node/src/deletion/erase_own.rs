@@ -25,7 +25,8 @@ pub async fn is_the_only_way(
     ledger: LedgerId,
     offsets: &RangeInclusive<Offset>,
 ) -> Result<bool, EraseError> {
-    let (node, system) = (&ledgers.consensus, ledgers.system());
+    let node = &ledgers.consensus;
+    let system = ledgers.system();
     let roster = system.roster();
     if system.is_at_home(topic.id) || roster.organisations_ever().all(|org| !roster.has_left(org)) {
         return Ok(system.is_frozen(topic.id));
@@ -51,7 +52,8 @@ pub async fn erase(
 ) -> Result<RangeInclusive<Offset>, EraseError> {
     check_reason(reason)?;
     // A removed organisation stays under the rules that it had, so there its own nodes' releases decide.
-    let (node, system) = (&ledgers.consensus, ledgers.system());
+    let node = &ledgers.consensus;
+    let system = ledgers.system();
     let all_know =
         || node.rules().nodes.iter().all(|it| it.about.as_ref().is_some_and(|it| it.rules.know_own_erasures()));
     let is_known = system.rules().know_own_erasures() || system.roster().is_alone() && all_know();
@@ -76,7 +78,8 @@ async fn whole_batches(
     ledger: LedgerId,
     offsets: &RangeInclusive<Offset>,
 ) -> Result<Vec<(Offset, Offset)>, EraseError> {
-    let (mut ranges, mut files) = (Vec::new(), BTreeSet::new());
+    let mut ranges = Vec::new();
+    let mut files = BTreeSet::new();
     let mut splits_ours = false;
     visit(ledgers, ledger, offsets.clone(), |entry| {
         let is_split = !offsets.contains(&entry.base_offset) || !offsets.contains(&entry.last_offset());
@@ -116,7 +119,8 @@ async fn visit(
     offsets: RangeInclusive<Offset>,
     mut see: impl FnMut(&Arc<BatchEntry>),
 ) -> Result<(), EraseError> {
-    let (mut next, end) = ((*offsets.start()).max(0), *offsets.end());
+    let mut next = (*offsets.start()).max(0);
+    let end = *offsets.end();
     while next <= end {
         let entries = own_batches::entries(&ledgers.consensus, ledger, next, AT_ONCE)?;
         let Some(last) = entries.last() else { break };

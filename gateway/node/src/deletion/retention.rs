@@ -27,7 +27,8 @@ pub async fn follow(node: Node, check_every: Duration) {
     node.time().first_look().await;
     loop {
         checks.tick().await;
-        let (looking, replicas) = (node.clone(), with_records.replicas());
+        let looking = node.clone();
+        let replicas = with_records.replicas();
         let now_ms = node.time().removal_ms();
         let due = blocking(move || all_due(&looking, replicas, now_ms, check_every)).await;
         stream::iter(due)

@@ -23,7 +23,8 @@ const RECENT_BATCHES: usize = 8;
 /// The connectors from which a consumer at this offset awaits batches, and how long their pulls outlast its fetch.
 pub fn sources(node: &Node, partition: &Partition, offset: Offset) -> (BTreeSet<NodeId>, Duration) {
     let Partition { topic, replica } = partition;
-    let (reader, is_lazy) = (&replica.reader, holds::pulls_lazily(node, replica.ledger));
+    let reader = &replica.reader;
+    let is_lazy = holds::pulls_lazily(node, replica.ledger);
     let is_awaited = reader.rules().is_some_and(Rules::deliver_at_once)
         && reader.config().is_some_and(|config| may_read(&config, node.org()) && !config.has_files)
         && !holds::pauses_our_pulls(node, replica)
@@ -34,7 +35,8 @@ pub fn sources(node: &Node, partition: &Partition, offset: Offset) -> (BTreeSet<
     if !is_awaited {
         return Default::default();
     }
-    let (mut connectors, roster) = (recent_connectors(reader), node.roster());
+    let mut connectors = recent_connectors(reader);
+    let roster = node.roster();
     if connectors.is_empty() {
         let of_owner = roster.nodes_of(&topic.owner).iter().filter(|node| node.connector_address.is_some());
         connectors.extend(of_owner.map(|node| node.id));
@@ -47,7 +49,8 @@ pub fn sources(node: &Node, partition: &Partition, offset: Offset) -> (BTreeSet<
 }
 
 fn recent_connectors(reader: &Reader) -> BTreeSet<NodeId> {
-    let (start, mut end) = (reader.log_start_offset(), reader.log_end_offset());
+    let start = reader.log_start_offset();
+    let mut end = reader.log_end_offset();
     let earlier = || {
         let entry = (end > start).then(|| reader.entry_at(end - 1).or_log("fewer pulls are kept open"))???;
         end = entry.base_offset;

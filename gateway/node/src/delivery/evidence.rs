@@ -30,7 +30,8 @@ pub struct EvidenceLedgers(pub Node, pub CopyRule, pub RestoreCatchUp);
 impl NodeLedgers for EvidenceLedgers {
     fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> Pending<'_, ()> {
         Box::pin(async move {
-            let (mut served, mut denials) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+            let mut served = BTreeMap::<_, Vec<_>>::new();
+            let mut denials = Vec::new();
             for (ledger, entry) in entries {
                 if let LedgerEntry::Retrieve(retrieve) = entry {
                     served.entry(ledger).or_default().push(retrieve);
@@ -89,7 +90,8 @@ impl NodeLedgers for EvidenceLedgers {
     }
 
     fn better_source(&self, ledger: LedgerId, offset: Offset, holder: NodeId) -> Option<NodeId> {
-        let (load, system) = (self.0.load(), self.0.global().system());
+        let load = self.0.load();
+        let system = self.0.global().system();
         let connectors =
             system.roster().nodes_of(system.org_of(holder)?).iter().filter(|node| node.connector_address.is_some());
         let mut connectors = connectors.map(|node| node.id).filter(|node| self.0.responds(*node));

@@ -57,7 +57,8 @@ impl OwnLedgers {
         let topic = system.topic(ledger.topic);
         let is_revoked = topic.is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
         let is_held = topic.is_some_and(|topic| holds::pauses(topic, &config, org, PartnerOperation::Read));
-        let (is_reader, deleted) = (!is_revoked && may_read(&config, org), Deleted::of(&replica.reader));
+        let is_reader = !is_revoked && may_read(&config, org);
+        let deleted = Deleted::of(&replica.reader);
         // This runs before every write, and usually needs no lookup of the batch.
         if is_reader && !is_held && offset >= deleted.before && deleted.erasures.is_empty() {
             return Ok((replica, config));
@@ -182,7 +183,8 @@ impl Permissions for OwnLedgers {
         let submitted =
             sends.into_iter().map_while(|send| replica.submit(LedgerEntry::Send(send)).inspect_err(log).ok());
         let submitted: Vec<_> = submitted.collect();
-        let (count, deadline) = (submitted.len(), Instant::now() + ORDER_TIMEOUT);
+        let count = submitted.len();
+        let deadline = Instant::now() + ORDER_TIMEOUT;
         let outcomes = Box::pin(async move {
             let mut ordered = Vec::with_capacity(count);
             for executed in submitted {

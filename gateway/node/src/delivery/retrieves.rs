@@ -37,7 +37,8 @@ pub async fn report(node: &Node, replica: ReplicaHandle, mut served: Vec<Retriev
     }
     for retrieve in served {
         let report = Report { node: node.clone(), replica: replica.clone(), retrieve };
-        let (permit, mut submitted) = (FOLLOWED.try_acquire().ok(), None);
+        let permit = FOLLOWED.try_acquire().ok();
+        let mut submitted = None;
         match report.signer() {
             Signer::Gone => continue,
             Signer::Awaited if permit.is_some() => {}
@@ -94,7 +95,8 @@ impl Report {
 
     /// The report in the form that the ledger's current rules demand.
     fn entry(&self) -> LedgerEntry {
-        let (reader, mut retrieve) = (&self.replica.reader, self.retrieve.clone());
+        let reader = &self.replica.reader;
+        let mut retrieve = self.retrieve.clone();
         if let Some(signed) = retrieve.signed_request(reader.network(), self.replica.ledger, self.node.id()) {
             if records_requests(reader) {
                 // A request may name only the first offset of its last batch.
@@ -153,7 +155,8 @@ fn join(mut served: Vec<Retrieve>, may_span: impl Fn(Offset, Offset) -> bool) ->
         let joins = matches!(&next.request, Request::Signed(asked) if asked.first <= joined.first && next.last <= asked.last)
             && (next.first <= joined.last + 1 || may_span(joined.last, next.first));
         if joins {
-            (joined.last, joined.request) = (next.last, next.request.clone());
+            joined.last = next.last;
+            joined.request = next.request.clone();
         }
         joins
     });

@@ -52,7 +52,8 @@ pub enum CountError {
 
 /// Counts in both directions, between us and an organisation. If that is our own, between us and all others. It blocks.
 pub fn count(node: &Node, leaving: &OrgId) -> Result<Count, CountError> {
-    let (system, us) = (node.global().system(), node.org());
+    let system = node.global().system();
+    let us = node.org();
     let until = Instant::now() + COUNT_FOR;
     let now_ms = node.time().latest_ms();
     let mut count = Count::default();
@@ -110,7 +111,8 @@ fn add_within(
         for entry in entries.iter().filter(|it| it.base_offset < offsets.end && reader.is_live(it) && !it.is_aborted())
         {
             let (within, batches) = found.entry(entry.sender.clone()).or_insert((entry.base_offset..=0, 0));
-            (*within, *batches) = (*within.start()..=entry.last_offset(), *batches + 1);
+            *within = *within.start()..=entry.last_offset();
+            *batches = *batches + 1;
         }
         offsets.start = entries.last().map_or(offsets.end, |last| last.last_offset() + 1);
     }

@@ -153,7 +153,8 @@ mod tests {
 
     #[test]
     fn an_interval_counts_from_the_last_batch_or_from_when_it_was_set() {
-        let (every, since) = (r#"{"every": "1d 2h"}"#, "2027-01-04T10:00Z");
+        let every = r#"{"every": "1d 2h"}"#;
+        let since = "2027-01-04T10:00Z";
         assert_eq!(deadline(every, since, None), "2027-01-05T12:00");
         assert_eq!(deadline(every, since, Some("2026-01-01T00:00Z")), "2027-01-05T12:00");
         assert_eq!(deadline(every, since, Some("2027-02-01T00:00Z")), "2027-02-02T02:00");

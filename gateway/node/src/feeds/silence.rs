@@ -53,7 +53,8 @@ fn look_at_all(
     mut before: BTreeMap<TopicId, Watched>,
     stored: Vec<(TopicId, String)>,
 ) -> BTreeMap<TopicId, Watched> {
-    let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
+    let system = ledgers.system();
+    let now_ms = ledgers.now_ms();
     let look = |(id, text): (TopicId, String)| {
         // Nothing is expected of an organisation that has left.
         let topic = system.topic(id).filter(|topic| system.roster().part(&topic.owner).is_some())?;
@@ -78,7 +79,8 @@ impl Watched {
         self.last_ms = self.last_ms.max(last_ms);
         let deadline_ms = self.schedule.next_deadline(self.expecting.since_ms, self.last_ms).unwrap_or(u64::MAX);
         if now_ms < deadline_ms {
-            (self.look_at_ms, self.raised_ms) = (deadline_ms.min(now_ms + REPEAT_AFTER_MS), None);
+            self.look_at_ms = deadline_ms.min(now_ms + REPEAT_AFTER_MS);
+            self.raised_ms = None;
             return;
         }
         if self.raised_ms.is_some_and(|raised_ms| now_ms < raised_ms + REPEAT_AFTER_MS) {

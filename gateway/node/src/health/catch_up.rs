@@ -120,7 +120,8 @@ fn online(node: &Node) -> Vec<NodeId> {
 
 /// Members that return can have more only of the ledgers that they order.
 async fn catch_up_with(node: &Node, returned: &[NodeId]) {
-    let (roster, system) = (node.roster(), node.global().system());
+    let roster = node.roster();
+    let system = node.global().system();
     let orgs: BTreeSet<_> = returned.iter().filter_map(|peer| roster.owner(*peer)).collect();
     if node.is_member() || orgs.iter().any(|org| roster.role(org) != Some(Role::Member)) {
         return catch_up(node, CONTACT_TIME).await;
@@ -145,7 +146,8 @@ async fn await_replicas(node: &Node, ledgers: Vec<LedgerId>, leader_timeout: Dur
     let asked =
         stream::iter(ledgers).map(|ledger| async move { (ledger, newest::height(node, ledger, leader_timeout).await) });
     let mut wanted: Vec<_> = asked.buffered(ASKED_AT_ONCE).collect().await;
-    let (mut reminded_at, mut lacking) = (Instant::now(), (Height::MAX, Instant::now()));
+    let mut reminded_at = Instant::now();
+    let mut lacking = (Height::MAX, Instant::now());
     loop {
         let peers = online(node);
         wanted.retain(|(ledger, height)| can_get_more(node, *ledger, *height, &peers));

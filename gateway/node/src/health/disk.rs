@@ -10,7 +10,8 @@ const LOW: f64 = 0.1;
 
 /// Keeps the metrics of the disk current, and warns when it fills, until the node stops.
 pub async fn watch(dir: PathBuf) {
-    let (total, usable) = (metrics::gauge!("waybill_disk_total_bytes"), metrics::gauge!("waybill_disk_usable_bytes"));
+    let total = metrics::gauge!("waybill_disk_total_bytes");
+    let usable = metrics::gauge!("waybill_disk_usable_bytes");
     let mut was_low = false;
     loop {
         match DiskSpace::of(&dir) {

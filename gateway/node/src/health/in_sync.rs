@@ -176,7 +176,8 @@ mod tests {
 
     /// Node 4 has not signed the checkpoint at height 7. Returns also when that is overdue.
     fn missing_one() -> (Unconfirmed, Instant) {
-        let (mut unconfirmed, now) = (Unconfirmed::default(), Instant::now());
+        let mut unconfirmed = Unconfirmed::default();
+        let now = Instant::now();
         unconfirmed.on_certificate(LEDGER, 7, &[(NodeId(2), true), (NodeId(3), true), (NodeId(4), false)], now);
         assert_eq!(unconfirmed.due(now, |_| true), []);
         (unconfirmed, now + LAG_MAX)

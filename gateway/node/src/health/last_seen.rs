@@ -32,10 +32,12 @@ impl LastSeen {
 
     /// Runs until the node stops.
     pub async fn follow(self: Arc<Self>, node: Node) {
-        let (mut before, mut stored_ms) = (BTreeSet::new(), node.clock().now_ms());
+        let mut before = BTreeSet::new();
+        let mut stored_ms = node.clock().now_ms();
         loop {
             waybill_tasks::tick(LOOK_EVERY).await;
-            let (roster, now_ms) = (node.roster(), node.clock().now_ms());
+            let roster = node.roster();
+            let now_ms = node.clock().now_ms();
             let owners = node.contacts().into_iter().filter_map(|contact| roster.owner(contact.node));
             let connected: BTreeSet<_> = owners.filter(|org| *org != node.org()).cloned().collect();
             let note = |org: &&OrgId| self.times.lock().insert((*org).clone(), now_ms).is_none();

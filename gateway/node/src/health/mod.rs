@@ -80,7 +80,8 @@ impl Monitor {
         startup: Startup,
     ) -> Self {
         let halted = Selection::new(&ledgers.consensus, |_, replica| replica.progress().borrow().halted);
-        let (stage, lagging) = (startup.0, Default::default());
+        let stage = startup.0;
+        let lagging = Default::default();
         let quorums = Arc::new(Quorums::new(ledgers.consensus.clone()));
         Monitor {
             quorums,
@@ -98,7 +99,8 @@ impl Monitor {
     /// Everything that is wrong now. Reads only memory.
     pub fn check(&self) -> Health {
         let node = &self.ledgers.consensus;
-        let (peers, stage) = (peers(node), *self.stage.borrow());
+        let peers = peers(node);
+        let stage = *self.stage.borrow();
         let offset_ms = clock_offset_ms(&peers);
         let is_off = |offset_ms: i64| offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX;
         let halted = self.halted.lock().replicas();
@@ -120,7 +122,8 @@ impl Monitor {
             (stage == Stage::CatchingUp).then(Problem::behind),
             copying.filter(|_| stage == Stage::Current).map(Problem::copying),
         ];
-        let (failed, unwritable) = (node.tasks().failed(), self.quorums.unwritable());
+        let failed = node.tasks().failed();
+        let unwritable = self.quorums.unwritable();
         let withheld = self.restore_catch_up.withheld(node);
         let system = self.ledgers.system();
         let is_alone = system.roster().is_alone();
@@ -225,13 +228,15 @@ impl Monitor {
         let node = self.ledgers.node;
         loop {
             waybill_tasks::tick(if known.is_empty() { LOG_AFTER } else { CHECK_INTERVAL }).await;
-            let (health, now) = (self.check(), Instant::now());
+            let health = self.check();
+            let now = Instant::now();
             let mut before = std::mem::take(&mut known);
             for problem in health.problems() {
                 let (mut due, mut is_logged) = before.remove(&problem.kind).unwrap_or((now + LOG_AFTER, false));
                 if due <= now {
                     tracing::warn!(%node, problem = <&str>::from(problem.kind), ready = health.is_ready(), "{problem}");
-                    (due, is_logged) = (now + LOG_AGAIN_AFTER, true);
+                    due = now + LOG_AGAIN_AFTER;
+                    is_logged = true;
                 }
                 known.insert(problem.kind, (due, is_logged));
             }

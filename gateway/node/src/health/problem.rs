@@ -358,7 +358,8 @@ impl Problem {
 
     /// `what` follows "has" or "have".
     fn to_recover(kind: Kind, what: &str, ledgers: Vec<String>) -> Self {
-        let (subject, has) = (count(ledgers.len(), "ledger"), agreeing(ledgers.len(), "has", "have"));
+        let subject = count(ledgers.len(), "ledger");
+        let has = agreeing(ledgers.len(), "has", "have");
         Self::new(kind, format!("{subject} {has} {what} ({}): run `waybill recover`", some_of(ledgers)))
     }
 

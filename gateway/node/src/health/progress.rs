@@ -37,7 +37,8 @@ impl<'a> ConsumerWait<'a> {
 impl Drop for ConsumerWait<'_> {
     fn drop(&mut self) {
         let BatchEntry { ledger, base_offset, sender, .. } = self.entry;
-        let (node, offset) = (self.node, base_offset.unsigned_abs());
+        let node = self.node;
+        let offset = base_offset.unsigned_abs();
         if self.has_ended {
             return node.waits().pass(*ledger, Waiter::Consumer, offset..=offset);
         }
@@ -63,9 +64,11 @@ impl Drop for ConsumerWait<'_> {
 pub(super) async fn follow(node: &Node, quorums: &Quorums, notices: &Notices) {
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
-        let (system, roster) = (node.global().system(), node.roster());
+        let system = node.global().system();
+        let roster = node.roster();
         let online = quorums.online();
-        let (mut damaged, mut orphans) = (Vec::new(), Vec::new());
+        let mut damaged = Vec::new();
+        let mut orphans = Vec::new();
         for replica in node.replicas() {
             node.waits().set(replica.ledger, Waiter::Ledger, ledger_wait(&replica, &online));
             let replicas = replica.reader.membership();

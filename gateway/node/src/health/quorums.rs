@@ -103,7 +103,8 @@ impl Quorums {
 
     /// All stalled partitions of the topics that our organisation owns, reads or writes, by topic name.
     pub fn unwritable(&self) -> Vec<Unwritable> {
-        let (online, system) = (self.online(), self.node.global().system());
+        let online = self.online();
+        let system = self.node.global().system();
         // A member may be off, and an organisation may have left. That matters only while somebody wants to write.
         let is_expected =
             |org: &OrgId| org == self.node.org() || system.roster().role(org).is_some_and(|role| role != Role::Member);
@@ -191,7 +192,8 @@ impl Quorums {
 fn check_links(replica: &ReplicaHandle, online: &[NodeId]) -> Result<(), Stall> {
     let membership = replica.membership();
     let connected = membership.members.iter().filter(|member| online.contains(&member.node)).count();
-    let (all, needed) = (membership.size(), membership.quorum());
+    let all = membership.size();
+    let needed = membership.quorum();
     if connected >= needed {
         return Ok(());
     }

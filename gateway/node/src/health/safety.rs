@@ -43,7 +43,8 @@ pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {
 
 /// What to tell the operator of the only node that has the system ledger. `backup_ms` is the moment that its last backup shows.
 pub fn risk_to_system_ledger(node: &Node, backup_ms: Option<u64>) -> Option<String> {
-    let (global, system) = (node.global(), node.global().system());
+    let global = node.global();
+    let system = node.global().system();
     let mut keepers = system.roster().core().flat_map(|org| system.roster().nodes_of(org));
     if !system.hides_members() || !system.roster().is_core(node.org()) || keepers.any(|it| it.id != node.id()) {
         return None;

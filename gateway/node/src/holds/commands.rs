@@ -79,7 +79,8 @@ pub async fn revoke(
     reason: &str,
     by: &str,
 ) -> Result<String, HoldError> {
-    let ((topic, reason), deadline) = (checked(ledgers, topic, reason)?, Instant::now() + TIMEOUT);
+    let (topic, reason) = checked(ledgers, topic, reason)?;
+    let deadline = Instant::now() + TIMEOUT;
     let scope = topic.hold_on(partner).ok_or_else(|| not_held(&topic, partner))?.scope;
     let change = revocation(&ledgers.system().grants_of(&ledgers.org), &topic.name, partner, scope);
     let denies = !change.added.is_empty();
@@ -100,8 +101,8 @@ pub async fn revoke(
 
 /// Removes the grants that name this very topic and partner. Wider ones are others' access, too: they stay, and are overridden.
 fn revocation(grants: &BTreeSet<Grant>, topic: &str, partner: &OrgId, scope: HoldScope) -> AlterAccess {
-    let (literal, mut change) =
-        (TopicPattern::Literal(topic.to_owned()), AlterAccess { removed: Vec::new(), added: Vec::new() });
+    let literal = TopicPattern::Literal(topic.to_owned());
+    let mut change = AlterAccess { removed: Vec::new(), added: Vec::new() };
     for &operation in scope.operations() {
         let allowing = grants.iter().filter(|grant| {
             grant.allow
@@ -113,7 +114,8 @@ fn revocation(grants: &BTreeSet<Grant>, topic: &str, partner: &OrgId, scope: Hol
             allowing.partition(|grant| grant.topics == literal && grant.partner.is_some());
         change.removed.extend(exact.into_iter().cloned());
         if !wider.is_empty() {
-            let (topics, partner) = (literal.clone(), Some(partner.clone()));
+            let topics = literal.clone();
+            let partner = Some(partner.clone());
             change.added.push(Grant { topics, partner, operation, allow: false, until_ms: None });
         }
     }
@@ -144,7 +146,8 @@ fn not_held(topic: &Topic, partner: &OrgId) -> HoldError {
 
 /// Our topic, and the reason as it goes on the ledger.
 fn checked(ledgers: &Ledgers, topic: TopicId, reason: &str) -> Result<(Arc<Topic>, String), HoldError> {
-    let (system, reason) = (ledgers.system(), reason.trim());
+    let system = ledgers.system();
+    let reason = reason.trim();
     if !system.rules().know_partner_holds() {
         return Err(HoldError::RulesTooOld);
     }
@@ -185,7 +188,8 @@ mod tests {
     fn a_revocation_takes_only_what_was_held_and_nothing_from_others() {
         let globex = OrgId::new("globex").unwrap();
         let revoked = |grants: &[Grant], scope| revocation(&grants.iter().cloned().collect(), "lab", &globex, scope);
-        let (reads, writes) = (grant("lab", "globex", Read), grant("lab", "globex", Write));
+        let reads = grant("lab", "globex", Read);
+        let writes = grant("lab", "globex", Write);
         let grants = [reads.clone(), writes.clone(), grant("lab", "initech", Read), grant("orders", "globex", Read)];
         assert_eq!(revoked(&grants, HoldScope::Pulls), AlterAccess { removed: vec![reads.clone()], added: vec![] });
         for wider in [grant("la*", "globex", Read), grant("*", "globex", Read), grant("lab", "*", Read)] {

@@ -98,7 +98,8 @@ pub fn pauses(topic: &Topic, config: &Config, org: &OrgId, operation: PartnerOpe
 
 /// Whether the owner of this partition has paused our pulls.
 pub fn pauses_our_pulls(node: &Node, replica: &ReplicaHandle) -> bool {
-    let (system, config) = (node.global().system(), replica.reader.config());
+    let system = node.global().system();
+    let config = replica.reader.config();
     let known = system.topic(replica.ledger.topic).zip(config);
     known.is_some_and(|(topic, config)| pauses(topic, &config, node.org(), PartnerOperation::Read))
 }

@@ -23,7 +23,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Follows the organisation's alerts until the node stops.
 pub async fn follow(ledgers: Ledgers) {
-    let (mut alerts, mut system) = (Changes::of(&ledgers), ledgers.consensus.system_changed());
+    let mut alerts = Changes::of(&ledgers);
+    let mut system = ledgers.consensus.system_changed();
     loop {
         let leads = ledgers.consensus.organisation_status().current().leads();
         if leads && !place_due(&ledgers).await {

@@ -39,7 +39,8 @@ impl ListFile {
 
     /// Durable when it returns.
     pub fn save<T: Codec>(&self, list: Vec<T>) -> Result<(), SaveError> {
-        let (list, mut saved) = (list.to_bytes(), Ok(()));
+        let list = list.to_bytes();
+        let mut saved = Ok(());
         let bytes = [&crc32c::crc32c(&list).to_be_bytes(), &list[..]].concat();
         waybill_tasks::off_worker(&mut || saved = files::replace(&self.0, &bytes, Readers::Owner));
         saved.map_err(|error| SaveError { file: self.0.clone(), error })

@@ -82,7 +82,8 @@ pub enum ProposalError {
 impl Proposals {
     /// Loads those in a node's data directory, and takes others' from now on.
     pub fn open(ledgers: Ledgers, identity: Arc<Identity>, dir: &Path) -> Arc<Self> {
-        let (file, node) = (ListFile(dir.join("proposals")), ledgers.consensus.clone());
+        let file = ListFile(dir.join("proposals"));
+        let node = ledgers.consensus.clone();
         let docket = Mutex::new(Reviewed(Docket::new(node.network(), &node.roster(), file.load()), None));
         let (obstacles, changed) = Default::default();
         let proposals = Arc::new(Proposals { ledgers, identity, file, docket, obstacles, changed });
@@ -102,7 +103,8 @@ impl Proposals {
 
     /// Proposes a change with the signatures that it has. If the same is pending already, they are added there.
     pub fn propose(&self, change: NetworkChange, admission: Option<Admission>) -> Result<Digest, ProposalError> {
-        let (ledgers, roster) = (&self.ledgers, self.roster());
+        let ledgers = &self.ledgers;
+        let roster = self.roster();
         if ledgers.consensus.is_hidden() && (change.part.org.id != ledgers.org || change.part.nodes.is_empty()) {
             return Err(ProposalError::OnlyCore);
         }
@@ -128,19 +130,22 @@ impl Proposals {
 
     /// Adds our organisation's signature.
     pub fn approve(&self, id: &Digest, Approval { consent, certificate }: Approval) -> Result<(), ProposalError> {
-        let (mut proposal, org) = (self.alive(id)?.proposal, &self.ledgers.org);
+        let mut proposal = self.alive(id)?.proposal;
+        let org = &self.ledgers.org;
         let roster = self.roster();
         let signed = roster.to_sign(&proposal.change).0;
         if !roster.part(org).is_some_and(|part| part.org.root_key.verifies(&signed, &consent)) {
             return Err(ProposalError::WrongRoot(org.clone()));
         }
-        (proposal.change.consents, proposal.certificate) = (vec![(org.clone(), consent)], certificate);
+        proposal.change.consents = vec![(org.clone(), consent)];
+        proposal.certificate = certificate;
         self.merge(proposal, true).map(drop)
     }
 
     /// Refuses a proposal for our organisation, or withdraws it if it is ours.
     pub fn decline(&self, id: &Digest) -> Result<(), ProposalError> {
-        let (mut proposal, ledgers) = (self.alive(id)?.proposal, &self.ledgers);
+        let mut proposal = self.alive(id)?.proposal;
+        let ledgers = &self.ledgers;
         proposal.decline(&self.roster(), (ledgers.org.clone(), ledgers.node), |bytes| self.identity.sign(bytes));
         self.merge(proposal, true).map(drop)
     }
@@ -165,7 +170,9 @@ impl Proposals {
 
     /// Puts a proposal into words.
     pub fn explain(&self, filed: Filed) -> Pending {
-        let (roster, org, subject) = (self.roster(), &self.ledgers.org, filed.proposal.subject());
+        let roster = self.roster();
+        let org = &self.ledgers.org;
+        let subject = filed.proposal.subject();
         let names = |orgs: &[OrgId]| orgs.iter().map(OrgId::as_str).collect::<Vec<_>>().join(", ");
         let (waits_for, needs_us) = match &filed.standing {
             Standing::Open(MissingSignatures { own, others, of }) => {
@@ -208,7 +215,8 @@ impl Proposals {
 
     fn merge(&self, proposal: Proposal, is_ours: bool) -> Result<Digest, ProposalError> {
         self.with_docket(|docket, roster| {
-            let (id, mut next) = (proposal.id(roster), docket.clone());
+            let id = proposal.id(roster);
+            let mut next = docket.clone();
             if next.merge(roster, self.ledgers.now_ms(), proposal)? {
                 self.file.save(next.all().map(|filed| filed.proposal.clone()).collect())?;
                 if let Some(filed) = next.find(&id).filter(|filed| docket.find(&id).is_none() && filed.can_pass()) {
@@ -224,7 +232,8 @@ impl Proposals {
 
     fn with_docket<T>(&self, look: impl FnOnce(&mut Docket, &Roster) -> T) -> T {
         let Reviewed(docket, reviewed) = &mut *self.docket.lock();
-        let (roster, now_ms) = (self.roster(), self.ledgers.now_ms());
+        let roster = self.roster();
+        let now_ms = self.ledgers.now_ms();
         let now = (roster.revision(), now_ms / 3_600_000);
         if reviewed.replace(now) != Some(now) {
             docket.review(&roster, now_ms);

@@ -47,7 +47,8 @@ pub enum OrderError {
 
 /// Orders a change that the roster accepts, and waits until it is in force at this node.
 pub async fn order(ledgers: &Ledgers, change: NetworkChange) -> Result<(), OrderError> {
-    let (before, deadline) = (ledgers.system().roster().revision(), Instant::now() + ORDER_TIMEOUT);
+    let before = ledgers.system().roster().revision();
+    let deadline = Instant::now() + ORDER_TIMEOUT;
     let outcome = registry::order(ledgers, SystemChange::ChangeNetwork(change), deadline).await;
     match outcome.map_err(|failure| OrderError::Unavailable(failure.into_parts().1))? {
         Outcome::Recorded => {
@@ -75,11 +76,13 @@ struct Told {
 }
 
 async fn spread(proposals: &Proposals) {
-    let (node, mut changed) = (&proposals.ledgers.consensus, proposals.changed.subscribe());
+    let node = &proposals.ledgers.consensus;
+    let mut changed = proposals.changed.subscribe();
     let mut told = BTreeMap::<NodeId, Told>::new();
     loop {
         changed.borrow_and_update();
-        let (all, roster) = (proposals.all(), node.roster());
+        let all = proposals.all();
+        let roster = node.roster();
         let connected: BTreeSet<_> = node.connected().into_iter().collect();
         // One that comes back is told everything again, since it may have lost its file.
         told.retain(|peer, _| connected.contains(peer));
@@ -126,7 +129,8 @@ async fn offer(ledgers: &Ledgers, peer: NodeId, told: &mut Told, all: Vec<&Filed
 }
 
 async fn submit(proposals: &Proposals) {
-    let (mut changed, mut due) = (proposals.changed.subscribe(), BTreeMap::<Digest, Instant>::new());
+    let mut changed = proposals.changed.subscribe();
+    let mut due = BTreeMap::<Digest, Instant>::new();
     loop {
         let ours = *changed.borrow_and_update();
         let signed: Vec<_> = proposals.all().into_iter().filter(|filed| filed.standing == Standing::Signed).collect();

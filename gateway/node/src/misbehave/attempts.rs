@@ -19,7 +19,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Makes an attempt as soon as this node's ledgers have what it needs.
 pub(super) async fn make(node: &Node, connector: &Connector, attempt: &str) {
-    let (liar, words) = (Liar { node, connector }, attempt.split_whitespace().collect::<Vec<_>>());
+    let liar = Liar { node, connector };
+    let words = attempt.split_whitespace().collect::<Vec<_>>();
     let made = timeout(TIMEOUT, async {
         loop {
             match liar.attempt(&words).await {
@@ -40,9 +41,13 @@ struct Liar<'a> {
 impl Liar<'_> {
     async fn attempt(&self, words: &[&str]) -> Option<String> {
         let [what, topic, rest @ ..] = words else { return None };
-        let (replica, permit) = (self.replica(topic)?, self.permit(topic)?);
-        let (reader, entry, me) = (&replica.reader, permit.entry(), self.node.id());
-        let (first, last) = (entry.base_offset, entry.last_offset());
+        let replica = self.replica(topic)?;
+        let permit = self.permit(topic)?;
+        let reader = &replica.reader;
+        let entry = permit.entry();
+        let me = self.node.id();
+        let first = entry.base_offset;
+        let last = entry.last_offset();
         let announced_by_us = SendEntry { connector: me, producer: None, ..entry.send.clone() };
         match (*what, rest) {
             ("pull", [from]) => self.pull(&permit, NodeId(from.parse().ok()?), None).await,
@@ -68,7 +73,9 @@ impl Liar<'_> {
             ("false-retrieve", [signer]) => {
                 let signer = NodeId(signer.parse().ok()?);
                 let receiver = self.node.global().system().org_of(signer)?.clone();
-                let (network, ledger, time_ms) = (reader.network(), entry.ledger, entry.time_ms);
+                let network = reader.network();
+                let ledger = entry.ledger;
+                let time_ms = entry.time_ms;
                 let request = PullRequest {
                     network,
                     ledger,

@@ -107,7 +107,8 @@ impl Waiters {
 
 /// Submits the queued batches until the queue closes. The connector reports the outcomes that are pending then.
 async fn drive(Separate { connector, tasks }: Separate, replica: ReplicaHandle, queue: &mut mpsc::Receiver<Waiting>) {
-    let (waiters, turns) = (Waiters::default(), Arc::new(Semaphore::new(REQUESTS_AT_ONCE)));
+    let waiters = Waiters::default();
+    let turns = Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
     let submit = async {
         let mut waiting = Vec::new();
         while let Ok(turn) = turns.clone().acquire_owned().await
@@ -133,7 +134,8 @@ async fn drive(Separate { connector, tasks }: Separate, replica: ReplicaHandle, 
 /// Resolves waiters as soon as our own ledger has their batches. Anyone can copy a commitment, so only batches in our
 /// connector's name count.
 async fn follow(replica: &ReplicaHandle, connector: NodeId, waiters: &Waiters) {
-    let (mut progress, mut next) = (replica.progress(), replica.reader.log_end_offset());
+    let mut progress = replica.progress();
+    let mut next = replica.reader.log_end_offset();
     loop {
         while let Some(entries) =
             replica.reader.entries(next, ENTRIES_PER_LOOKUP).or_log("producers wait for the connector's answer")

@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn only_partitions_on_one_node_are_flagged() {
-        let (one, three) = (vec![NodeId(1)], vec![NodeId(1), NodeId(2), NodeId(3)]);
+        let one = vec![NodeId(1)];
+        let three = vec![NodeId(1), NodeId(2), NodeId(3)];
         assert_eq!(after("", [(2, &one), (5, &three)]).as_deref(), Some("001"));
         assert_eq!(after("001", [(2, &three)]), None);
     }

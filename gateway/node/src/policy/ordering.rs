@@ -28,11 +28,14 @@ const AT_ONCE: usize = 64;
 
 /// Runs until the node stops.
 pub async fn follow(ledgers: Ledgers) {
-    let (mut changes, failures) = (ledgers.consensus.system_changed(), LogLimiter::default());
-    let (mut events, mut again) = (ledgers.consensus.topic_events(), Vec::new());
+    let mut changes = ledgers.consensus.system_changed();
+    let failures = LogLimiter::default();
+    let mut events = ledgers.consensus.topic_events();
+    let mut again = Vec::new();
     loop {
         changes.borrow_and_update();
-        let (changed, system) = (events.take().unwrap_or_default(), ledgers.system());
+        let changed = events.take().unwrap_or_default();
+        let system = ledgers.system();
         // A grant or an offer does not change a private topic, and may make it due.
         let private = system.topics_at_home().map(|topic| LedgerId::new(topic.id, 0));
         let changed = changed.and(again).and(private);
@@ -54,7 +57,9 @@ pub async fn follow(ledgers: Ledgers) {
         let deleted = at_home.into_iter().filter(|topic| system.is_deleted(topic.id));
         let unsettled: Vec<Arc<Topic>> = ours.filter(is_unsettled).chain(deleted).cloned().collect();
         again = unsettled.iter().map(|topic| LedgerId::new(topic.id, 0)).collect();
-        let (is_settled, ledgers, failures) = (unsettled.is_empty(), &ledgers, &failures);
+        let is_settled = unsettled.is_empty();
+        let ledgers = &ledgers;
+        let failures = &failures;
         let settled = stream::iter(unsettled).for_each_concurrent(AT_ONCE, |topic| async move {
             if is_our_turn(ledgers, &topic)
                 && let Err(failure) = settle(ledgers, &topic).await
@@ -85,7 +90,8 @@ fn is_our_turn(ledgers: &Ledgers, topic: &Topic) -> bool {
 
 /// Takes a topic's next step.
 async fn settle(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
-    let (system, deadline) = (ledgers.system(), Instant::now() + TIMEOUT);
+    let system = ledgers.system();
+    let deadline = Instant::now() + TIMEOUT;
     let Some(topic) = system.topic(topic.id) else {
         return if system.is_at_home(topic.id) { Ok(()) } else { publishing::forget(ledgers, topic.id).await };
     };
@@ -171,7 +177,8 @@ pub async fn on_changed(ledgers: &Ledgers, topic: &Topic, deadline: Instant) -> 
     }
     for ledger in topic.ledgers() {
         let has_moved = || {
-            let (system, replicas) = (ledgers.system(), ledgers.consensus.global().membership_of(ledger));
+            let system = ledgers.system();
+            let replicas = ledgers.consensus.global().membership_of(ledger);
             let Some((topic, replicas)) = system.topic(ledger.topic).zip(replicas) else { return Some(()) };
             let is_planned_alone = system.are_of_one_organisation(system.planned(topic, ledger.partition));
             (misplaced(ledgers, &system, topic, ledger).is_none()
@@ -209,7 +216,8 @@ pub async fn await_in_force(node: &Node, replica: &ReplicaHandle, deadline: Inst
     if system.topic(replica.ledger.topic).is_some_and(|topic| is_cut_off(node, &system, topic)) {
         return Err("this node has left the network, so its batches would reach nobody");
     }
-    let (mut events, mut progress) = (node.topic_events(), replica.progress());
+    let mut events = node.topic_events();
+    let mut progress = replica.progress();
     let in_force = async {
         while !is_in_force(node, replica) {
             tokio::select! {

@@ -151,7 +151,8 @@ fn network_factor(
 /// partner could gain seats by claiming to be idle.
 fn replace_slow(load: &Load, organisations: &[Vec<NodeId>], nodes: &mut [NodeId]) {
     for at in 0..nodes.len() {
-        let (node, is_free) = (nodes[at], |other: &NodeId| !nodes.contains(other));
+        let node = nodes[at];
+        let is_free = |other: &NodeId| !nodes.contains(other);
         let of_same = organisations.iter().filter(|others| others.contains(&node)).flatten().copied().filter(is_free);
         let of_others = organisations.iter().filter(|others| load.is_away(node) && others.iter().all(is_free));
         let better = load.better_than(node, of_same).or_else(|| load.better_than(node, of_others.flatten().copied()));
@@ -167,7 +168,8 @@ fn order_primaries(load: &Load, ledger: LedgerId, nodes: &mut [NodeId], fixed: u
 
 /// The nodes of a topic's first partition, ordered so that the owner's is the primary.
 pub fn like_the_first(ledgers: &Ledgers, topic: &Topic, partition: u32) -> Vec<NodeId> {
-    let (system, mut nodes) = (ledgers.system(), replicas(ledgers, topic, 0));
+    let system = ledgers.system();
+    let mut nodes = replicas(ledgers, topic, 0);
     nodes.sort_by_key(|node| system.org_of(*node) != Some(&topic.owner));
     order_primaries(ledgers.consensus.load(), LedgerId::new(topic.id, partition), &mut nodes, 1);
     nodes
@@ -221,7 +223,9 @@ pub fn assigned_to(
     let invalid =
         |reason: String| Failure::new(Refusal::InvalidReplicaAssignment, format!("partition {partition}: {reason}"));
     let system = ledgers.system();
-    let (mut nodes, mut organisations, mut repeated) = (Vec::new(), BTreeSet::new(), None);
+    let mut nodes = Vec::new();
+    let mut organisations = BTreeSet::new();
+    let mut repeated = None;
     for id in replicas {
         let node = u32::try_from(id).ok().map(NodeId);
         let known = node.and_then(|node| Some((node, system.org_of(node)?)));
@@ -242,7 +246,8 @@ pub fn assigned_to(
     }
     let own = system.roster().nodes_of(&ledgers.org);
     if nodes.len() == 1 && !organisations.contains(&ledgers.org) && !own.is_empty() {
-        let (named, instead) = (nodes[0], own[partition % own.len()].id);
+        let named = nodes[0];
+        let instead = own[partition % own.len()].id;
         tracing::warn!(partition, %named, %instead, "a single replica must be on a node of the topic's owner");
         return Ok(vec![instead]);
     }

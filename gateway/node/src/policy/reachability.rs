@@ -35,7 +35,8 @@ pub fn lacks_address(roster: &Roster, org: &OrgId) -> bool {
 
 /// Checks a change of our organisation's grants for partners. One that only restricts always passes.
 pub fn check(ledgers: &Ledgers, removed: &[Grant], added: &[Grant]) -> Result<(), NoPath> {
-    let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
+    let system = ledgers.system();
+    let now_ms = ledgers.now_ms();
     let roster = system.roster();
     let without_address: BTreeSet<&OrgId> = roster.organisations().filter(|org| lacks_address(roster, org)).collect();
     let opened = added.iter().filter(|grant| grant.allow).chain(removed.iter().filter(|grant| !grant.allow));
@@ -111,14 +112,16 @@ mod tests {
     fn grant(text: &str) -> Grant {
         let [allow, partner, operation, topics] = text.split(' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
         let operation = if operation == "read" { PartnerOperation::Read } else { PartnerOperation::Write };
-        let (partner, allow) = (OrgId::new(partner).ok(), allow == "allow");
+        let partner = OrgId::new(partner).ok();
+        let allow = allow == "allow";
         Grant { topics: topics.into(), partner, operation, allow, until_ms: None }
     }
 
     /// Who could not exchange what after `changed`, under these grants. Globex and initech lack an address, and acme has one.
     fn refusal(owner: &str, grants: &[&str], changed: &str) -> Option<String> {
         let [owner, globex, initech] = [owner, "globex", "initech"].map(|name| OrgId::new(name).unwrap());
-        let (mut grants, changed): (Vec<_>, _) = (grants.iter().copied().map(grant).collect(), grant(changed));
+        let mut grants: Vec<_> = grants.iter().copied().map(grant).collect();
+        let changed: _ = grant(changed);
         grants.extend(changed.allow.then(|| changed.clone()));
         let (allowing, denying) = grants.iter().partition(|grant| grant.allow);
         let access = Access { owner: &owner, without_address: BTreeSet::from([&globex, &initech]), allowing, denying };

@@ -34,11 +34,14 @@ enum Step {
 
 /// Runs until the node stops.
 pub async fn follow(ledgers: Ledgers) {
-    let (mut changes, failures) = (ledgers.consensus.system_changed(), LogLimiter::default());
-    let (mut events, mut with_schemas) = (ledgers.consensus.topic_events(), Vec::new());
+    let mut changes = ledgers.consensus.system_changed();
+    let failures = LogLimiter::default();
+    let mut events = ledgers.consensus.topic_events();
+    let mut with_schemas = Vec::new();
     loop {
         changes.borrow_and_update();
-        let (changed, system) = (events.take().unwrap_or_default(), ledgers.system());
+        let changed = events.take().unwrap_or_default();
+        let system = ledgers.system();
         // A topic and its schema topic depend on each other, so both are looked at after every change.
         let mut ours = changed.and(with_schemas).topics(&system);
         ours.retain(|topic| topic.owner == ledgers.org && system.rules().know_schemas());
@@ -46,7 +49,9 @@ pub async fn follow(ledgers: Ledgers) {
         with_schemas = ours.iter().map(|topic| LedgerId::new(topic.id, 0)).collect();
         let due: Vec<_> =
             ours.into_iter().filter_map(|topic| Some((topic.clone(), next_step(&system, topic)?))).collect();
-        let (is_settled, ledgers, failures) = (due.is_empty(), &ledgers, &failures);
+        let is_settled = due.is_empty();
+        let ledgers = &ledgers;
+        let failures = &failures;
         let settled = stream::iter(due).for_each_concurrent(AT_ONCE, |(topic, step)| async move {
             if ledgers.consensus.looks_after(LedgerId::new(topic.id, 0))
                 && let Err(failure) = take(ledgers, &topic, step).await
@@ -110,7 +115,8 @@ async fn take(ledgers: &Ledgers, topic: &Arc<Topic>, step: Step) -> Result<(), F
 
 /// It begins on the nodes of the topic's first partition if it can, so that it needs nobody whom the topic does not need.
 fn plan(ledgers: &Ledgers, topic: &Topic, registry: &OrgId) -> Result<SystemChange, Failure> {
-    let (system, id) = (ledgers.system(), random_id()?);
+    let system = ledgers.system();
+    let id = random_id()?;
     let mut settings = settings::inherited(&topic.policy.settings);
     settings.push((SCHEMAS.into(), registry.to_string()));
     settings.push((MAX_MESSAGE_BYTES.into(), BATCH_BYTES_MAX.to_string()));

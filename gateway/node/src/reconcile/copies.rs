@@ -82,7 +82,8 @@ impl Work<'_> {
 
     /// Makes one attempt, if one is due. Returns when the next is.
     async fn copy_next(self) -> Result<Option<Instant>, StepError> {
-        let (global, notes) = (self.node.global(), &self.connector.progress().copied);
+        let global = self.node.global();
+        let notes = &self.connector.progress().copied;
         let is_wanted = !global.system().is_deleted(self.ledger.topic) && !self.node.has_dropped(self.ledger.topic);
         let replica = self.node.replica(self.ledger).filter(|_| is_wanted);
         let last = if replica.is_some() { global.last_received(self.ledger, self.node.org())? } else { None };
@@ -158,7 +159,8 @@ impl Work<'_> {
             states = Box::pin(self.get_absent(replica, absent)).await?;
         }
 
-        let (mut open, mut follows) = (Vec::new(), false);
+        let mut open = Vec::new();
+        let mut follows = false;
         for (entry, want) in wanted {
             let found = states.binary_search_by_key(&entry.base_offset, |(offset, _)| *offset);
             let state = if want == Want::Unsigned { Some(Open::PassedOver) } else { found.ok().map(|at| states[at].1) };
@@ -324,7 +326,8 @@ impl Work<'_> {
                 match lost.last_mut() {
                     _ if !was_lost => {}
                     Some((last, batches)) if joins || last.end == batch.start => {
-                        (last.end, *batches) = (batch.end, *batches + 1);
+                        last.end = batch.end;
+                        *batches = *batches + 1;
                     }
                     _ => lost.push((batch, 1)),
                 }

@@ -24,7 +24,8 @@ const ALERT_EVERY: Duration = Duration::from_secs(600);
 
 /// Counts every ledger after a start, and then those that have lost payloads.
 pub(super) async fn follow(all: Arc<Reconciler>) {
-    let (node, tally) = (&all.node, all.connector.tally());
+    let node = &all.node;
+    let tally = all.connector.tally();
     let mut due: BTreeSet<_> = node.global().ledgers().into_iter().map(|(ledger, _)| ledger).collect();
     due.extend(node.replicas().iter().map(|replica| replica.ledger));
     due.retain(|ledger| *ledger != LedgerId::SYSTEM && !node.global().system().is_at_home(ledger.topic));

@@ -22,7 +22,8 @@ impl Work<'_> {
     /// Carries out the drops that our replica has executed. False if some wait for a sink.
     pub(super) async fn remove_dropped(self, source: &Source) -> Result<bool, StepError> {
         let Some(reader) = source.replica().map(|it| &it.reader).filter(|it| it.has_files()) else { return Ok(true) };
-        let (notes, newest) = (&self.connector.progress().dropped, reader.uploads().newest_drop());
+        let notes = &self.connector.progress().dropped;
+        let newest = reader.uploads().newest_drop();
         let mut done: Height = notes.read(self.ledger)?.unwrap_or(0);
         while done < newest {
             let drops = reader.drops_after(done)?;

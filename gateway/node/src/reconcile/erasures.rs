@@ -265,7 +265,8 @@ impl Work<'_> {
 
     /// Takes erasures as far as they can go now.
     async fn destroy_erased(self, source: &Source, seen: Vec<Erasure>) -> Result<Vec<(Erasure, Stage)>, StepError> {
-        let (mut pending, mut reached) = (Pending::default(), Vec::new());
+        let mut pending = Pending::default();
+        let mut reached = Vec::new();
         if seen.is_empty() {
             return Ok(reached);
         }
@@ -312,7 +313,8 @@ impl Work<'_> {
     /// Destroys what has been gathered, if that is at least so much.
     async fn destroy(self, pending: &mut Pending, at_least: usize) -> Result<(), StepError> {
         if pending.payloads.len() + pending.listed.len() >= at_least {
-            let (payloads, listed) = (std::mem::take(&mut pending.payloads), std::mem::take(&mut pending.listed));
+            let payloads = std::mem::take(&mut pending.payloads);
+            let listed = std::mem::take(&mut pending.listed);
             match pending.failure {
                 Some(_) => _ = self.discard(&payloads, &listed, Disposal::Remove).await?,
                 None => pending.failure = self.discard(&payloads, &listed, Disposal::Destroy).await.err(),
@@ -323,7 +325,8 @@ impl Work<'_> {
 
     /// Gathers the payloads that have records of an erasure. Returns the stage that it has reached once those are destroyed.
     async fn find_erased(self, reader: &Reader, erasure: &Erasure, pending: &mut Pending) -> Result<Stage, StepError> {
-        let (log_start, mut is_ours) = (reader.log_start_offset(), false);
+        let log_start = reader.log_start_offset();
+        let mut is_ours = false;
         // Blocks before the log start may be cut off.
         let checked = erasure.first.max(if erasure.last < log_start {
             self.node.global().cut_at(self.ledger).next_offset
@@ -338,7 +341,8 @@ impl Work<'_> {
         if self.all.keeps_erased.is_some() {
             return Ok(Stage::CarriedOut);
         }
-        let (mut next, mut stage) = (erasure.first, Stage::CarriedOut);
+        let mut next = erasure.first;
+        let mut stage = Stage::CarriedOut;
         while next <= erasure.last {
             let mut entries = reader.entries(next, AT_ONCE.min((erasure.last - next + 1) as usize))?;
             entries.retain(|entry| entry.base_offset <= erasure.last);
@@ -390,7 +394,8 @@ impl Work<'_> {
         pending: &mut Pending,
     ) -> Result<Stage, StepError> {
         let last = self.node.global().sent_at(self.ledger, erasure.last)?;
-        let (mut next, end) = (erasure.first, last.map_or(erasure.last, |batch| *batch.offsets().end()) + 1);
+        let mut next = erasure.first;
+        let end = last.map_or(erasure.last, |batch| *batch.offsets().end()) + 1;
         // Our own batch may be the only copy of its other records.
         let goes = |payload: &Removal| {
             erasure
@@ -434,7 +439,8 @@ impl Work<'_> {
         let named = named.filter(|batch| erasure.sender.as_ref().is_none_or(|sender| *sender == batch.sender));
         let Some(file) = named.as_ref().and_then(file_of) else { return Ok(()) };
         // A manifest is the last piece. An upload is named by its first.
-        let (mut next, last) = (file, if file < erasure.last { erasure.last } else { Offset::MAX });
+        let mut next = file;
+        let last = if file < erasure.last { erasure.last } else { Offset::MAX };
         while next <= last {
             let batches = global.row_sent_from(self.ledger, next, AT_ONCE)?;
             let Some(end) = batches.last() else { break };
@@ -449,7 +455,8 @@ impl Work<'_> {
     /// All that the stores have of the batches at these offsets.
     async fn listed_within(self, offsets: Range<Offset>) -> Result<Vec<Labelled>, StepError> {
         let mut at = Label { ledger: self.ledger, origin: Origin::Ordered { first: offsets.start, last: 0 } }.start();
-        let (mut found, limit) = (Vec::new(), (4 * (offsets.end - offsets.start) as usize).min(LISTED_AT_ONCE));
+        let mut found = Vec::new();
+        let limit = (4 * (offsets.end - offsets.start) as usize).min(LISTED_AT_ONCE);
         loop {
             let listed = self.connector.list(at, limit).await?;
             let within = listed
@@ -519,7 +526,8 @@ impl Work<'_> {
 
     /// Whether the ledger has our organisation's answer, or would not take one.
     fn is_answered(self, replica: &ReplicaHandle, erasure: &Erasure, standing: Standing) -> Result<bool, StepError> {
-        let (reader, org) = (&replica.reader, self.node.org());
+        let reader = &replica.reader;
+        let org = self.node.org();
         if erasure.last < reader.log_start_offset() && !reader.rules().is_some_and(Rules::erasures_outlive_the_log) {
             return Ok(true);
         }

@@ -128,14 +128,18 @@ impl Work<'_> {
 
     /// Returns when this node no longer follows the ledger.
     async fn fill(self, replica: &ReplicaHandle) -> Result<(), StepError> {
-        let (reader, notes) = (&replica.reader, &self.connector.progress().filled);
-        let (mut progress, mut wake, mut hurry) =
-            (replica.progress(), self.partition.wake.subscribe(), self.all.hurry.subscribe());
+        let reader = &replica.reader;
+        let notes = &self.connector.progress().filled;
+        let mut progress = replica.progress();
+        let mut wake = self.partition.wake.subscribe();
+        let mut hurry = self.all.hurry.subscribe();
         let mut noted: Cursor = notes.read(self.ledger)?.unwrap_or_default();
         *self.partition.filling.lock() = Filling::from(&noted);
-        let (mut paces, mut running) = (HashMap::<OrgId, Pace>::new(), FuturesUnordered::new());
+        let mut paces = HashMap::<OrgId, Pace>::new();
+        let mut running = FuturesUnordered::new();
         let mut upkeep = replica.upkeep.progress();
-        let (mut noted_at, mut erased_through) = (Instant::now(), 0);
+        let mut noted_at = Instant::now();
+        let mut erased_through = 0;
         while Source::of(self.node, self.ledger).replica().is_some() {
             progress.mark_unchanged();
             upkeep.mark_unchanged();
@@ -145,7 +149,8 @@ impl Work<'_> {
                 paces.clear();
                 *self.partition.filling.lock() = Filling::default();
             }
-            let (now, has_more) = (Instant::now(), self.discover(reader, &mut paces)?);
+            let now = Instant::now();
+            let has_more = self.discover(reader, &mut paces)?;
             let is_erased = std::mem::replace(&mut erased_through, reader.erasures().newest()) != erased_through;
             let (mut due_at, cursor) = {
                 let mut filling = self.partition.filling.lock();
@@ -168,7 +173,9 @@ impl Work<'_> {
                         && pace.busy != Some(Kind::Fresh)
                         && lane.fresh().is_some_and(|fresh| fresh.end <= reader.high_watermark());
                     if is_eager && let Some(attempt) = lane.reserve(now) {
-                        (pace.reserved, pace.fresh_bytes, pace.fresh_at) = (pace.reserved + 1, 0, now + PULL_EVERY);
+                        pace.reserved = pace.reserved + 1;
+                        pace.fresh_bytes = 0;
+                        pace.fresh_at = now + PULL_EVERY;
                         running.push(Box::pin(self.look_at(replica, sender.clone(), attempt, now)));
                     }
                     if pace.busy.is_some() {
@@ -193,7 +200,8 @@ impl Work<'_> {
             let note_at = deferred.map_or(noted_at + replica.busy_partitions.stretch(NOTE_EVERY), |(_, until)| until);
             if cursor != noted && now >= note_at {
                 notes.write(self.ledger, &cursor)?;
-                (noted, noted_at) = (cursor, now);
+                noted = cursor;
+                noted_at = now;
             } else if cursor != noted {
                 due_at = due_at.into_iter().chain([note_at]).min();
             }
@@ -235,7 +243,8 @@ impl Work<'_> {
         let entries = reader.entries(next, AT_ONCE)?;
         let mut filling = self.partition.filling.lock();
         for run in entries.chunk_by(|left, right| left.sender == right.sender) {
-            let (sender, last) = (&run[0].sender, &run[run.len() - 1]);
+            let sender = &run[0].sender;
+            let last = &run[run.len() - 1];
             filling.lanes.entry(sender.clone()).or_default().extend(run[0].base_offset..last.last_offset() + 1);
             let bytes: u64 = run.iter().map(|entry| u64::from(entry.send.size_bytes)).sum();
             paces.entry(sender.clone()).or_insert_with(Pace::new).fresh_bytes += bytes;
@@ -255,7 +264,8 @@ impl Work<'_> {
     }
 
     fn on_outcome(self, sender: &OrgId, attempt: &Attempt, outcome: Outcome, pace: &mut Pace, began: Instant) {
-        let (is_ours, end) = (sender == self.node.org(), outcome.end);
+        let is_ours = sender == self.node.org();
+        let end = outcome.end;
         let lacking = |lack| outcome.open.iter().filter(move |it| it.1 == Open::Lacking(lack)).map(|it| it.0.start);
         self.all.outdated.add(self.ledger, lacking(Lack::Outdated));
         let first_lost = outcome.first(Open::Lacking(Lack::Lost));
@@ -269,7 +279,8 @@ impl Work<'_> {
         if attempt.kind == Kind::Fresh {
             let has_backlog = (attempt.ranges[0].start + 1..attempt.ranges[0].end).contains(&end);
             let pause = if is_ours { self.stretch(VERIFY_EVERY) } else { PULL_EVERY };
-            (pace.fresh_at, pace.fresh_bytes) = (if has_backlog { began } else { began + pause }, 0);
+            pace.fresh_at = if has_backlog { began } else { began + pause };
+            pace.fresh_bytes = 0;
         }
         self.report_loss(lane, first_lost);
     }
@@ -302,7 +313,8 @@ impl Work<'_> {
 
     /// Gets the first batches of an attempt, as many as fit into memory together.
     async fn get_page(self, replica: &ReplicaHandle, sender: &OrgId, attempt: &Attempt) -> Result<Outcome, StepError> {
-        let (reader, is_ours) = (&replica.reader, sender == self.node.org());
+        let reader = &replica.reader;
+        let is_ours = sender == self.node.org();
         let (mut entries, mut end) =
             page(reader, attempt, if is_ours { Offset::MAX } else { reader.high_watermark() })?;
         entries.retain(|entry| entry.sender == *sender && reader.is_live(entry) && !(is_ours && entry.is_in_place()));
@@ -323,7 +335,8 @@ impl Work<'_> {
             needs.truncate(entries.len());
         }
         let mut obtained = self.obtain(reader, &wanted).await.into_iter();
-        let (mut open, mut follows) = (Vec::new(), false);
+        let mut open = Vec::new();
+        let mut follows = false;
         for (entry, need) in entries.iter().zip(needs) {
             let state = match need {
                 Need::Nothing => None,
@@ -384,7 +397,8 @@ impl Work<'_> {
         } else {
             Ok(None)
         };
-        let (pulls, now_ms) = (self.node.looks_after(self.ledger), self.node.clock().now_ms());
+        let pulls = self.node.looks_after(self.ledger);
+        let now_ms = self.node.clock().now_ms();
         let need = |(place, entry): (usize, &Arc<BatchEntry>)| match &holdings {
             // A chunk that waits for its manifest is pulled when the file is checked.
             _ if entry.withheld.is_some() => Need::Nothing,
@@ -463,9 +477,11 @@ pub(super) fn page(
     attempt: &Attempt,
     limit: Offset,
 ) -> Result<(Vec<Arc<BatchEntry>>, Offset), StepError> {
-    let (mut entries, mut end) = (Vec::new(), attempt.ranges[0].start);
+    let mut entries = Vec::new();
+    let mut end = attempt.ranges[0].start;
     for range in &attempt.ranges {
-        let (start, stop) = (range.start.max(reader.log_start_offset()), range.end.min(limit));
+        let start = range.start.max(reader.log_start_offset());
+        let stop = range.end.min(limit);
         if entries.len() >= AT_ONCE || range.start >= limit {
             break;
         }

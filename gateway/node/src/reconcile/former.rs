@@ -17,14 +17,17 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 const LEDGERS_PER_ROUND: usize = 8;
 
 pub(super) async fn follow(all: Arc<Reconciler>) {
-    let (node, global, mut asked) = (&all.node, all.node.global(), 0);
+    let node = &all.node;
+    let global = all.node.global();
+    let mut asked = 0;
     let mut followed = Selection::new(node, Node::follows);
     loop {
         waybill_tasks::tick(ASK_EVERY).await;
         let followed = followed.current();
         let mut former = all.partitions_where(|ledger| !followed.contains_key(ledger));
         former.retain(|partition| {
-            let (ledger, source) = (partition.ledger, Source::of(node, partition.ledger));
+            let ledger = partition.ledger;
+            let source = Source::of(node, partition.ledger);
             source.replica().is_none()
                 && !source.is_deleted
                 && (node.is_member() || global.visibility(ledger) == Visibility::Parties)
@@ -32,9 +35,11 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
                 && all.work(partition).may_have_copies().or_log("others are asked for deletions") != Some(false)
         });
         for _ in 0..former.len().min(LEDGERS_PER_ROUND) {
-            let (partition, turn) = (former[asked % former.len()].clone(), asked / former.len());
+            let partition = former[asked % former.len()].clone();
+            let turn = asked / former.len();
             asked += 1;
-            let (ledger, before) = (partition.ledger, partition.heard.lock().clone());
+            let ledger = partition.ledger;
+            let before = partition.heard.lock().clone();
             let (Some(wanted), Some(other)) = (global.deletions_wanted(ledger, &before), informant(node, ledger, turn))
             else {
                 continue;

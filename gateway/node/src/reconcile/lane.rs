@@ -109,7 +109,8 @@ impl Lane {
             self.fresh.contains(&offsets.start)
                 || self.runs.range(..offsets.end).next_back().is_some_and(|(_, run)| run.offsets.end > offsets.start)
         };
-        let (mut open, mut end) = (Vec::new(), None);
+        let mut open = Vec::new();
+        let mut end = None;
         for (offsets, lack) in failed.into_iter().filter(|(offsets, _)| !is_known(offsets)) {
             let follows = end.replace(offsets.end) == Some(offsets.start);
             open.push((offsets, Open::Lacking(lack), follows));
@@ -174,7 +175,8 @@ impl Lane {
 
     /// An attempt at all fresh offsets that may run beside any other but a [`Kind::Fresh`] one.
     pub fn reserve(&mut self, now: Instant) -> Option<Attempt> {
-        let (offsets, open) = (self.fresh()?, Open::Reserved);
+        let offsets = self.fresh()?;
+        let open = Open::Reserved;
         self.fresh.start = offsets.end;
         self.runs.insert(
             offsets.start,
@@ -201,12 +203,14 @@ impl Lane {
         for (offsets, open, follows) in open {
             let earlier = before.get(before.partition_point(|run| run.offsets.end <= offsets.start));
             let earlier = earlier.filter(|run| run.offsets.start < offsets.end && run.open == open);
-            let (attempts, is_full) = (earlier.map_or(1, |run| run.attempts + 1), self.runs.len() >= RUNS_MAX);
+            let attempts = earlier.map_or(1, |run| run.attempts + 1);
+            let is_full = self.runs.len() >= RUNS_MAX;
             // Never across a run that the attempt has not looked at.
             let adjacent = self.runs.range_mut(..offsets.start).next_back().filter(|(first, _)| Some(**first) == last);
             match adjacent {
                 Some((_, run)) if run.open == open && (follows || is_full) => {
-                    (run.offsets.end, run.batches) = (offsets.end, run.batches + 1);
+                    run.offsets.end = offsets.end;
+                    run.batches = run.batches + 1;
                 }
                 _ => {
                     last = Some(offsets.start);
@@ -257,7 +261,8 @@ mod tests {
 
     #[test]
     fn what_fails_is_passed_counted_and_tried_again_ever_more_rarely() {
-        let (mut lane, now) = (Lane::default(), Instant::now());
+        let mut lane = Lane::default();
+        let now = Instant::now();
         lane.extend(5..20);
         assert_eq!(run(&mut lane, now, 100, |offset| (7..10).contains(&offset)).unwrap().len(), 12);
         let runs =
@@ -277,7 +282,8 @@ mod tests {
 
     #[test]
     fn reserved_offsets_may_end_in_any_order_and_what_was_not_seen_is_due() {
-        let (mut lane, now) = (Lane::default(), Instant::now());
+        let mut lane = Lane::default();
+        let now = Instant::now();
         let [first, second] = [0..10, 10..20].map(|offsets| {
             lane.extend(offsets);
             lane.reserve(now).unwrap()
@@ -291,7 +297,9 @@ mod tests {
 
     #[test]
     fn no_batch_is_ever_dropped_however_many_fail() {
-        let (mut lane, mut now, mut done) = (Lane::default(), Instant::now(), BTreeSet::new());
+        let mut lane = Lane::default();
+        let mut now = Instant::now();
+        let mut done = BTreeSet::new();
         for round in 0..60 {
             lane.extend(round * 500..(round + 1) * 500);
             if round % 17 == 16 {

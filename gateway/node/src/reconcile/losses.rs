@@ -145,7 +145,8 @@ fn losses_in(lane: &Lane, ledger: LedgerId, origin: Origin) -> Vec<Loss> {
         };
         match losses.last_mut() {
             Some(last) if (last.offsets.end, last.lack) == (run.offsets.start, lack) => {
-                (last.offsets.end, last.batches) = (run.offsets.end, last.batches + run.batches);
+                last.offsets.end = run.offsets.end;
+                last.batches = last.batches + run.batches;
             }
             _ => losses.push(Loss { ledger, origin, offsets: run.offsets.clone(), batches: run.batches, lack }),
         }
@@ -155,7 +156,8 @@ fn losses_in(lane: &Lane, ledger: LedgerId, origin: Origin) -> Vec<Loss> {
 
 /// The parts of a range that a new erasure may name.
 fn not_erased(partition: &Partition, org: &OrgId, offsets: Range<Offset>) -> Vec<RangeInclusive<Offset>> {
-    let (reader, mut parts) = (&partition.replica.reader, Vec::new());
+    let reader = &partition.replica.reader;
+    let mut parts = Vec::new();
     let mut next = offsets.start.max(reader.log_start_offset());
     for erasure in reader.erasures().overlapping(Some(org), next, offsets.end - 1) {
         parts.push(next..=erasure.first - 1);

@@ -233,7 +233,8 @@ impl Reconciler {
     /// Passes on the events that the partitions' tasks do not watch themselves.
     async fn follow(self: Arc<Self>) {
         let node = &self.node;
-        let (mut siblings, mut system) = (node.siblings(), node.system_changed());
+        let mut siblings = node.siblings();
+        let mut system = node.system_changed();
         let mut looks = looks();
         let mut online = Vec::new();
         let mut partners = node.organisation().partners();
@@ -393,8 +394,9 @@ struct Steps {
 impl<'a> Work<'a> {
     /// Returns when the topic is deleted, and nothing of the partition is left.
     async fn keep_disposing(self) {
-        let (mut wake, mut hurry, mut steps) =
-            (self.partition.wake.subscribe(), self.all.hurry.subscribe(), Steps::default());
+        let mut wake = self.partition.wake.subscribe();
+        let mut hurry = self.all.hurry.subscribe();
+        let mut steps = Steps::default();
         loop {
             // An erasure takes several looks, and somebody waits for it.
             sleep(if steps.erasing.has_any() { LOOK_EVERY } else { self.stretch(LOOK_EVERY) }).await;

@@ -86,9 +86,12 @@ pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNo
 
 /// Any node may submit a change, so any may ask. One count at a time bounds what that costs.
 pub(super) fn answer_others(reconciler: &Arc<Reconciler>) {
-    let (services, ours, turn) = (reconciler.node.services(), reconciler.clone(), Arc::new(Semaphore::new(1)));
+    let services = reconciler.node.services();
+    let ours = reconciler.clone();
+    let turn = Arc::new(Semaphore::new(1));
     services.register(Service::OnlyCopies, move |_, request| {
-        let (ours, turn) = (ours.clone(), turn.clone());
+        let ours = ours.clone();
+        let turn = turn.clone();
         async move {
             let _turn = timeout(COUNT_FOR, turn.acquire()).await.ok()?;
             let count = ours.only_copies(&Vec::from_bytes(&request).ok()?).await;
@@ -147,7 +150,8 @@ impl Counting<'_> {
 
 impl Reconciler {
     async fn only_copies(&self, leaving: &[NodeId]) -> Result<OnlyCopies, StepError> {
-        let (node, until) = (&self.node, Instant::now() + COUNT_FOR);
+        let node = &self.node;
+        let until = Instant::now() + COUNT_FOR;
         let mut count = OnlyCopies { batches: 0, is_exact: true };
         let is_leaving = leaving.contains(&node.id());
         let mut others = siblings::connectors(node);

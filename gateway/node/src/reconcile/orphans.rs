@@ -57,8 +57,10 @@ codec_struct!(Verdict { decided_below, executed });
 /// Answers the organisation's other nodes. One without a connector may have had one before, and has nothing open.
 pub(super) fn answer_siblings(node: &Node, reconciler: Option<&Arc<Reconciler>>, tasks: &Tasks) {
     let proposals = reconciler.map(|it| it.connector.proposals().clone()).unwrap_or_default();
-    let (ours, reconciler, tasks, fence) =
-        (node.clone(), reconciler.cloned(), tasks.clone(), Arc::new(Semaphore::new(1)));
+    let ours = node.clone();
+    let reconciler = reconciler.cloned();
+    let tasks = tasks.clone();
+    let fence = Arc::new(Semaphore::new(1));
     node.services().register(Service::Proposals, move |_, request| {
         let answer = <(LedgerId, bool)>::from_bytes(&request).ok().and_then(|(ledger, insists)| {
             let fence = reconciler.as_ref().map_or(Some(fence.clone()), |it| Some(it.partition(ledger)?.fence.clone()));
@@ -127,7 +129,8 @@ impl Work<'_> {
         state: &mut State,
         all_below: Option<Height>,
     ) -> Result<bool, StepError> {
-        let (notes, height) = (&self.connector.progress().decided, replica.reader.executed_height());
+        let notes = &self.connector.progress().decided;
+        let height = replica.reader.executed_height();
         let mut decided: Decided = notes.read(self.ledger)?.unwrap_or_default();
         let mut origins = self.origins(&decided).await?;
         if all_below.is_some() {
@@ -156,7 +159,8 @@ impl Work<'_> {
 
     /// The nodes that have proposed payloads here at or above their heights.
     pub(super) async fn origins(self, from: &Decided) -> Result<BTreeSet<NodeId>, StepError> {
-        let (mut origins, mut next) = (BTreeSet::new(), Some(NodeId(0)));
+        let mut origins = BTreeSet::new();
+        let mut next = Some(NodeId(0));
         while let Some(node) = next {
             let first = self.connector.list(self.start(node, from.get(&node).copied().unwrap_or(0)), 1).await?.pop();
             let Some(Origin::Proposed { node: found, .. }) = first.map(|listed| listed.label.origin) else { break };
@@ -238,8 +242,8 @@ impl Work<'_> {
     /// Destroys those of the payloads that are stale. Returns those that no entry from the log's cut to its end names.
     async fn compare_with_log(self, replica: &ReplicaHandle, page: Vec<Proposed>) -> Result<Vec<Proposed>, StepError> {
         let (reader, Some(mut next)) = (&replica.reader, page.iter().map(|it| it.from).min()) else { return Ok(page) };
-        let (mut unnamed, end): (HashMap<_, _>, _) =
-            (page.into_iter().map(|it| (it.key, it)).collect(), reader.log_end_offset());
+        let mut unnamed: HashMap<_, _> = page.into_iter().map(|it| (it.key, it)).collect();
+        let end: _ = reader.log_end_offset();
         while next < end && !unnamed.is_empty() {
             let entries = reader.entries(next, AT_ONCE)?;
             match entries.first() {

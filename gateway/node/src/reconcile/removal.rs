@@ -38,7 +38,8 @@ impl Work<'_> {
         state: &mut State,
         has_erasures: bool,
     ) -> Result<bool, StepError> {
-        let (notes, deleted_before) = (&self.connector.progress().removed, source.deleted_before());
+        let notes = &self.connector.progress().removed;
+        let deleted_before = source.deleted_before();
         let next = match state.removed_before {
             Some(next) => next,
             None => *state.removed_before.insert(notes.read(self.ledger)?.unwrap_or(0)),
@@ -90,7 +91,8 @@ impl Work<'_> {
 
     /// Whether nothing is left of a deleted partition. With erasures that is unknown, since removed bytes can stay in a segment.
     pub(super) async fn is_all_removed(self) -> Result<bool, StepError> {
-        let (global, ledger) = (self.node.global(), self.ledger);
+        let global = self.node.global();
+        let ledger = self.ledger;
         Ok(self.connector.progress().removed.read(ledger)?.unwrap_or(0) >= global.deleted_before(ledger)
             && global.erasures(ledger, 0..=Offset::MAX - 1)?.is_empty()
             && self.connector.list(Labelled::start_of(ledger), 1).await?.is_empty())
@@ -154,7 +156,8 @@ impl Work<'_> {
 
     /// The topic's current deletion delay or, once the topic is deleted, the one that it was created with.
     fn delay(self) -> Duration {
-        let (global, id) = (self.node.global(), self.ledger.topic);
+        let global = self.node.global();
+        let id = self.ledger.topic;
         let current = global.system().topic(id).map(|topic| delay_at(self.node.org(), topic));
         current.or_else(|| Some(delay_at(self.node.org(), &global.topic_by_id(id)?.topic))).unwrap_or_default()
     }

@@ -54,7 +54,8 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
 
 /// Without `reads`, a payload that the index has counts as intact.
 async fn scrub(all: &Reconciler, reads: bool) -> Result<(), StepError> {
-    let (mut pace, mut named) = (Pace(Instant::now()), 0);
+    let mut pace = Pace(Instant::now());
+    let mut named = 0;
     let running = all.partitions().into_iter().map(|partition| partition.ledger);
     let mut ledgers = Vec::from_iter(running.chain(all.node.global().deleted_ledgers(None)).collect::<BTreeSet<_>>());
     // A node that restarts often must not always scrub the same ones.
@@ -70,7 +71,8 @@ async fn scrub(all: &Reconciler, reads: bool) -> Result<(), StepError> {
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
             let census = store.census(from).await?;
-            (unlabelled, next) = (unlabelled + census.unlabelled, census.next);
+            unlabelled = unlabelled + census.unlabelled;
+            next = census.next;
             pace.rest().await;
         }
     }
@@ -93,7 +95,8 @@ impl Work<'_> {
         let source = Source::of(self.node, self.ledger);
         let removed_before =
             self.connector.progress().removed.read(self.ledger)?.unwrap_or(0).min(source.deleted_before());
-        let (mut next, mut named) = (0, 0);
+        let mut next = 0;
+        let mut named = 0;
         while let Some(page) = source.page(next..i64::MAX)? {
             // A page may hold deleted batches and others.
             let gone = if next < removed_before { source.page(next..removed_before)? } else { None };
@@ -132,7 +135,8 @@ impl Work<'_> {
         reads: bool,
         pace: &mut Pace,
     ) -> Result<(), StepError> {
-        let (reader, org) = (&replica.reader, self.node.org());
+        let reader = &replica.reader;
+        let org = self.node.org();
         let mut entries = reader.entries(offsets.start, AT_ONCE)?;
         entries.retain(|entry| entry.base_offset < offsets.end && !entry.is_marker());
         let holdings = self.connector.holdings(&entries).await?;

@@ -33,7 +33,8 @@ pub(super) struct Page {
 
 impl Source {
     pub fn of(node: &Node, ledger: LedgerId) -> Self {
-        let (global, is_deleted) = (node.global().clone(), node.global().system().is_deleted(ledger.topic));
+        let global = node.global().clone();
+        let is_deleted = node.global().system().is_deleted(ledger.topic);
         let followed = node.replica(ledger).filter(|replica| node.follows(replica) && !is_deleted);
         Source { global, ledger, followed, is_deleted, heard: None }
     }

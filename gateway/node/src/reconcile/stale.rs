@@ -22,7 +22,8 @@ impl Work<'_> {
         replica: &ReplicaHandle,
         held: &[(Arc<BatchEntry>, Holding)],
     ) -> Result<(), StepError> {
-        let (reader, keeps_erased) = (&replica.reader, self.all.keeps_erased.is_some());
+        let reader = &replica.reader;
+        let keeps_erased = self.all.keeps_erased.is_some();
         let erasures = self.log(replica).erasures()?;
         let mut stale = Vec::new();
         let mut partners = Vec::new();

@@ -117,7 +117,8 @@ impl Reconciler {
     /// Reads only memory.
     pub fn status(&self) -> Status {
         let refusing = self.refusing();
-        let (known, mut shortfall) = (self.status.lock(), Shortfall::default());
+        let known = self.status.lock();
+        let mut shortfall = Shortfall::default();
         for one in known.shortfalls.values() {
             shortfall.awaited += one.awaited;
             shortfall.at_partners += one.at_partners;
@@ -138,7 +139,8 @@ impl Reconciler {
         if self.connector.lacks_takers(1) {
             return Some(Refusing::Everywhere);
         }
-        let (system, now_ms) = (self.node.global().system(), self.node.clock().now_ms());
+        let system = self.node.global().system();
+        let now_ms = self.node.clock().now_ms();
         let ours = system.topics().filter(|topic| topic.allows(self.node.org(), PartnerOperation::Write, now_ms));
         let minimums = ours.map(|topic| min_insync(&topic.policy.settings));
         let count = minimums.filter(|min| *min > 1 && self.connector.lacks_takers(*min)).count();
@@ -167,7 +169,8 @@ impl Reconciler {
 
     /// Where each log ends that may have batches of ours, and its last certified block. `None` until this node has all that the network had at the time of the call.
     async fn log_ends(&self) -> Option<Vec<(LedgerId, Offset, Height)>> {
-        let (node, global) = (&self.node, self.node.global());
+        let node = &self.node;
+        let global = self.node.global();
         newest::await_global(node, LEADER_TIMEOUT).await?;
         let system = global.system();
         system.roster().member(node.id())?;

@@ -75,13 +75,15 @@ mod tests {
     use waybill_types::access::{PartnerOperation, TopicPattern};
 
     fn grant(partner: &str, topics: &str, allow: bool) -> Grant {
-        let (topics, partner) = (TopicPattern::from(topics), Some(OrgId::new(partner).unwrap()));
+        let topics = TopicPattern::from(topics);
+        let partner = Some(OrgId::new(partner).unwrap());
         Grant { topics, partner, operation: PartnerOperation::Read, allow, until_ms: None }
     }
 
     #[test]
     fn each_part_names_one_partner_and_restrictions_come_first() {
-        let (renewed, ended) = (Grant { until_ms: Some(9), ..grant("a", "x", true) }, grant("c", "z", true));
+        let renewed = Grant { until_ms: Some(9), ..grant("a", "x", true) };
+        let ended = grant("c", "z", true);
         let whole = AlterAccess {
             removed: vec![renewed.clone(), ended.clone()],
             added: vec![grant("a", "x", true), grant("b", "y-*", true), grant("b", "y-secret", false)],

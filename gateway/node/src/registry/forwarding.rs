@@ -116,7 +116,8 @@ async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
         // A stale one was forwarded by another of our nodes.
         && !matches!(executed.outcome, Outcome::Recorded | Outcome::Rejected(Rejection::StaleVersion))
     {
-        let (number, outcome) = (numbered.number, executed.outcome);
+        let number = numbered.number;
+        let outcome = executed.outcome;
         // Two of our nodes may have queued the same change.
         if outcome != Outcome::Rejected(Rejection::AlreadyRecorded) {
             let change = describe(&ledgers.system(), &numbered.change);
@@ -134,7 +135,8 @@ async fn execute(ledgers: &Ledgers, change: SystemChange) -> Result<Executed, Su
 
 /// The other writers of the topics that we have restricted, with a node which may not know our last forwarded change.
 pub async fn uninformed(ledgers: &Ledgers, system: &SystemState) -> BTreeSet<OrgId> {
-    let (node, (_, height)) = (&ledgers.consensus, system.last_numbered(&ledgers.org));
+    let node = &ledgers.consensus;
+    let (_, height) = system.last_numbered(&ledgers.org);
     let restricted =
         system.pending_restrictions().flat_map(|queued| topics_of(system, &ledgers.org, &queued.numbered.change));
     let writers: BTreeSet<&OrgId> = restricted.flat_map(|topic| &topic.policy.writers).collect();
@@ -201,7 +203,8 @@ fn describe(system: &SystemState, change: &SystemChange) -> String {
     };
     match change {
         SystemChange::AlterAccess(change) => {
-            let (removed, added) = (change.removed.iter(), change.added.iter());
+            let removed = change.removed.iter();
+            let added = change.added.iter();
             Vec::from_iter(removed.map(|it| grant(it, false)).chain(added.map(|it| grant(it, true)))).join("; ")
         }
         SystemChange::HoldPartner(hold) => {

@@ -113,7 +113,8 @@ async fn queue(ledgers: &Ledgers, change: SystemChange) -> Result<Result<Vec<u64
 }
 
 async fn write(ledgers: &Ledgers, step: HomeStep) -> Result<HomeAnswer, Failure> {
-    let (owner, forwarded) = (ledgers.org.clone(), ledgers.system().last_numbered(&ledgers.org).0);
+    let owner = ledgers.org.clone();
+    let forwarded = ledgers.system().last_numbered(&ledgers.org).0;
     let command = HomeCommand { owner, node: ledgers.node, time_ms: ledgers.now_ms(), forwarded, step };
     match ledgers.write_organisation(Command::Home(command)).await {
         Ok(Answer::Home(answer)) => Ok(answer),

@@ -31,7 +31,8 @@ pub fn check_in_network(ledgers: &Ledgers) -> Result<(), Failure> {
 
 /// The replicas that are away, if they leave no quorum.
 fn awaited(ledgers: &Ledgers) -> Vec<Member> {
-    let (node, replicas) = (&ledgers.consensus, ledgers.consensus.system_replicas());
+    let node = &ledgers.consensus;
+    let replicas = ledgers.consensus.system_replicas();
     let away: Vec<_> = replicas.members.iter().filter(|member| !node.responds(member.node)).cloned().collect();
     if replicas.size() - away.len() >= replicas.quorum() { Vec::new() } else { away }
 }

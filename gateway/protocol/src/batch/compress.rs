@@ -43,7 +43,8 @@ impl Compression {
                 encoder.finish().map(drop).map_err(io::Error::other)
             }
             Codec::Zstd => {
-                let (mut plain, mut out) = (Unfailing::new(plain), Unfailing::new(out));
+                let mut plain = Unfailing::new(plain);
+                let mut out = Unfailing::new(out);
                 ruzstd::encoding::compress(&mut plain, &mut out, ruzstd::encoding::CompressionLevel::Fastest);
                 plain.error.or(out.error).map_or(Ok(()), Err)
             }
@@ -55,7 +56,8 @@ impl Compression {
 fn snappy_java(mut plain: impl Read, mut out: impl Write) -> io::Result<()> {
     out.write_all(SNAPPY_JAVA_MAGIC)?;
     out.write_all(&[0, 0, 0, 1, 0, 0, 0, 1])?;
-    let (mut block, mut encoder) = (Vec::new(), snap::raw::Encoder::new());
+    let mut block = Vec::new();
+    let mut encoder = snap::raw::Encoder::new();
     while plain.by_ref().take(SNAPPY_BLOCK_BYTES).read_to_end(&mut block)? > 0 {
         let compressed = encoder.compress_vec(&block).map_err(io::Error::other)?;
         out.write_all(&(compressed.len() as u32).to_be_bytes())?;

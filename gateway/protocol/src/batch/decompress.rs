@@ -157,7 +157,8 @@ impl Read for ZstdFrames<'_> {
                 if stated.is_some() && stated != frame.decoder.get_calculated_checksum() {
                     return Err(io::Error::other("a zstd frame's checksum is wrong"));
                 }
-                (self.rest, self.frame) = (frame.get_ref(), None);
+                self.rest = frame.get_ref();
+                self.frame = None;
             }
             if self.rest.is_empty() {
                 return Ok(0);

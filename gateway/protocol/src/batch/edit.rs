@@ -27,7 +27,8 @@ pub fn edited<E: From<RecordsError>>(
     batch: &Canonical,
     mut edit: impl FnMut(usize, &mut Record) -> Result<(), E>,
 ) -> Result<Canonical, E> {
-    let (mut plain, mut is_changed) = (Vec::new(), false);
+    let mut plain = Vec::new();
+    let mut is_changed = false;
     walk::<E>(batch, |index, head, original| {
         let mut record = original.clone();
         edit(index, &mut record)?;

@@ -31,7 +31,8 @@ pub fn renumbered(batch: &Canonical) -> Result<Canonical, RecordsError> {
     let mut plain = Vec::new();
     for (index, record) in (0..).zip(WholeRecords::of(batch)?) {
         let bytes = record?.bytes;
-        let (mut head, mut rest) = (bytes[..1].to_vec(), &bytes[1..]);
+        let mut head = bytes[..1].to_vec();
+        let mut rest = &bytes[1..];
         put_varlong(&mut head, read_varlong(&mut rest).map_err(unreadable)?);
         read_varlong(&mut rest).map_err(unreadable)?;
         put_varlong(&mut head, index);
@@ -83,7 +84,8 @@ mod tests {
 
     #[test]
     fn every_codec_becomes_every_other_and_nothing_else_changes() {
-        let (plain, to) = (produced(builder().build()).unwrap(), |codec| Compression { codec, gzip_level: Some(1) });
+        let plain = produced(builder().build()).unwrap();
+        let to = |codec| Compression { codec, gzip_level: Some(1) };
         for (source, compress) in every_codec() {
             let sent = produced(builder().compress(source, compress).build()).unwrap();
             for (target, _) in every_codec() {
@@ -101,7 +103,8 @@ mod tests {
     fn records_that_all_claim_one_offset_get_their_own() {
         let two = || Builder::new(0).record(0, None, None).record(1, None, None);
         let both_first = two().compress(Codec::None, |plain| [&plain[..10], &[0], &plain[11..]].concat());
-        let (sent, right) = (produced(both_first.build()).unwrap(), produced(two().build()).unwrap());
+        let sent = produced(both_first.build()).unwrap();
+        let right = produced(two().build()).unwrap();
         assert_ne!(sent, right);
         assert_eq!(renumbered(&sent).unwrap(), right);
     }

@@ -211,7 +211,8 @@ fn read_varint(from: &mut impl BufRead) -> io::Result<i32> {
 
 #[inline(always)]
 fn read_zigzag(from: &mut impl BufRead, bits: u32) -> io::Result<i64> {
-    let (mut value, mut shift) = (0_u64, 0);
+    let mut value = 0_u64;
+    let mut shift = 0;
     while shift < bits {
         let byte = read_byte(from)?;
         value |= u64::from(byte & 0x7f) << shift;

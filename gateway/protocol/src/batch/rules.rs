@@ -65,7 +65,9 @@ impl RecordRules {
     pub fn check(&self, batch: &Canonical) -> Result<Checked, RecordsError> {
         let codec = batch.facts.codec;
         check_framing(codec, &batch.records).map_err(|reason| RecordsError::Unreadable { codec, reason })?;
-        let (mut faults, mut max_timestamp_ms, mut is_numbered) = (Vec::new(), NO_TIMESTAMP, true);
+        let mut faults = Vec::new();
+        let mut max_timestamp_ms = NO_TIMESTAMP;
+        let mut is_numbered = true;
         let bytes_max = self.decompressed_bytes_max.filter(|_| codec != Codec::None).unwrap_or(usize::MAX);
         let mut records = Records::of(batch)?;
         for (index, record) in (0..).zip(&mut records) {

@@ -34,7 +34,8 @@ fn replaced(record: &[u8], name: &str, header: &[u8]) -> io::Result<Vec<u8>> {
     take_part(rest)?;
     let mut body = record[..record.len() - rest.len()].to_vec();
 
-    let (mut kept, mut count) = (Vec::new(), 1);
+    let mut kept = Vec::new();
+    let mut count = 1;
     for _ in 0..read_varlong(rest)? {
         let whole = *rest;
         let is_kept = !take_part(rest)?.eq_ignore_ascii_case(name.as_bytes());

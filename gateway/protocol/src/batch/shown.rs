@@ -51,7 +51,8 @@ pub fn read_each(batch: &Canonical, mut take: impl FnMut(Record)) -> Result<(), 
 }
 
 fn record(batch: &Canonical, whole: WholeRecord, headers_max: usize) -> Result<Record, Box<dyn Error + Send + Sync>> {
-    let (offset, bytes) = (whole.offset_delta.into(), Bytes::from(whole.bytes));
+    let offset = whole.offset_delta.into();
+    let bytes = Bytes::from(whole.bytes);
     let (head, waybill_sandbox::Record { key, value, headers }) = parse_up_to(&bytes, headers_max, "receipts")?;
     let timestamp_ms = batch.header.base_timestamp_ms.saturating_add(read_varlong(&mut &head[1..])?);
     Ok(Record { offset, timestamp_ms, key, value, headers })
@@ -63,7 +64,8 @@ fn read(batch: &Bytes, items_max: usize) -> Result<Vec<Record>, Box<dyn Error + 
     batch.check_crc()?;
     let too_many = || format!("a receipt shows batches of up to {items_max} records");
     let mut headers_left = items_max.checked_sub(batch.header.record_count as usize).ok_or_else(too_many)?;
-    let (mut all, mut records) = (WholeRecords::of(&batch)?, Vec::new());
+    let mut all = WholeRecords::of(&batch)?;
+    let mut records = Vec::new();
     for whole in &mut all {
         let record = record(&batch, whole?, headers_left)?;
         headers_left -= record.headers.len();

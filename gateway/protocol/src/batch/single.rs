@@ -51,7 +51,8 @@ mod tests {
     #[test]
     fn other_batches_are_not_single() {
         let one = Builder::new(0).record(0, None, Some(b"a"));
-        let (two, tombstone) = (one.clone().record(0, None, Some(b"b")), Builder::new(0).record(0, None, None));
+        let two = one.clone().record(0, None, Some(b"b"));
+        let tombstone = Builder::new(0).record(0, None, None);
         for batch in [two, tombstone, one.compress(Codec::Gzip, crate::batch::build::gzip)] {
             assert_eq!(produced(batch.build()).unwrap().as_single(), None);
         }

@@ -49,7 +49,8 @@ impl Stamped {
     /// Kafka's control batch that ends a producer's transaction.
     pub fn marker(offset: i64, producer: Producer, ending: Ending, time_ms: i64, leader_epoch: i32) -> Self {
         // Both begin with their version, 0. The key has the kind of marker, the value the coordinator's epoch.
-        let (key, value) = ([0, 0, 0, u8::from(ending == Ending::Commit)], [0; 6]);
+        let key = [0, 0, 0, u8::from(ending == Ending::Commit)];
+        let value = [0; 6];
         let builder =
             Builder::new(time_ms).record(time_ms, Some(&key), Some(&value)).producer(producer.id, producer.epoch, -1);
         let attributes = SendEntry::TRANSACTIONAL | SendEntry::CONTROL;
@@ -62,7 +63,8 @@ impl Stamped {
     /// A batch whose timestamps are the broker's: `message.timestamp.type=LogAppendTime`. Consumers then use the header's
     /// maximum as every record's timestamp.
     pub(super) fn with_log_append_time(old: &Header, time_ms: i64, records: Bytes) -> Self {
-        let (mut stamped, mut new) = (Self::new(old, records), *old);
+        let mut stamped = Self::new(old, records);
+        let mut new = *old;
         new.set_log_append_time(time_ms);
         stamped.replace_header(new);
         stamped

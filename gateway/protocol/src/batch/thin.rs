@@ -109,7 +109,8 @@ pub fn without(
     batch: &Canonical,
     mut goes: impl FnMut(&WholeRecord) -> bool,
 ) -> Result<Option<Canonical>, RecordsError> {
-    let (mut plain, mut count) = (Vec::new(), 0);
+    let mut plain = Vec::new();
+    let mut count = 0;
     for record in WholeRecords::of(batch)? {
         let record = record?;
         if !goes(&record) {
@@ -149,7 +150,8 @@ pub fn taken_out(older: &Canonical, newer: &Canonical) -> Result<Option<Vec<Whol
     if alike(older.header()) != alike(newer.header()) || newer.check_crc().is_err() {
         return Ok(None);
     }
-    let (mut gone, mut left) = (Vec::new(), WholeRecords::of(newer)?);
+    let mut gone = Vec::new();
+    let mut left = WholeRecords::of(newer)?;
     let mut next = left.next().transpose()?;
     for record in WholeRecords::of(older)? {
         let record = record?;
@@ -211,7 +213,8 @@ mod tests {
 
     #[test]
     fn a_payload_that_differs_in_more_than_missing_records_is_not_taken_for_a_thinner_one() {
-        let (whole, other) = (batch(&[(1, true), (2, true)], 0), batch(&[(1, true), (3, true)], 0));
+        let whole = batch(&[(1, true), (2, true)], 0);
+        let other = batch(&[(1, true), (3, true)], 0);
         assert_eq!(taken_out(&whole, &other).unwrap(), None);
         let later = without(&whole, |record| record.offset_delta == 0).unwrap().unwrap();
         let header = Header { max_timestamp_ms: 5, ..*later.header() };

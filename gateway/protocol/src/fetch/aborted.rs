@@ -40,7 +40,8 @@ pub fn list(batches: &mut [Stamped]) -> Vec<Aborted> {
     let mut spare_ids = (0..=i64::MAX).rev().filter(|id| !offsets.contains_key(id));
     let list = txns.into_iter().map(|(first_offset, places)| {
         let last = batches[places[places.len() - 1]].header();
-        let (id, end) = (last.producer_id, if last.is_control() { last.base_offset } else { i64::MAX });
+        let id = last.producer_id;
+        let end = if last.is_control() { last.base_offset } else { i64::MAX };
         let before = |offset| offsets[&id].partition_point(|other| *other < offset);
         let is_alone = id >= 0
             && places.iter().all(|place| batches[*place].header().producer_id == id)
@@ -81,7 +82,9 @@ mod tests {
 
     /// The offsets that a consumer passes on. Like some, it insists that each abort marker is listed.
     fn consumed(batches: &[Stamped], list: &[Aborted]) -> Vec<i64> {
-        let (mut listed, mut aborting, mut passed) = (list.iter().peekable(), HashSet::new(), Vec::new());
+        let mut listed = list.iter().peekable();
+        let mut aborting = HashSet::new();
+        let mut passed = Vec::new();
         for batch in batches {
             let header = batch.header();
             Canonical::from_stored(batch.to_bytes()).unwrap().check_crc().unwrap();
@@ -121,7 +124,8 @@ mod tests {
             steps in prop::collection::vec((0..3, 0..2_i64, 0..5, any::<bool>()), 1..40),
             (from, count) in (0..20_usize, 1..40_usize),
         ) {
-            let (mut log, mut open) = (Vec::new(), HashMap::new());
+            let mut log = Vec::new();
+            let mut open = HashMap::new();
             for (org, id, step, aborts) in steps {
                 let offset = log.len() as i64;
                 let aborted_from = *open.entry((org, id)).or_insert(aborts.then_some(offset));

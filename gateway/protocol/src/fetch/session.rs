@@ -124,7 +124,8 @@ impl State {
         partitions.sort_unstable_by_key(|(_, followed)| followed.turn);
         let runs = partitions.chunk_by(|(one, _), (next, _)| (&one.0, one.1) == (&next.0, next.1));
         let topic = |run: &[(&Key, &Followed)]| {
-            let ((name, id, _), wanted) = (run[0].0, run.iter().map(|(_, followed)| followed.wanted.clone()));
+            let (name, id, _) = run[0].0;
+            let wanted = run.iter().map(|(_, followed)| followed.wanted.clone());
             FetchTopic::default().with_topic(name.clone()).with_topic_id(*id).with_partitions(wanted.collect())
         };
         runs.map(topic).collect()

@@ -21,7 +21,8 @@ impl<'a> Greeting<'a> {
         let mut values = pairs.strip_suffix("\x01\x01")?.split('\x01').filter_map(|pair| pair.strip_prefix("auth="));
         let (Some(only), None) = (values.next(), values.next()) else { return None };
         let (scheme, token) = only.split_once(' ')?;
-        let (authorization, token) = (authorization.replace("=2C", ",").replace("=3D", "="), token.trim_matches(' '));
+        let authorization = authorization.replace("=2C", ",").replace("=3D", "=");
+        let token = token.trim_matches(' ');
         (scheme.eq_ignore_ascii_case("bearer") && is_token(token)).then_some(Greeting { authorization, token })
     }
 

@@ -41,7 +41,8 @@ impl FromStr for PrincipalRules {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (mut rest, mut rules) = (text, Vec::new());
+        let mut rest = text;
+        let mut rules = Vec::new();
         loop {
             rest = rest.trim_start_matches(|it: char| it == ',' || it.is_whitespace());
             if rest.is_empty() {
@@ -66,7 +67,9 @@ impl FromStr for PrincipalRules {
                     let compiled = RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build();
                     compiled.map_err(|error| format!("the pattern of rule {number} cannot be used: {error}"))
                 };
-                let (pattern, whole) = (compile(pattern)?, compile(&format!("^(?:{pattern})$"))?);
+                let anchored = format!("^(?:{pattern})$");
+                let pattern = compile(pattern)?;
+                let whole = compile(&anchored)?;
                 rules.push(Some(Rule { whole, pattern, replacement: replacement.to_owned(), case }));
             }
             if !rest.trim_start().is_empty() && !rest.trim_start().starts_with(',') {
@@ -92,7 +95,9 @@ impl Rule {
     /// Java's `replaceAll`, which also finds an empty match right after another.
     fn apply(&self, subject: &str) -> Option<String> {
         self.whole.is_match(subject).then_some(())?;
-        let (mut name, mut copied, mut from) = (String::new(), 0, 0);
+        let mut name = String::new();
+        let mut copied = 0;
+        let mut from = 0;
         while let Some(groups) = (from <= subject.len()).then(|| self.pattern.captures_at(subject, from)).flatten() {
             let found = groups.get(0)?;
             name.push_str(&subject[copied..found.start()]);

@@ -60,7 +60,8 @@ impl<'a> Translator<'a> {
             '(' => self.open()?,
             ')' => {
                 let (start, flags) = self.groups.pop().ok_or("a ) closes nothing")?;
-                (self.atom, self.flags) = (Some((start, false)), flags);
+                self.atom = Some((start, false));
+                self.flags = flags;
                 self.out.push(')');
             }
             '|' => {
@@ -169,7 +170,8 @@ impl<'a> Translator<'a> {
 
     /// Reads what follows a `[`.
     fn bracket(&mut self) -> Parsed<ClassUnicode> {
-        let (is_negated, mut class) = (self.eat("^"), ClassUnicode::empty());
+        let is_negated = self.eat("^");
+        let mut class = ClassUnicode::empty();
         // The first member may be a `]`.
         loop {
             if self.rest.starts_with("[:") && self.rest.contains(":]") {
@@ -309,7 +311,8 @@ fn count(digits: &str) -> Option<u32> {
 
 /// The characters from one code point to another. Surrogates are none.
 fn range(first: u32, last: u32) -> ClassUnicode {
-    let (first, last) = (char::from_u32(first).unwrap_or('\u{e000}'), char::from_u32(last).unwrap_or('\u{d7ff}'));
+    let first = char::from_u32(first).unwrap_or('\u{e000}');
+    let last = char::from_u32(last).unwrap_or('\u{d7ff}');
     ClassUnicode::new((first <= last).then(|| ClassUnicodeRange::new(first, last)))
 }
 

@@ -141,7 +141,8 @@ impl Cutter {
 
     /// The frame being received, if it is large. Call after [`Cutter::cut`] has returned `None`.
     pub fn large(&self) -> Option<Large> {
-        let (bytes, arrived) = (self.announced().filter(|&frame| frame > READ_BYTES)?, self.buffer.len());
+        let bytes = self.announced().filter(|&frame| frame > READ_BYTES)?;
+        let arrived = self.buffer.len();
         Some(Large { bytes, arrived, missing: (PREFIX_BYTES + bytes).saturating_sub(arrived) })
     }
 

@@ -178,7 +178,8 @@ impl Request {
     /// Decodes the body that [`RequestHeader::read`] split off, if its API and version are served.
     pub fn decode(header: &RequestHeader, body: Bytes) -> Result<Self, DecodeError> {
         let row = versions::served(header.api_key).ok_or(DecodeError::UnknownApi(header.api_key))?;
-        let (api, version) = (row.api, header.api_version);
+        let api = row.api;
+        let version = header.api_version;
         if !row.supports(version) {
             return Err(DecodeError::UnsupportedVersion { api, version });
         }

@@ -43,8 +43,8 @@ impl Response {
         correlation_id: i32,
         elements: impl ExactSizeIterator<Item = T>,
     ) -> Result<Self, EncodeError> {
-        let (mut out, is_flexible) =
-            (Self::start(api, version, correlation_id, 0), versions::is_flexible(api, version));
+        let mut out = Self::start(api, version, correlation_id, 0);
+        let is_flexible = versions::is_flexible(api, version);
         out.put_i32(0);
         if is_flexible {
             put_varint(&mut out, elements.len() as u64 + 1)
@@ -93,7 +93,8 @@ impl Response {
         /// Linux accepts at most 1,024 slices per write, and more than this gains nothing.
         const SLICES_MAX: usize = 256;
         let parts: Vec<Bytes> = responses.into_iter().flat_map(|response| response.parts).collect();
-        let (mut index, mut skip) = (0, 0);
+        let mut index = 0;
+        let mut skip = 0;
         while index < parts.len() {
             let slices: Vec<IoSlice<'_>> = parts[index..]
                 .iter()
@@ -107,7 +108,8 @@ impl Response {
             }
             while index < parts.len() && written >= parts[index].len() - skip {
                 written -= parts[index].len() - skip;
-                (index, skip) = (index + 1, 0);
+                index = index + 1;
+                skip = 0;
             }
             skip += written;
         }

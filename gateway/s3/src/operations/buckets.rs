@@ -82,7 +82,8 @@ pub async fn versioning(
 }
 
 pub async fn delete(call: &Call, request: S3Request<DeleteBucketInput>) -> S3Result<DeleteBucketOutput> {
-    let (broker, name) = (call.broker(), &request.input.bucket);
+    let broker = call.broker();
+    let name = &request.input.bucket;
     let bucket = call.bucket(name).await?;
     let named = call.session.topic(name, AclOperation::Delete).map_err(|failure| refused(failure.into()))?;
     if named.topic.owner != broker.ledgers.org {

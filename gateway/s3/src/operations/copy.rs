@@ -29,7 +29,8 @@ pub async fn to_file(call: &Call, target: ObjectPath, headers: &HeaderMap) -> S3
     let mut writer = bucket.put(description).await.map_err(refused)?;
     let hashes = pour(source.read(0..u64::MAX), verifier, &mut writer).await?;
     let file = write::commit(writer, hashes, condition).await?;
-    let (kept, last_modified) = (&file.manifest.metadata, Some(time(file.entry.time_ms)));
+    let kept = &file.manifest.metadata;
+    let last_modified = Some(time(file.entry.time_ms));
     let result = CopyObjectResult {
         e_tag: etag(&file),
         last_modified,
@@ -43,7 +44,8 @@ pub async fn to_part(call: &Call, target: ObjectPath, headers: &HeaderMap) -> S3
     let bucket = call.bucket(&target.bucket).await?;
     let source = source(call, headers).await?;
     let upload = uploads::find(&bucket, &target.name, call.visit.parameter("uploadId").unwrap_or_default()).await?;
-    let (number, size) = (uploads::part_number(call)?, source.manifest.size);
+    let number = uploads::part_number(call)?;
+    let size = source.manifest.size;
     let range = match text(headers, "x-amz-copy-source-range").map(Range::parse) {
         None => 0..size,
         Some(Ok(Range::Int { first, last: Some(last) })) if last < size => first..last + 1,

@@ -74,8 +74,8 @@ pub async fn uploads(
     let Listing { prefix, delimiter, after, limit } =
         listing([&input.prefix, &input.delimiter, &marker], input.max_uploads)?;
     let bucket = call.bucket(&input.bucket).await?;
-    let (open, after_id) =
-        (bucket.uploads().await.map_err(refused)?, input.upload_id_marker.filter(|id| !id.is_empty()));
+    let open = bucket.uploads().await.map_err(refused)?;
+    let after_id = input.upload_id_marker.filter(|id| !id.is_empty());
     // A folder is a row without an id.
     let rows = open.iter().filter_map(|upload| {
         let name = upload.description.name.as_str();
@@ -117,7 +117,8 @@ pub async fn uploads(
 
 pub async fn parts(call: &Call, request: S3Request<ListPartsInput>) -> S3Result<ListPartsOutput> {
     let ListPartsInput { bucket, key, upload_id, part_number_marker, max_parts, .. } = request.input;
-    let (upload, limit) = (find(&call.bucket(&bucket).await?, &key, &upload_id).await?, limit(max_parts)?);
+    let upload = find(&call.bucket(&bucket).await?, &key, &upload_id).await?;
+    let limit = limit(max_parts)?;
     let all = upload.parts().await.map_err(refused)?;
     let mut later = all.values().filter(|part| Some(part.number.into()) > part_number_marker);
     let parts = later.by_ref().take(limit).map(|part| {
@@ -130,7 +131,8 @@ pub async fn parts(call: &Call, request: S3Request<ListPartsInput>) -> S3Result<
         };
         with_checksums!(&part.attributes, listed)
     });
-    let (parts, attributes): (Vec<_>, _) = (parts.collect(), &upload.description.attributes);
+    let parts: Vec<_> = parts.collect();
+    let attributes: _ = &upload.description.attributes;
     Ok(ListPartsOutput {
         bucket: Some(bucket),
         key: Some(key),

@@ -112,7 +112,8 @@ fn select(
     range: Option<Range>,
     part: Option<i32>,
 ) -> S3Result<Option<ops::Range<u64>>> {
-    let (size, quoted) = (file.manifest.size, format!("\"{}\"", file.manifest.etag()));
+    let size = file.manifest.size;
+    let quoted = format!("\"{}\"", file.manifest.etag());
     if !is_wanted(headers, "", file)? {
         return Err(with_header(s3_error!(NotModified), ETAG, quoted));
     }

@@ -50,7 +50,8 @@ pub async fn begin(
 }
 
 pub async fn put_part(call: &Call, request: S3Request<UploadPartInput>) -> S3Result<UploadPartOutput> {
-    let (input, number) = (&request.input, part_number(call)?);
+    let input = &request.input;
+    let number = part_number(call)?;
     let upload = find(&call.bucket(&input.bucket).await?, &input.key, &input.upload_id).await?;
     let mut writer = begin_part(&upload, &request.headers)?;
     let request = request.map_input(|input| input.body.map(Body::from).unwrap_or_default());
@@ -135,7 +136,8 @@ async fn assemble(
     listed: &[CompletedPart],
     etag: Option<String>,
 ) -> S3Result<File> {
-    let (upload, condition) = (find(bucket, &input.key, &input.upload_id).await?, condition(headers)?);
+    let upload = find(bucket, &input.key, &input.upload_id).await?;
+    let condition = condition(headers)?;
     let mut stored = upload.parts().await.map_err(refused)?;
     let parts = listed.iter().map(|listed| {
         let number = listed.part_number.unwrap_or_default();
@@ -168,7 +170,8 @@ fn is_same(it: &CompletedPart, Part { attributes, .. }: &Part) -> bool {
 async fn checksum_of(upload: &Upload, headers: &HeaderMap, parts: &[Part]) -> S3Result<Metadata> {
     let Some(algorithm) = Algorithm::sent(headers)?.or(algorithm(upload)) else { return Ok(Metadata::new()) };
     let kind = kind(algorithm, text(headers, TYPE).or(upload.description.attributes.get(TYPE).map(String::as_str)))?;
-    let (name, parts) = (algorithm.header(), Vec::from_iter(parts.iter().map(|part| (&part.attributes, part.size))));
+    let name = algorithm.header();
+    let parts = Vec::from_iter(parts.iter().map(|part| (&part.attributes, part.size)));
     let found = algorithm.of_parts(kind == ChecksumType::FULL_OBJECT, &parts).await;
     let found = found.ok_or_else(|| s3_error!(InvalidRequest, "the upload was not started with {algorithm}"))?;
     Ok([(name, found)].into())

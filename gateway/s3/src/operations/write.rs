@@ -52,13 +52,16 @@ pub async fn delete_many(call: &Call, request: S3Request<DeleteObjectsInput>) ->
     let bucket = &call.bucket(&request.input.bucket).await?;
     let deletions =
         stream::iter(objects).map(|object| async move { (remove_listed(bucket, &object).await, object.key) });
-    let (mut outcomes, mut deleted, mut errors) = (deletions.buffered(DELETIONS_AT_ONCE), Vec::new(), Vec::new());
+    let mut outcomes = deletions.buffered(DELETIONS_AT_ONCE);
+    let mut deleted = Vec::new();
+    let mut errors = Vec::new();
     while let Some((outcome, key)) = outcomes.next().await {
         match outcome {
             Ok(()) if quiet == Some(true) => {}
             Ok(()) => deleted.push(DeletedObject { key: Some(key), ..Default::default() }),
             Err(error) => {
-                let (code, message) = (Some(error.code().as_str().to_owned()), error.message().map(str::to_owned));
+                let code = Some(error.code().as_str().to_owned());
+                let message = error.message().map(str::to_owned);
                 errors.push(Error { key: Some(key), code, message, version_id: None });
             }
         }

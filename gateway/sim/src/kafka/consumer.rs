@@ -146,13 +146,17 @@ impl Client {
 impl Fetched {
     /// Adds the committed records of a response.
     fn take(&mut self, answer: PartitionData) {
-        (self.log_start, self.high_watermark) = (answer.log_start_offset, answer.high_watermark);
-        let (mut aborted, mut aborting) = (answer.aborted_transactions.unwrap_or_default(), BTreeSet::new());
-        let (from, mut batches) = (self.next_offset, answer.records.unwrap_or_default());
+        self.log_start = answer.log_start_offset;
+        self.high_watermark = answer.high_watermark;
+        let mut aborted = answer.aborted_transactions.unwrap_or_default();
+        let mut aborting = BTreeSet::new();
+        let from = self.next_offset;
+        let mut batches = answer.records.unwrap_or_default();
         while !batches.is_empty() {
             // Compaction may have taken any of a batch's records, so only its header says where it ends.
             let batch = batches.split_to(12 + (&batches[8..]).get_i32() as usize);
-            let (attributes, producer) = ((&batch[21..]).get_i16(), (&batch[43..]).get_i64());
+            let attributes = (&batch[21..]).get_i16();
+            let producer = (&batch[43..]).get_i64();
             self.next_offset = (&batch[..]).get_i64() + i64::from((&batch[23..]).get_i32()) + 1;
             let begun = aborted.extract_if(.., |transaction| transaction.first_offset < self.next_offset);
             aborting.extend(begun.map(|transaction| transaction.producer_id.0));
@@ -170,7 +174,8 @@ impl From<Record> for Consumed {
     fn from(Record { offset, key, value, headers, .. }: Record) -> Self {
         let string = |bytes: Bytes| String::from_utf8(bytes.to_vec()).expect("the text that was sent");
         let number = headers.into_values().flatten().next().and_then(|number| string(number).parse().ok());
-        let (key, value) = (key.map(string).expect("the key that was sent"), value.map(string));
+        let key = key.map(string).expect("the key that was sent");
+        let value = value.map(string);
         Consumed { offset, key, value, number: number.expect("the header that was sent") }
     }
 }

@@ -200,7 +200,8 @@ fn encode(batch: &Batch, (producer_id, producer_epoch, first_sequence): Numberin
         headers: [(text("number"), Some(number.to_string().into()))].into_iter().collect(),
     };
     let records: Vec<_> = (0..).zip(&batch.records).map(record).collect();
-    let (mut bytes, options) = (BytesMut::new(), RecordEncodeOptions { version: 2, compression: Compression::None });
+    let mut bytes = BytesMut::new();
+    let options = RecordEncodeOptions { version: 2, compression: Compression::None };
     RecordBatchEncoder::encode(&mut bytes, &records, &options).expect("records of one batch");
     bytes.freeze()
 }

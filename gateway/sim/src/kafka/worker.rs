@@ -78,17 +78,20 @@ impl Worker {
             .with_topics(self.assigned.clone());
         let response = self.client.ask_any(2, &request).await;
         let response = self.in_session(response.and_then(|it| check(it.error_code).map(|()| it)))?;
-        let (mut delivered, mut error) = (Vec::new(), Ok(()));
+        let mut delivered = Vec::new();
+        let mut error = Ok(());
         for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
             error = error.and(check(partition.error_code));
-            let (mut batches, mut records) = (partition.records.unwrap_or_default(), Vec::new());
+            let mut batches = partition.records.unwrap_or_default();
+            let mut records = Vec::new();
             while !batches.is_empty() {
                 records.extend(decode(batches.split_to(12 + (&batches[8..]).get_i32() as usize)));
             }
             for acquired in partition.acquired_records {
                 for offset in acquired.first_offset..=acquired.last_offset {
                     let record = records.iter().find(|record| record.offset == offset).expect("no gap is acquired");
-                    let (partition, count) = (partition.partition_index, acquired.delivery_count);
+                    let partition = partition.partition_index;
+                    let count = acquired.delivery_count;
                     delivered.push(Delivered { partition, record: record.clone().into(), count });
                 }
             }
@@ -152,7 +155,8 @@ impl Worker {
     fn in_session<T>(&mut self, response: Result<T, KafkaError>) -> Result<T, KafkaError> {
         self.session_epoch += 1;
         if response.is_err() {
-            (self.member, self.session_epoch) = (None, 0);
+            self.member = None;
+            self.session_epoch = 0;
             self.client.turn += 1;
         }
         response

@@ -24,7 +24,8 @@ impl Sim {
     #[track_caller]
     pub fn create_with_partitions(&mut self, owner: &str, topic: &str, partitions: i32, settings: Settings<'_>) {
         self.note(format_args!("{owner} creates {topic} with {settings:?}"));
-        let (mut client, topic) = (self.client(owner), NewTopic::new(topic, partitions, settings));
+        let mut client = self.client(owner);
+        let topic = NewTopic::new(topic, partitions, settings);
         self.run(async move { client.create_topic(topic).await }).expect("a new topic");
     }
 
@@ -38,7 +39,8 @@ impl Sim {
     ) -> Result<(), KafkaError> {
         self.note(format_args!("{owner} creates {topic} on {replicas:?}"));
         let numbers = replicas.iter().map(|machines| machines.iter().map(|name| self.number(name)).collect()).collect();
-        let (mut client, topic) = (self.client(owner), NewTopic::new(topic, -1, settings).on(numbers));
+        let mut client = self.client(owner);
+        let topic = NewTopic::new(topic, -1, settings).on(numbers);
         self.run(async move { client.create_topic(topic).await })
     }
 
@@ -46,7 +48,8 @@ impl Sim {
     pub fn alter(&mut self, owner: &str, topic: &str, settings: Settings<'_>) -> Result<(), KafkaError> {
         self.note(format_args!("{owner} sets {settings:?} for {topic}"));
         let settings: Vec<_> = settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
-        let (mut client, topic) = (self.client(owner), topic.to_owned());
+        let mut client = self.client(owner);
+        let topic = topic.to_owned();
         self.run(async move { client.alter_topic(&topic, &settings).await })
     }
 
@@ -106,7 +109,8 @@ impl Sim {
 
     /// The leader of a topic's first partition as a node shows it, and its replicas and those that are in sync.
     pub fn placement(&mut self, name: &str, topic: &str) -> Option<(i32, Vec<i32>, Vec<i32>)> {
-        let (mut client, topic) = (Client::new([name]), topic.to_owned());
+        let mut client = Client::new([name]);
+        let topic = topic.to_owned();
         let metadata = self.run(async move { client.metadata(Some(&topic)).await }).ok()?;
         let partition = metadata.topics.first()?.partitions.first()?;
         let [replicas, in_sync] =
@@ -147,7 +151,8 @@ impl Sim {
     /// Sends a batch for any partition with a new idempotent producer, and waits for the acknowledgement.
     #[track_caller]
     pub fn send_batch(&mut self, sender: &str, batch: Batch) {
-        let (mut producer, place) = (self.producer(sender, None), format!("{}/{}", batch.topic, batch.partition));
+        let mut producer = self.producer(sender, None);
+        let place = format!("{}/{}", batch.topic, batch.partition);
         let sent = self.run(async move { producer.send(&batch).await });
         self.note(format_args!("a batch is sent to {place}: {sent:?}"));
         sent.expect("an acknowledgement");
@@ -169,7 +174,8 @@ impl Sim {
         sequence: i32,
         batch: Batch,
     ) -> Result<i64, KafkaError> {
-        let (mut client, numbering) = (Client::new([name]), producer.numbering(sequence));
+        let mut client = Client::new([name]);
+        let numbering = producer.numbering(sequence);
         let sent = self.run(async move { client.try_send(&batch, -1, Some(numbering)).await });
         self.note(format_args!("batch {sequence} is offered to {name}: {sent:?}"));
         sent
@@ -220,7 +226,8 @@ impl Sim {
 
     /// One fetch of partition 0 at one machine, in version 10 and with `read_uncommitted`. Returns how many bytes of batches it has got.
     pub fn try_fetch(&mut self, name: &str, topic: &str, offset: i64) -> Result<usize, KafkaError> {
-        let (mut client, topic) = (Client::new([name]), topic.to_owned());
+        let mut client = Client::new([name]);
+        let topic = topic.to_owned();
         self.run(async move { client.try_fetch(&topic, offset).await })
     }
 
@@ -231,7 +238,9 @@ impl Sim {
 
     /// The same for any partition.
     pub fn read_partition(&mut self, name: &str, topic: &str, partition: i32) -> Result<String, KafkaError> {
-        let (mut client, topic, mut fetched) = (Client::new([name]), topic.to_owned(), Fetched::default());
+        let mut client = Client::new([name]);
+        let topic = topic.to_owned();
+        let mut fetched = Fetched::default();
         let records =
             self.run(async move { client.read(&topic, partition, &mut fetched).await.map(|()| fetched.records) })?;
         let text = |Consumed { offset, key, value, .. }| match value {
@@ -260,7 +269,8 @@ impl Sim {
 
     /// The first offset of partition 0 whose record has this timestamp or a later one.
     pub fn offset_at(&mut self, name: &str, topic: &str, timestamp_ms: i64) -> Result<i64, KafkaError> {
-        let (mut client, topic) = (Client::new([name]), topic.to_owned());
+        let mut client = Client::new([name]);
+        let topic = topic.to_owned();
         self.run(async move { client.offset_at(&topic, 0, timestamp_ms).await })
     }
 

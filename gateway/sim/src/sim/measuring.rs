@@ -70,9 +70,12 @@ impl Sim {
 
     /// Starts a producer of a record in each such time. Records that fall due during a request share the next batch.
     pub fn keep_sending(&mut self, sender: &str, topic: &str, partition: i32, every: Duration) -> Sending {
-        let (mut producer, topic) = (self.producer(sender, None), topic.to_owned());
-        let (times, is_over) = (Arc::<Mutex<Vec<_>>>::default(), Arc::new(AtomicBool::new(false)));
-        let (measured, ends) = (times.clone(), is_over.clone());
+        let mut producer = self.producer(sender, None);
+        let topic = topic.to_owned();
+        let times = Arc::<Mutex<Vec<_>>>::default();
+        let is_over = Arc::new(AtomicBool::new(false));
+        let measured = times.clone();
+        let ends = is_over.clone();
         let task = self.clients.spawn(async move {
             let mut next = Instant::now();
             while !ends.load(Ordering::Relaxed) {

@@ -117,7 +117,8 @@ impl Sim {
     /// Repeats a check until it succeeds. Its last error says why it has not, after three minutes.
     #[track_caller]
     pub fn eventually<T>(&mut self, what: &str, mut check: impl FnMut(&mut Sim) -> Result<T, String>) -> T {
-        let (deadline, mut pause) = (self.now() + LIMIT, Duration::from_millis(100));
+        let deadline = self.now() + LIMIT;
+        let mut pause = Duration::from_millis(100);
         loop {
             match check(self) {
                 Ok(found) => return found,

@@ -52,7 +52,8 @@ impl Sim {
         }
         self.note(format_args!("{name} starts"));
         self.switch_on(name);
-        let (config, machine) = (self.write_config(name), self.machine(name));
+        let config = self.write_config(name);
+        let machine = self.machine(name);
         let (signals, received) = mpsc::unbounded_channel();
         let restarts = Arc::new(AtomicBool::new(false));
         let asks_for_restart = restarts.clone();
@@ -169,7 +170,8 @@ impl Sim {
 
     /// Opens the Kafka port to the clients' machine, and adds the scenario's settings.
     fn write_config(&mut self, name: &str) -> PathBuf {
-        let (organisation, is_connector) = (organisation_of(name), self.host(name).is_connector);
+        let organisation = organisation_of(name);
+        let is_connector = self.host(name).is_connector;
         let mut path = PathBuf::from(name).join("node.toml");
         let mut text = fs::read_to_string(&path).expect("a node's directory");
         let mut wanted = BTreeMap::new();

@@ -97,7 +97,8 @@ impl Sim {
 
     /// A node loses its disk. Another node of its organisation dismisses it, and invites a new one to the same machine.
     pub fn replace(&mut self, name: &'static str) {
-        let (organisation, number) = (organisation_of(name), self.number(name));
+        let organisation = organisation_of(name);
+        let number = self.number(name);
         self.lose_disk(name);
         let sibling = self.machines_of(organisation).into_iter().find(|sibling| self.is_running(sibling));
         let sibling = sibling.expect("another node of the organisation runs");
@@ -193,7 +194,8 @@ impl Sim {
     /// Starts a command, which must still be running when `is_due` first holds.
     #[track_caller]
     pub(super) fn run_until(&mut self, machine: &Machine, line: &str, is_due: impl Fn(&Sim) -> bool) {
-        let (command, deadline) = (command::spawn(machine, line, Echo::Output), self.now() + LIMIT);
+        let command = command::spawn(machine, line, Echo::Output);
+        let deadline = self.now() + LIMIT;
         while !is_due(self) {
             assert!(!command.is_finished() && self.now() < deadline, "`waybill {line}` could not be interrupted");
             self.step();
@@ -293,7 +295,8 @@ impl Sim {
     }
 
     pub(super) fn add_host(&mut self, name: &'static str, joining: Joining) {
-        let (is_core, has_address) = (joining == Joining::IntoCore, joining != Joining::BehindFirewall);
+        let is_core = joining == Joining::IntoCore;
+        let has_address = joining != Joining::BehindFirewall;
         let machine = add_machine(&mut self.world, name);
         *machine.decrypted.lock() = self.records_traffic.then(Vec::new);
         self.hosts.push(Host {

@@ -90,7 +90,8 @@ impl Sim {
 
     /// Makes keys in a directory of a machine, and has the root admit them with the machine's address.
     fn admit(&mut self, name: &str, number: i32, dir: &str, address_option: &str) {
-        let (organisation, address) = (organisation_of(name), format!("{address_option} {name}:{PEER_PORT}"));
+        let organisation = organisation_of(name);
+        let address = format!("{address_option} {name}:{PEER_PORT}");
         self.offline(&format!(
             "node init --org {organisation} --id {number} --keys {name}/{dir} {address} -o request.json"
         ));

@@ -36,7 +36,8 @@ impl Sim {
 
     /// One attempt.
     pub fn acknowledge(&mut self, member: &SharingMember, verdicts: &[(i64, Verdict)]) -> Result<(), KafkaError> {
-        let (worker, verdicts) = (member.0.clone(), verdicts.to_vec());
+        let worker = member.0.clone();
+        let verdicts = verdicts.to_vec();
         self.run(async move { worker.lock().await.acknowledge(0, &verdicts).await })
     }
 

@@ -25,7 +25,8 @@ impl Sim {
     pub fn goes_on(&mut self) {
         for flow in self.workload.flows().into_iter().filter(|flow| flow.topic.writer == Writer::Steady) {
             // The first may have been under way already.
-            let (wanted, deadline) = (flow.acknowledged_batches() + 2, self.now() + GAP_MAX);
+            let wanted = flow.acknowledged_batches() + 2;
+            let deadline = self.now() + GAP_MAX;
             while flow.acknowledged_batches() < wanted {
                 assert!(self.now() < deadline, "{} takes no records", flow.topic.name);
                 self.step();

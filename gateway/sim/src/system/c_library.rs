@@ -130,7 +130,8 @@ replace! {
 
     /// The blocks are only counted as reserved: real ones would cost time and space.
     fn fallocate64(fd: c_int, mode: c_int, offset: off64_t, length: off64_t) -> c_int {
-        let (machine, end) = (Machine::current()?, offset + length);
+        let machine = Machine::current()?;
+        let end = offset + length;
         assert_eq!(mode, 0, "only the default mode of fallocate is simulated");
         if disk::length_of(BorrowedFd::borrow_raw(fd))? >= end as u64 {
             return Some(0);
@@ -157,9 +158,13 @@ replace! {
     fn statvfs64(path: *const c_char, space: *mut libc::statvfs64) -> c_int {
         let usable_bytes = Machine::current()?.disk.lock().usable_bytes();
         let result = real::statvfs64(path, space);
-        let (total, usable) = (disk::TOTAL_BYTES / disk::BLOCK_BYTES, usable_bytes / disk::BLOCK_BYTES);
+        let total = disk::TOTAL_BYTES / disk::BLOCK_BYTES;
+        let usable = usable_bytes / disk::BLOCK_BYTES;
         let space = &mut *space;
-        (space.f_frsize, space.f_blocks, space.f_bfree, space.f_bavail) = (disk::BLOCK_BYTES, total, usable, usable);
+        space.f_frsize = disk::BLOCK_BYTES;
+        space.f_blocks = total;
+        space.f_bfree = usable;
+        space.f_bavail = usable;
         Some(result)
     }
 

@@ -129,7 +129,8 @@ pub fn files_below(dir: &Path) -> Vec<PathBuf> {
 /// The parts of a file that are no holes, with their offsets. A journal's segment is mostly one hole.
 pub fn extents(path: &Path) -> Vec<(u64, Vec<u8>)> {
     let file = File::open(path).expect("a file that was listed");
-    let (mut extents, mut end) = (Vec::new(), 0);
+    let mut extents = Vec::new();
+    let mut end = 0;
     while let Ok(start) = seek(&file, SeekFrom::Data(end)) {
         end = seek(&file, SeekFrom::Hole(start)).expect("every file ends with a hole");
         let mut bytes = vec![0; (end - start) as usize];
@@ -144,8 +145,8 @@ pub fn copy(from: &Path, to: &Path) {
     for path in files_below(from) {
         let target = to.join(path.strip_prefix(from).expect("a path below it"));
         fs::create_dir_all(target.parent().expect("a file's directory")).expect("room on the real disk");
-        let (file, original) =
-            (File::create(&target).expect("a new file"), fs::metadata(&path).expect("a listed file"));
+        let file = File::create(&target).expect("a new file");
+        let original = fs::metadata(&path).expect("a listed file");
         file.set_permissions(original.permissions()).and_then(|()| file.set_len(original.len())).expect("a new file");
         for (offset, bytes) in extents(&path) {
             file.write_all_at(&bytes, offset).expect("room on the real disk");

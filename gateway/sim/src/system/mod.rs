@@ -226,6 +226,7 @@ fn is_crashing() -> bool {
 
 fn wall_clock() -> Duration {
     let offset_ms = Machine::current().map_or(0, |machine| machine.clock_offset_ms.load(Ordering::Relaxed));
-    let (now, offset) = (WALL_CLOCK_START + elapsed(), Duration::from_millis(offset_ms.unsigned_abs()));
+    let now = WALL_CLOCK_START + elapsed();
+    let offset = Duration::from_millis(offset_ms.unsigned_abs());
     if offset_ms < 0 { now - offset } else { now + offset }
 }

@@ -20,7 +20,8 @@ pub(super) struct Threads {
 impl waybill_tasks::simulation::Scheduler for System {
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         super::count(|counts| &counts.wake_ups);
-        let (job, delay) = (Coroutine::new(Kind::Job, work), delay());
+        let job = Coroutine::new(Kind::Job, work);
+        let delay = delay();
         tokio::spawn(async move {
             if !delay.is_zero() {
                 sleep(delay).await;

@@ -23,7 +23,9 @@ struct Planned {
 
 /// Writes until the workload is over, or the topic is deleted.
 pub(super) async fn write(workload: Arc<Workload>, flow: Arc<Flow>) {
-    let (writer, mut producer, mut failures) = (flow.topic.writer, None, 0);
+    let writer = flow.topic.writer;
+    let mut producer = None;
+    let mut failures = 0;
     let transactional_id = (writer == Writer::Transactional).then_some(TRANSACTIONAL_ID);
     while workload.goes_on() && failures < FAILURES_MAX {
         let writing = workload.enter(Activity::Writing, flow.owner()).await;
@@ -47,7 +49,8 @@ pub(super) async fn write(workload: Arc<Workload>, flow: Arc<Flow>) {
             Ok(_) if writer == Writer::Once => return,
             Ok(used) => {
                 let is_replaced = writer == Writer::Newcomer || one_in(16);
-                (producer, failures) = ((!is_replaced).then_some(used), 0);
+                producer = (!is_replaced).then_some(used);
+                failures = 0;
             }
             Err(error) => {
                 trace::note(format_args!("the producer of {} has failed: {error}", flow.topic.name));
@@ -90,7 +93,8 @@ async fn transact(flow: &Flow, producer: &mut Producer) -> Result<(), KafkaError
         send(flow, producer, partition, any_records(flow, partition), Some(first)).await?;
         sleep(random(|random| random.millis(0, 600))).await;
     }
-    let (numbers, commits) = (first..flow.log.lock().writes.len(), random(|random| random.below(4) > 0));
+    let numbers = first..flow.log.lock().writes.len();
+    let commits = random(|random| random.below(4) > 0);
     if commits {
         set_outcome(flow, numbers.clone(), Outcome::Unknown);
     }
@@ -108,7 +112,8 @@ async fn send(
     planned: Vec<Planned>,
     transaction: Option<usize>,
 ) -> Result<(), KafkaError> {
-    let (name, first) = (flow.topic.name, flow.log.lock().writes.len());
+    let name = flow.topic.name;
+    let first = flow.log.lock().writes.len();
     let numbers = first..first + planned.len();
     let mut records = Vec::new();
     for (number, Planned { key, is_tombstone }) in numbers.clone().zip(planned) {

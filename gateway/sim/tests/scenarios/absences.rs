@@ -11,8 +11,8 @@ use waybill_sim::{Batch, Joining, scenario};
 fn each_node_stopped_in_turn_leaves_the_others_working() {
     scenario(|sim| {
         sim.core_of_four();
-        let (all, mut trade) =
-            (sim.machines(), [("acme", "globex", "orders", vec![]), ("globex", "acme", "returns", vec![])]);
+        let all = sim.machines();
+        let mut trade = [("acme", "globex", "orders", vec![]), ("globex", "acme", "returns", vec![])];
         trade.iter().for_each(|(owner, reader, topic, _)| sim.share(owner, topic, &[BY_NETWORK], &[reader]));
         for stopped in ["nobody"].into_iter().chain(all.clone()) {
             sim.stop_all();

@@ -81,7 +81,8 @@ fn make_network(sim: &mut Sim) -> [Work; 2] {
 
 /// The nodes' work in [`LENGTH`], which begins with these steps.
 fn during(sim: &mut Sim, steps: impl FnOnce(&mut Sim)) -> [Work; 2] {
-    let (before, end) = (NODES.map(|name| sim.work(name)), sim.now() + LENGTH);
+    let before = NODES.map(|name| sim.work(name));
+    let end = sim.now() + LENGTH;
     steps(sim);
     sim.sleep(end - sim.now());
     [0, 1].map(|node| sim.work(NODES[node]).zip(before[node], |after, before| after - before))

@@ -142,7 +142,10 @@ fn send_refused_batches(sim: &mut Sim) {
 
 /// Causes a change of ACLs, a denied request, a change of credentials, and a partner's approval.
 fn change_permissions(sim: &mut Sim) {
-    let (topic, literal, write, allow) = (2, 3, 4, 3);
+    let topic = 2;
+    let literal = 3;
+    let write = 4;
+    let allow = 3;
     let acl = AclCreation::default()
         .with_resource_type(topic)
         .with_resource_name("guarded".into())

@@ -88,7 +88,8 @@ fn the_core_audits_a_members_topics_and_so_does_a_member_that_enters_it() {
             sim.reads("umbrella", &format!("initech.{topic}"), "0:a=1");
             audits_agree(sim, &["observer"], topic, 1);
         }
-        let (own, (_, seats, _)) = (sim.number("initech"), sim.placement("initech", "offers").expect("its topic"));
+        let own = sim.number("initech");
+        let (_, seats, _) = sim.placement("initech", "offers").expect("its topic");
         let at_core = seats.iter().filter(|seat| CORE.iter().any(|name| sim.number(name) == **seat)).count();
         assert!(seats.len() == 4 && at_core == 3 && seats.contains(&own), "{seats:?}");
 

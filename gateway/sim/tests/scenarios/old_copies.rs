@@ -11,7 +11,8 @@ use waybill_sim::{Sim, scenario};
 fn the_global_ledgers_leader_comes_back_from_an_old_copy_before_it_is_missed() {
     scenario(|sim| {
         sim.core_of_four();
-        let (all, leader) = (sim.machines(), global_leader(sim));
+        let all = sim.machines();
+        let leader = global_leader(sim);
         let [owner, reader, _] = others_than(sim, leader);
         sim.share(owner, "orders", &[BY_OWNER], &[reader]);
         sim.send(owner, "orders", "a=before");

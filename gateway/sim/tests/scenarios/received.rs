@@ -412,7 +412,8 @@ fn a_new_node_says_that_it_lacks_a_revoked_topic_until_it_has_that() {
         sim.has_signed("globex", "acme.orders", 0, "received globex");
         sim.revoke("acme", "globex", "orders");
         sim.add_node("globex-2");
-        let (mut was_lacking, mut statements) = (false, 0);
+        let mut was_lacking = false;
+        let mut statements = 0;
         sim.eventually("the record is found", |sim| {
             statements += 1;
             let line = format!("statement --partner acme --month 2027-01 -o statement-{statements}");

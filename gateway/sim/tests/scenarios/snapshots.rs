@@ -347,7 +347,8 @@ fn a_sealed_batch_comes_from_the_backup_if_the_key_of_its_rewrite_is_lost() {
 /// The files below a directory, each with its length and its first bytes.
 fn contents(sim: &Sim, dir: &str) -> Vec<(PathBuf, u64, Vec<u8>)> {
     let describe = |path: PathBuf| {
-        let (file, mut start) = (fs::File::open(&path).expect("a listed file"), Vec::new());
+        let file = fs::File::open(&path).expect("a listed file");
+        let mut start = Vec::new();
         (&file).take(1 << 20).read_to_end(&mut start).expect("a listed file");
         (path, file.metadata().expect("a listed file").len(), start)
     };

@@ -36,7 +36,8 @@ pub(super) async fn compare(
     takes_backups_state: bool,
     plan: &mut Plan,
 ) -> Result<Comparison, Failure> {
-    let (node, system) = (&copy.node, copy.node.global().system());
+    let node = &copy.node;
+    let system = copy.node.global().system();
     let mut replicas = node.replicas();
     replicas.retain(|replica| replica.reader.membership().is_only_of(node.org()));
     replicas.sort_by_key(|replica| describe(&system, replica.ledger));
@@ -50,7 +51,8 @@ pub(super) async fn compare(
         .rewinds
         .extend(incomplete(node).iter().map(|replica| (replica.ledger, replica.reader.executed_height())));
     for (replica, theirs) in replicas.iter().zip(copies) {
-        let (ledger, name) = (replica.ledger, describe(&system, replica.ledger));
+        let ledger = replica.ledger;
+        let name = describe(&system, replica.ledger);
         let from_backup = parting_from_backup(replica, backup).await?;
         let shared = theirs.iter().filter_map(|theirs| theirs.diverges_after).chain(from_backup).min();
         let backed_up =

@@ -143,7 +143,8 @@ impl NodeCopy {
             }
         };
         let answers = join_all(peers.iter().map(|peer| timeout(PEERS_AWAITED, ask(peer.node)))).await;
-        let (mut shown_reset_by, mut silent) = (Vec::new(), Vec::new());
+        let mut shown_reset_by = Vec::new();
+        let mut silent = Vec::new();
         for (peer, answer) in peers.iter().zip(answers) {
             let name = format!("node {} of {}", peer.node, peer.org);
             self.answered.extend(answer.is_ok().then_some(peer.node));

@@ -36,7 +36,8 @@ pub(super) async fn mend(
     mut plan: Plan,
 ) -> Result<(), Failure> {
     let Case { asked, directory, say } = case;
-    let (node, completed) = (&copy.node, copy.completed.clone());
+    let node = &copy.node;
+    let completed = copy.completed.clone();
     for name in completed.iter().map(|ledger| describe(&node.global().system(), *ledger)) {
         plan.found.push(format!("{name}: blocks are missing from the archive."));
         plan.steps.push(format!("{name}: takes them from the backup."));
@@ -89,7 +90,9 @@ pub(super) async fn mend(
 }
 
 fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Option<Survivor>, Failure> {
-    let (node, restore, mut kept) = (&copy.node, &case.asked.restore, copy.siblings());
+    let node = &copy.node;
+    let restore = &case.asked.restore;
+    let mut kept = copy.siblings();
     let roster = node.roster();
     if restore.dismisses_all
         && let Some(running) = kept.intersection(&copy.answered).next()
@@ -128,7 +131,8 @@ fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Op
 }
 
 async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor, tasks: &Tasks) -> Result<(), Failure> {
-    let (restore, prepared) = (&asked.restore, directory.load()?);
+    let restore = &asked.restore;
+    let prepared = directory.load()?;
     let successor =
         &survivor.agreement.roster().node(prepared.identity.node).ok_or("this node has left the network")?.clone();
     let rejoin =

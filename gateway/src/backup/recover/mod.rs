@@ -105,7 +105,8 @@ impl Recover {
         let Some(directory) = Directory::existing(self.restore.dir.path())? else {
             return self.restore_backup(say).await;
         };
-        let (case, config) = (Case { asked: self, directory: &directory, say }, directory.process());
+        let case = Case { asked: self, directory: &directory, say };
+        let config = directory.process();
         let _reserved = data_dir::reserve(&config.data_dir)?;
         data_dir::check_unused(&config.data_dir)?;
         if let Some(handover) = Handover::unfinished(case)? {

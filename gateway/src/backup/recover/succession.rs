@@ -129,7 +129,9 @@ pub(super) async fn replace(
 
 /// Writes branches to files beside the copy, from where the successor gets them.
 async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> Result<(), Failure> {
-    let (node, data, prepared) = (&copy.node, &case.directory.process().data_dir, case.directory.load()?);
+    let node = &copy.node;
+    let data = &case.directory.process().data_dir;
+    let prepared = case.directory.load()?;
     if data.join(branches::STATE_FILE).exists() {
         fs::copy(data.join(branches::STATE_FILE), case.scratch().join(branches::STATE_FILE))?;
     }
@@ -184,12 +186,14 @@ async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
         return Err("a successor needs rules 0.3: replace this node by hand".into());
     }
     tokio::time::sleep(RECONNECTED_WITHIN).await;
-    let (rejoin, tasks) = (restore.client(source, seed.system)?, Tasks::default());
+    let rejoin = restore.client(source, seed.system)?;
+    let tasks = Tasks::default();
     let port = case.directory.port(case.directory.load()?.ports).await?;
     let checked = async {
         restore.ask_around(&rejoin, &placeholder(&source.lost), &port, &tasks).await?;
         restore.check_dismissal(&rejoin.agreement(), source, None)?;
-        let (data, payloads) = (&case.directory.process().data_dir, case.directory.settings().payloads);
+        let data = &case.directory.process().data_dir;
+        let payloads = case.directory.settings().payloads;
         Ok(Stores::check(data, source.lost.id, &source.index.network, &payloads, &tasks).await?)
     };
     let checked = checked.await;
@@ -214,7 +218,8 @@ impl Handover {
         backup: Option<String>,
     ) -> Result<Self, Failure> {
         let prepared = case.directory.load()?;
-        let (predecessor, mut agreement) = (prepared.identity.node, prepared.agreement);
+        let predecessor = prepared.identity.node;
+        let mut agreement = prepared.agreement;
         if let Some(copy) = copy {
             agreement.catch_up(&copy.node.global().network_changes()?)?;
         }
@@ -294,7 +299,8 @@ impl Handover {
 
     pub async fn carry_out(mut self, case: Case<'_>) -> Result<(), Failure> {
         let config = case.directory.process();
-        let (data, aside) = (&config.data_dir, Path::new("replaced").join(format!("node-{}", self.predecessor)));
+        let data = &config.data_dir;
+        let aside = Path::new("replaced").join(format!("node-{}", self.predecessor));
         let address = case.asked.backup.as_deref().or(self.backup.as_deref()).filter(|_| !case.asked.ignores_backup);
         let backup = case.open_backup(address).await?;
         let known_ms =

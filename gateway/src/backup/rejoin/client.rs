@@ -73,7 +73,9 @@ pub fn with_successor(
     kept: &BTreeSet<NodeId>,
     root: &Root,
 ) -> Result<Agreement, Failure> {
-    let (roster, mut agreement, org) = (agreement.roster(), agreement.clone(), &successor.org);
+    let roster = agreement.roster();
+    let mut agreement = agreement.clone();
+    let org = &successor.org;
     let before = roster.part(org).ok_or_else(|| format!("{org} has left the network: it must be invited again"))?;
     if before.org.root_key != root.part().org.root_key {
         return Err(format!("{org} has replaced its root since the backup, which only the earlier one can read").into());
@@ -99,8 +101,10 @@ pub fn with_successor(
 impl RejoinClient {
     /// Begins with what the backup knows.
     pub fn new(root: Root, kept: BTreeSet<NodeId>, agreement: Agreement, ours: SystemCopy) -> Self {
-        let (system, heard, responding, ahead) =
-            (ours.replicas.clone(), BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
+        let system = ours.replicas.clone();
+        let heard = BTreeSet::new();
+        let responding = BTreeSet::new();
+        let ahead = BTreeMap::new();
         RejoinClient { root, kept, known: Mutex::new(Known { agreement, system, heard, responding, ours, ahead }) }
     }
 
@@ -199,7 +203,8 @@ impl RejoinClient {
         let sender = sender.map(|change| change.part.org.id.clone());
         let mut known = self.known();
         let Known { agreement, ours, ahead, .. } = &mut *known;
-        let (theirs, roster) = (&extract.checkpoint, agreement.roster());
+        let theirs = &extract.checkpoint;
+        let roster = agreement.roster();
         let sender = holder(roster, from).map(|(org, _)| org.clone()).or(sender);
         // We cannot verify the checkpoint of later replicas.
         let is_credible = match theirs.epoch.cmp(&ours.replicas.epoch) {
@@ -236,7 +241,8 @@ impl RejoinClient {
         loop {
             let failures = self.call_others(successor, route).await;
             let (recreates, unheard, is_heard) = {
-                let (recreates, known) = (self.must_recreate(successor), self.known());
+                let recreates = self.must_recreate(successor);
+                let known = self.known();
                 let roster = known.agreement.roster();
                 if let Some(node) = known.responding.iter().find(|node| !self.stays(**node, successor)) {
                     let remedy = "If this is a clone of it, delete the clone. Otherwise stop it first, or add another node in the usual way";
@@ -263,7 +269,8 @@ impl RejoinClient {
                     return Err(format!("no node of the core answers:{failures}\nRun this again when one does").into());
                 }
                 true => {
-                    let (names, list) = (unheard.join(", "), unheard.join(","));
+                    let names = unheard.join(", ");
+                    let list = unheard.join(",");
                     return Err(format!(
                         "the system ledger was lost with the node, and {names} may have a newer copy than the backup.{failures}\nRun this \
                          again when their nodes run. `--without {list}` continues without them: if they know of later changes, they keep \
@@ -285,7 +292,8 @@ impl RejoinClient {
 
     /// Calls the core or, if the system ledger is lost, everybody. Returns a line for each failure.
     pub async fn call_others(&self, successor: &NodeEntry, route: Route) -> String {
-        let (calls_all, roster): (_, Roster) = (self.must_recreate(successor), self.known().agreement.roster().clone());
+        let calls_all: _ = self.must_recreate(successor);
+        let roster: Roster = self.known().agreement.roster().clone();
         let parts = roster.parts().filter(|part| calls_all || roster.is_alone() || roster.is_core(&part.org.id));
         let mut calls = Vec::new();
         for entry @ NodeEntry { id, org, .. } in parts.flat_map(|part| &part.nodes) {
@@ -340,7 +348,8 @@ impl Side for RejoinClient {
 
     fn tell(&self, to: PublicKey) -> BoxFuture<'_, Option<NetworkView>> {
         let known = self.known();
-        let (Known { agreement, system, .. }, own) = (&*known, &self.root.part().org.id);
+        let Known { agreement, system, .. } = &*known;
+        let own = &self.root.part().org.id;
         let view = |(org, _): (&OrgId, _)| NetworkView {
             changes: match known.hides_members() && org != own && !agreement.roster().is_core(org) {
                 true => changes_shown_to(org, &agreement.genesis.roster(), agreement.changes()),

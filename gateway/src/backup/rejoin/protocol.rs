@@ -117,7 +117,8 @@ pub(super) fn address_for<'a>(caller: &OrgId, node: &'a NodeEntry) -> Option<&'a
 pub fn serve<S: Side>(side: Arc<S>, port: &Port, tasks: &Tasks) {
     let turns = Arc::new(Semaphore::new(HEARD_AT_ONCE));
     let exchange = move |stream| {
-        let (side, turns) = (side.clone(), turns.clone());
+        let side = side.clone();
+        let turns = turns.clone();
         async move { answer(&*side, stream, &turns).await }
     };
     match wire::server_config() {
@@ -129,7 +130,8 @@ pub fn serve<S: Side>(side: Arc<S>, port: &Port, tasks: &Tasks) {
 async fn answer<S: Side>(side: &S, mut stream: TlsStream<TcpStream>, turns: &Semaphore) -> io::Result<()> {
     let [callers, ours] = preimages(stream.get_ref().1)?;
     let caller = receive::<Proof>(&mut stream, PROOF_BYTES).await?.key_of(&callers)?;
-    let (view, (key, signature)) = (side.tell(caller).await, side.sign(&ours));
+    let view = side.tell(caller).await;
+    let (key, signature) = side.sign(&ours);
     let bytes_max = if view.is_some() { VIEW_BYTES_MAX } else { side.stranger_bytes_max() };
     send(&mut stream, &(Proof { key, signature }, view)).await?;
     if bytes_max > 0 && caller != key {
@@ -149,7 +151,8 @@ pub(super) async fn call(side: &impl Side, address: &str, route: Route) -> Resul
         let (key, signature) = side.sign(&ours);
         send(&mut stream, &Proof { key, signature }).await?;
         let (proof, view): (Proof, Option<NetworkView>) = receive(&mut stream, VIEW_BYTES_MAX).await?;
-        let (answerer, knows_us) = (proof.key_of(&answerers)?, view.is_some());
+        let answerer = proof.key_of(&answerers)?;
+        let knows_us = view.is_some();
         if let Some(view) = view {
             side.hear(answerer, view).await.map_err(io::Error::other)?;
         }

@@ -37,7 +37,9 @@ impl Removal {
 
     /// The removal that these changes prove, unless the node's organisation has been admitted again since.
     pub(super) async fn find(&self, node: &Node, changes: Vec<NetworkChange>) -> Option<Departure> {
-        let (founders, org, ours) = (self.founders.clone(), node.org().clone(), node.roster());
+        let founders = self.founders.clone();
+        let org = node.org().clone();
+        let ours = node.roster();
         let departure = blocking(move || Departure::find(founders, &org, &changes)).await?;
         let is_news = match node.global().system().hides_members() {
             true => !departure.roster.lacks_changes_of(node.org(), &ours),

@@ -76,7 +76,8 @@ impl RejoinServer {
             if !is_missed {
                 continue;
             }
-            let (replicas, roster) = (node.system_replicas(), node.roster());
+            let replicas = node.system_replicas();
+            let roster = node.roster();
             let away =
                 replicas.members.iter().filter(|member| member.org != *node.org() && !node.responds(member.node));
             // After leaving a branch, we may know of a later node that has taken a replica's place.
@@ -92,7 +93,8 @@ impl RejoinServer {
     /// Calls the nodes that refuse our links. If no link is up, also calls our own address: partners without an address dial whoever has
     /// that, so a successor or another instance there is the only one who can tell us.
     async fn ask_whether_replaced(&self, port: &Port) {
-        let (node, system) = (&self.ledgers.consensus, self.ledgers.system());
+        let node = &self.ledgers.consensus;
+        let system = self.ledgers.system();
         let roster = system.roster();
         if roster.member(node.id()).is_none()
             || node.global().height(LedgerId::SYSTEM) == 0
@@ -119,8 +121,11 @@ impl RejoinServer {
 
     /// All changes that we know of, and that an organisation may know.
     async fn view(&self, org: &OrgId) -> Option<NetworkView> {
-        let (node, system) = (&self.ledgers.consensus, self.ledgers.system());
-        let (global, adopted, asking) = (node.global().clone(), self.adopted.lock().await.clone(), org.clone());
+        let node = &self.ledgers.consensus;
+        let system = self.ledgers.system();
+        let global = node.global().clone();
+        let adopted = self.adopted.lock().await.clone();
+        let asking = org.clone();
         let mut changes = blocking(move || global.network_changes_for(&asking))
             .await
             .or_log("a successor gets no answer from this node")?;
@@ -130,7 +135,8 @@ impl RejoinServer {
         if !departed.is_empty() {
             changes = departed;
         }
-        let (system, extract) = (Arc::unwrap_or_clone(node.system_replicas()), node.global().extract_certificate());
+        let system = Arc::unwrap_or_clone(node.system_replicas());
+        let extract = node.global().extract_certificate();
         Some(NetworkView { changes, system, responding: Vec::new(), statement: None, extract })
     }
 
@@ -200,7 +206,8 @@ impl Side for RejoinServer {
 
     fn tell(&self, to: PublicKey) -> BoxFuture<'_, Option<NetworkView>> {
         Box::pin(async move {
-            let (node, roster) = (&self.ledgers.consensus, self.ledgers.consensus.roster());
+            let node = &self.ledgers.consensus;
+            let roster = self.ledgers.consensus.roster();
             let Some((org, _)) = holder(&roster, to) else { return self.view_for_dismissed(to).await };
             if to == self.identity.public_key() {
                 return Some(NetworkView {
@@ -222,7 +229,8 @@ impl Side for RejoinServer {
             let node = &self.ledgers.consensus;
             let departure = self.removal.find(node, view.changes.clone()).await;
             // The roster is read first, since it must not be newer than the recorded changes.
-            let (ours, global) = (self.ledgers.system(), node.global().clone());
+            let ours = self.ledgers.system();
+            let global = node.global().clone();
             let rules = ours.rules();
             let heard =
                 blocking(move || global.network_changes().map(|recorded| unrecorded(&view.changes, &recorded, rules)));

@@ -37,7 +37,8 @@ pub(in crate::backup) fn unrecorded(
 
 /// Those of the changes that follow this roster, and the roster after them.
 pub(in crate::backup) fn following(roster: &Roster, mut changes: Vec<NetworkChange>) -> (Vec<NetworkChange>, Roster) {
-    let (mut roster, mut invalid) = (roster.clone(), 0);
+    let mut roster = roster.clone();
+    let mut invalid = 0;
     changes.retain(|change| {
         let checked = (invalid < INVALID_MAX).then(|| roster.check(change).map(|()| roster.apply(change)));
         invalid += usize::from(!matches!(checked, Some(Ok(()) | Err(ChangeError::Stale { .. }))));

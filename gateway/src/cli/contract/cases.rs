@@ -116,7 +116,8 @@ impl<'a> Keys<'a> {
     }
 
     fn choice<T: Copy>(&mut self, key: &'a str, all: &[T], name: fn(T) -> &'static str) -> Result<T, CliError> {
-        let (given, names) = (self.text(key)?, all.iter().copied().map(name).collect::<Vec<_>>());
+        let given = self.text(key)?;
+        let names = all.iter().copied().map(name).collect::<Vec<_>>();
         let index = names.iter().position(|name| given.as_deref() == Some(name));
         index
             .map(|index| all[index])

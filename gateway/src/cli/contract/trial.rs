@@ -25,7 +25,8 @@ pub fn run(TestArguments { path, cases }: TestArguments, out: &Output) -> Result
     let shown = file.display();
     let hooks: Vec<_> = Hook::ALL.into_iter().filter(|hook| module.has(*hook)).map(Hook::name).collect();
     say!(out, "{shown}: {} bytes, {}\nsha256 {}\n", module.bytes().len(), hooks.join(", "), module.hash());
-    let (bytes, sha256) = (module.bytes().len(), module.hash().to_string());
+    let bytes = module.bytes().len();
+    let sha256 = module.hash().to_string();
     out.fields(json!({ "file": shown.to_string(), "bytes": bytes, "sha256": sha256, "hooks": hooks, "cases": [] }));
 
     let cases_file = cases.unwrap_or_else(|| file.with_file_name(project::CASES));
@@ -33,7 +34,8 @@ pub fn run(TestArguments { path, cases }: TestArguments, out: &Output) -> Result
         .map_err(|error| CliError::Usage(format!("{error}; name the cases with --cases")))
         .and_then(|text| cases::parse(&text))
         .map_err(|error| CliError::file(&cases_file, error))?;
-    let (mut state, mut failed) = (State::default(), 0);
+    let mut state = State::default();
+    let mut failed = 0;
     for case in &mut cases {
         let run = call(&module, case, &mut state);
         let mut mismatches = mismatches(case, &run);

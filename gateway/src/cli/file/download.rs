@@ -28,7 +28,8 @@ impl Download<'_> {
 
     /// Fetches what a file lacks, checks it and syncs it.
     pub async fn complete(&self, remote: &mut Remote, partial: Partial) -> Result<Partial, RemoteError> {
-        let (file, kept) = (&partial.file, partial.file.metadata()?.len());
+        let file = &partial.file;
+        let kept = partial.file.metadata()?.len();
         let completing = async {
             if kept == 0 || !self.append(remote, file, kept, hash(file, kept).await?).await? {
                 // What was kept may not have survived a crash of this machine.

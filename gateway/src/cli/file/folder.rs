@@ -61,7 +61,10 @@ pub(super) async fn fetch(
         fs::create_dir_all(output).and_then(|()| Root::open(output)).map_err(|error| CliError::file(output, error))?;
     let progress = Progress::new(rows.iter().try_fold(0, |total, row| row.size.checked_add(total)));
     let mut folder = Folder { topic, prefix: &prefix, root, progress: &progress, taken: HashSet::new() };
-    let (mut left, mut fetched, mut bytes, mut skipped) = (&rows[..], 0, 0, 0);
+    let mut left = &rows[..];
+    let mut fetched = 0;
+    let mut bytes = 0;
+    let mut skipped = 0;
     while !left.is_empty() {
         for (content, row) in read_ahead(remote, topic, left).await?.into_iter().zip(left) {
             match progress.outcome(&row.name, folder.write(remote, &row.name, content).await)? {
@@ -158,7 +161,8 @@ async fn read_ahead(
     let unpacked = unpack::<Vec<Option<Version>>>(&answer).filter(|(versions, _)| versions.len() == read.offsets.len());
     let (versions, mut contents) = unpacked.ok_or_else(malformed)?;
     let checked = versions.into_iter().map(|version| {
-        let (version, mut hasher) = (version?, Hasher::untagged());
+        let version = version?;
+        let mut hasher = Hasher::untagged();
         let bytes = contents.split_to(contents.len().min(version.size as usize));
         hasher.update(&bytes);
         (hasher.finish() == version.sha256.0).then_some((version, bytes))

@@ -73,7 +73,8 @@ pub(super) async fn run(
     let target = target(output, name)?;
     replace(remote, &download, &target).await.map_err(failed)?;
     progress.clear();
-    let (bytes, sha256) = (version.size, version.sha256.0.to_string());
+    let bytes = version.size;
+    let sha256 = version.sha256.0.to_string();
     out.fields(json!({ "file": path(&target), "version": version.offset, "bytes": bytes, "sha256": sha256 }));
     say!(out, "Fetched {} ({}).", plain(&target.to_string_lossy()), DecimalBytes(version.size));
     Ok(())
@@ -107,7 +108,8 @@ fn stream(output: &Path) -> io::Result<Option<File>> {
 
 async fn replace(remote: &mut Remote, download: &Download<'_>, target: &Path) -> Result<(), RemoteError> {
     let folder = target.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let (leaf, replaced) = (target.file_name().unwrap_or_default(), fs::metadata(target).ok());
+    let leaf = target.file_name().unwrap_or_default();
+    let replaced = fs::metadata(target).ok();
     let partial = Root::open(folder).and_then(|root| Partial::open(&root, leaf, download.version.sha256.0, replaced));
     let partial = partial.map_err(|error| RemoteError::Refused(format!("{}: {error}", folder.display())))?;
     Ok(download.complete(remote, partial).await?.rename_to_path(target)?)

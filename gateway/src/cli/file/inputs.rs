@@ -72,7 +72,9 @@ fn without_repeats(inputs: Vec<Input>) -> Result<Vec<Input>, CliError> {
             None => distinct.push(input),
             Some(earlier) if earlier == input.path => {}
             Some(earlier) => {
-                let (name, one, other) = (&input.name, earlier.display(), input.path.display());
+                let name = &input.name;
+                let one = earlier.display();
+                let other = input.path.display();
                 return Err(CliError::Usage(format!(
                     "{one} and {other} would both be called {name}: send one of them with --name"
                 )));

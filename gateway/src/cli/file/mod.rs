@@ -83,7 +83,8 @@ impl From<io::Error> for RemoteError {
 async fn hash(file: &File, bytes: u64) -> io::Result<Hasher> {
     let mut file = file.try_clone()?.take(bytes);
     waybill_tasks::blocking(move || {
-        let (mut hasher, mut buffer) = (Hasher::untagged(), vec![0; bytes.min(1 << 20) as usize]);
+        let mut hasher = Hasher::untagged();
+        let mut buffer = vec![0; bytes.min(1 << 20) as usize];
         while let read @ 1.. = file.read(&mut buffer)? {
             hasher.update(&buffer[..read]);
         }

@@ -22,7 +22,8 @@ impl Partial {
     /// Keeps what was fetched of this version, and takes the permissions of the file that it will replace.
     pub fn open(folder: &Root, target: &OsStr, sha256: Digest, replaced: Option<Metadata>) -> io::Result<Self> {
         let stem = Hasher::digest(b"waybill partial file", target.as_encoded_bytes()).to_string();
-        let (tag, label) = (format!("{stem:.32}.part"), folder.temporary(&format!("{stem:.32}.version")));
+        let tag = format!("{stem:.32}.part");
+        let label = folder.temporary(&format!("{stem:.32}.version"));
         let place = folder.temporary(&tag);
         let file = place.append()?;
         let found = file.metadata()?;

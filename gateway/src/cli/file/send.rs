@@ -71,7 +71,8 @@ struct Done<'a> {
 }
 
 pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output) -> Result<(), CliError> {
-    let (topic, metadata) = (&arguments.topic, Metadata::from_iter(arguments.metadata.clone()));
+    let topic = &arguments.topic;
+    let metadata = Metadata::from_iter(arguments.metadata.clone());
     let trigger_metadata = triggers::marked(metadata.clone());
     manifest::check("-", if arguments.trigger.is_empty() { &metadata } else { &trigger_metadata })
         .map_err(CliError::usage)?;
@@ -194,7 +195,9 @@ async fn wait(
     progress: &Progress,
     out: &Output,
 ) -> Result<(), CliError> {
-    let (mut waiting, mut receivers, mut told) = (VecDeque::from_iter(done), BTreeSet::new(), BTreeSet::new());
+    let mut waiting = VecDeque::from_iter(done);
+    let mut receivers = BTreeSet::new();
+    let mut told = BTreeSet::new();
     while !waiting.is_empty() {
         let asked: Vec<_> = waiting.drain(..waiting.len().min(FILES_AT_ONCE)).collect();
         let watch = Watch { topic: topic.into(), offsets: asked.iter().map(|file| file.sent.offset).collect() };

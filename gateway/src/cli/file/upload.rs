@@ -47,7 +47,9 @@ impl Uploader<'_> {
         inputs: &'a [Input],
         turn: &Turn<'_>,
     ) -> Result<Vec<(&'a Input, Sent)>, CliError> {
-        let (mut readable, mut files, mut contents) = (Vec::new(), Vec::new(), Vec::new());
+        let mut readable = Vec::new();
+        let mut files = Vec::new();
+        let mut contents = Vec::new();
         for input in inputs {
             if let Some(bytes) = self.progress.outcome(&input.name, read_whole(input))? {
                 readable.push(input);
@@ -91,7 +93,8 @@ impl Uploader<'_> {
         turn: &Turn<'_>,
     ) -> Result<(u64, Sent), RemoteError> {
         let mut file = File::open(&input.path)?;
-        let (before, size) = (token(&file)?, file.metadata()?.len());
+        let before = token(&file)?;
+        let size = file.metadata()?.len();
         if let Some(there) = remote
             .ask(&Find { topic: self.topic.into(), name: input.name.clone(), only_own: true, or_readable: false })
             .await?
@@ -242,8 +245,10 @@ async fn keeping_alive<T>(remote: &mut Remote, work: impl Future<Output = T>) ->
 }
 
 fn read_whole(input: &Input) -> Result<Bytes, RemoteError> {
-    let (file, size) = (File::open(&input.path)?, input.size.unwrap_or(0));
-    let (before, bytes) = (token(&file)?, read(&file, size + 1)?);
+    let file = File::open(&input.path)?;
+    let size = input.size.unwrap_or(0);
+    let before = token(&file)?;
+    let bytes = read(&file, size + 1)?;
     if bytes.len() as u64 == size && token(&file)? == before {
         Ok(bytes)
     } else {

@@ -12,7 +12,8 @@ const CHARACTERS_SHOWN: usize = 80;
 /// A record of a batch.
 pub(in crate::cli) fn line(batch: &Matched, record: &Found) -> String {
     let Matched { partition, sender, .. } = batch;
-    let (key, value) = (preview(record.key.as_ref()), preview(record.value.as_ref()));
+    let key = preview(record.key.as_ref());
+    let value = preview(record.value.as_ref());
     let note = batch.note.as_ref().map(|note| format!("  ({note})")).unwrap_or_default();
     plain(&format!("{partition:<9}  {:<10}  {}  {sender:<10}  {key}  {value}{note}", record.offset, utc(batch.sent_ms)))
 }

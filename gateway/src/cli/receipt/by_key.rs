@@ -89,7 +89,8 @@ pub(super) fn part_of(
         let file = File::open(path).map_err(|error| CliError::file(path, error))?;
         Ok::<_, CliError>(Arrived::read(file).map_err(invalid)?.receipt)
     };
-    let (mut marks, mut marked) = (Vec::new(), BTreeSet::new());
+    let mut marks = Vec::new();
+    let mut marked = BTreeSet::new();
     // By each batch's partition and first offset.
     let mut others = BTreeMap::<(u32, Offset), u64>::new();
     for story in receipt::stories_with(open()?, &genesis, &changes).map_err(invalid)?.reading(read_for_receipt) {

@@ -38,7 +38,9 @@ impl<'a> Comparison<'a> {
 
     /// A sentence if the receipt has the file.
     pub fn verdict(&self) -> Result<String, VerifyError> {
-        let (path, size, sha256) = (self.path.display(), self.size, self.sha256);
+        let path = self.path.display();
+        let size = self.size;
+        let sha256 = self.sha256;
         match (&self.found, self.other) {
             (Some((name, offset)), _) => {
                 Ok(format!("{path} is the file that was sent as {name:?}, at offset {offset}."))
@@ -55,8 +57,9 @@ impl<'a> Comparison<'a> {
 }
 
 fn hash(path: &Path) -> io::Result<(u64, Digest)> {
-    let (mut file, mut hasher, mut size) =
-        (BufReader::with_capacity(BUFFER_BYTES, File::open(path)?), Hasher::untagged(), 0);
+    let mut file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
+    let mut hasher = Hasher::untagged();
+    let mut size = 0;
     while let count @ 1.. = file.fill_buf()?.len() {
         hasher.update(file.buffer());
         file.consume(count);

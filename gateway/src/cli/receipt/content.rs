@@ -142,7 +142,8 @@ async fn download(
     let failed = |error: io::Error| RemoteError::Refused(format!("{} cannot be written: {error}", output.display()));
     let folder = output.parent().filter(|_| can_be_replaced(output));
     let mut spool = folder.map_or_else(NamedTempFile::new, NamedTempFile::new_in).map_err(failed)?;
-    let (mut response, mut buffer) = (remote.open(path, request.clone()).await?, BytesMut::new());
+    let mut response = remote.open(path, request.clone()).await?;
+    let mut buffer = BytesMut::new();
     while let Some(bytes) = remote.next(&mut response).await? {
         if is_for_certificate && spool.stream_position().map_err(failed)? > RECEIPT_BYTES_MAX as u64 {
             return Err(RemoteError::Refused(CertificateError::TooLarge.to_string()));

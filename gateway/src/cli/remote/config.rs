@@ -178,10 +178,8 @@ impl Properties {
         let [id, secret] = [id, secret].map(|text| if encodes { http::form_encoded(text) } else { text.to_owned() });
         let text = setting(&["https.ca.pem"], "ssl.truststore.certificates");
         let authorities = trust::authorities(text, setting(&["https.ca.location"], "ssl.truststore.location"))?;
-        let (http, scope) = (
-            Http { authorities: authorities.unwrap_or_default(), authorities_file: None },
-            setting(&["sasl.oauthbearer.scope"], "scope"),
-        );
+        let http = Http { authorities: authorities.unwrap_or_default(), authorities_file: None };
+        let scope = setting(&["sasl.oauthbearer.scope"], "scope");
         let credentials =
             Credentials { http, url, id, secret, scope: scope.map(str::to_owned), last: Default::default() };
         Ok(TokenSource::Provider(credentials.into()))

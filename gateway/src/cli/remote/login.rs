@@ -158,7 +158,9 @@ fn broken(_: io::Error) -> RemoteError {
 
 /// The error code with which all these responses begin, and the rest.
 async fn ask(socket: &mut dyn Socket, key: i16, version: i16, body: &[u8]) -> io::Result<(i16, Bytes)> {
-    let (mut frame, client_id, correlation_id) = (Vec::new(), string(CLIENT_ID), i32::from(key));
+    let mut frame = Vec::new();
+    let client_id = string(CLIENT_ID);
+    let correlation_id = i32::from(key);
     frame.put_u32((8 + client_id.len() + body.len()) as u32);
     frame.put_i16(key);
     frame.put_i16(version);

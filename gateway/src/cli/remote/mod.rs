@@ -205,7 +205,8 @@ impl Remote {
                         complain(&format!("{reason}; trying again for {} s", self.patience.as_secs()));
                         self.failing_since = Some(Instant::now());
                     }
-                    (self.link, self.server) = (None, (self.server + 1) % self.servers.len());
+                    self.link = None;
+                    self.server = (self.server + 1) % self.servers.len();
                     tokio::time::sleep(backoff.pause()).await;
                 }
                 done => return done,

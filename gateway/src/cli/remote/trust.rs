@@ -65,7 +65,8 @@ pub(super) fn connector(
     checks_name: bool,
     own: Option<Identity>,
 ) -> Result<TlsConnector, CliError> {
-    let (provider, mut roots) = (tls_provider(), RootCertStore::empty());
+    let provider = tls_provider();
+    let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
     let verifier = Verifier { trusted, roots, checks_name, algorithms: provider.signature_verification_algorithms };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();

@@ -97,7 +97,8 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
         (false, true) => Encoding::Escaped,
         (false, false) => Encoding::Raw,
     };
-    let (out, idle_since) = (BufWriter::new(io::stdout().lock()), Instant::now());
+    let out = BufWriter::new(io::stdout().lock());
+    let idle_since = Instant::now();
     let mut consumer = Consumer { arguments, out, encoding, cursors: BTreeMap::new(), printed: 0, idle_since };
     match consumer.open(remote).await? {
         Some(reading) => consumer.follow(remote, &reading).await,
@@ -118,7 +119,8 @@ impl Consumer<'_> {
     /// Waits for the topic, and sets the cursors. `None` after the time-out.
     async fn open(&mut self, remote: &mut Remote) -> Result<Option<Reading>, CliError> {
         let Arguments { topic, partition, until_end, .. } = self.arguments;
-        let (mut start, mut has_told) = (self.arguments.from, false);
+        let mut start = self.arguments.from;
+        let mut has_told = false;
         loop {
             let position = if let Start::At(position) = start { position } else { Position::LATEST };
             if let Some(reading) = self.locate(remote, partition.clone(), position).await? {
@@ -189,7 +191,8 @@ impl Consumer<'_> {
             });
             let response = remote.retrying(async |remote| remote.post(Read::PATH, request.clone()).await).await?;
             let (Fetched { partitions, partition_count }, mut batches) = unpack(&response).ok_or_else(malformed)?;
-            let (is_empty, is_refused) = (batches.is_empty(), partitions.iter().any(|(_, fetched)| fetched.is_err()));
+            let is_empty = batches.is_empty();
+            let is_refused = partitions.iter().any(|(_, fetched)| fetched.is_err());
             let printed_before = self.printed;
             for (index, fetched) in partitions {
                 match fetched {
@@ -243,7 +246,8 @@ impl Consumer<'_> {
                 return Ok(());
             }
             read.map_err(|error| {
-                let (first, after) = (header.base_offset, header.base_offset + Offset::from(header.last_offset_delta) + 1);
+                let first = header.base_offset;
+                let after = header.base_offset + Offset::from(header.last_offset_delta) + 1;
                 CliError::Incomplete(format!(
                     "the batch at offset {first} of partition {index} cannot be read: {error}. --partition {index} --from {after} \
                      goes on after it"
@@ -251,7 +255,8 @@ impl Consumer<'_> {
             })?;
         }
         if stretch.next > cursor.next {
-            (cursor.next, cursor.stalled) = (stretch.next, None);
+            cursor.next = stretch.next;
+            cursor.stalled = None;
         }
         Ok(())
     }
@@ -306,7 +311,8 @@ impl Consumer<'_> {
         } else {
             return Ok(());
         };
-        let (printed, seconds) = (count(self.printed, "record"), timeout.unwrap_or_default());
+        let printed = count(self.printed, "record");
+        let seconds = timeout.unwrap_or_default();
         Err(CliError::Incomplete(format!("stopped after {printed} and a wait of {seconds} s: {why}")))
     }
 }

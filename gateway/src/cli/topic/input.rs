@@ -111,7 +111,8 @@ mod tests {
         let (sender, chunks) = mpsc::channel(100);
         text.as_bytes().chunks(chunk_bytes).for_each(|chunk| sender.try_send(Ok(chunk.to_vec())).unwrap());
         drop(sender);
-        let (mut input, mut records) = (Input::new(chunks, delimiter.map(Bytes::from)), Vec::new());
+        let mut input = Input::new(chunks, delimiter.map(Bytes::from));
+        let mut records = Vec::new();
         loop {
             match input.next(4).await {
                 Ok(Some(record)) => records.push(String::from_utf8(record.into()).unwrap()),

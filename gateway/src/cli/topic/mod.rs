@@ -100,7 +100,8 @@ fn name_and_value(text: &str) -> Result<(String, String), &'static str> {
 /// Reads a delimiter or a separator. A shell cannot pass a zero byte, and makes tabs hard to type.
 fn unescaped(text: &str) -> Result<Bytes, &'static str> {
     const ADVICE: &str = r"after a backslash, write n, r, t, 0, a second backslash, or x and two hexadecimal digits";
-    let (mut rest, mut bytes) = (text.bytes(), Vec::new());
+    let mut rest = text.bytes();
+    let mut bytes = Vec::new();
     while let Some(byte) = rest.next() {
         match if byte == b'\\' { rest.next().ok_or(ADVICE).map(Some)? } else { None } {
             None | Some(b'\\') => bytes.push(byte),

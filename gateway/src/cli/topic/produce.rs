@@ -255,7 +255,8 @@ impl Producer<'_> {
             Ok(())
         });
         sent.await.map_err(|error| self.failure(error, &pending))?;
-        (self.settled, self.gathered_bytes) = (self.taken, 0);
+        self.settled = self.taken;
+        self.gathered_bytes = 0;
         self.turn += 1;
         Ok(())
     }
@@ -278,7 +279,8 @@ impl Producer<'_> {
             return Err(malformed());
         }
         self.writing.partition_count = partition_count.max(self.writing.partition_count);
-        let (mut transient, mut last) = (None, None);
+        let mut transient = None;
+        let mut last = None;
         for (mut batch, offset) in std::mem::take(pending).into_iter().zip(offsets) {
             let Pending { partition, records, .. } = batch;
             match offset {
@@ -313,7 +315,8 @@ impl Producer<'_> {
         };
         let open = self.taken - self.settled;
         let has_some = pending.iter().map(|batch| batch.records).sum::<u64>() < open;
-        let (unknown, refused) = (partitions(true), partitions(false));
+        let unknown = partitions(true);
+        let refused = partitions(false);
         let settled = format!("The input is written up to record {}", grouped(self.settled));
         if unknown.is_none() && !has_some {
             return match self.settled {

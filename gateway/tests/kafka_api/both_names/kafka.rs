@@ -96,7 +96,8 @@ fn a_share_group_has_one_position_and_lists_it_under_the_name_that_it_has_used()
 #[test]
 fn a_commit_by_id_counts_as_one_under_the_name_that_has_this_id() {
     let names = shared("both-ids");
-    let (client, group_name) = (&mut Client::connect(globex()), "both-ids-group");
+    let client = &mut Client::connect(globex());
+    let group_name = "both-ids-group";
     for (offset, name) in (1..).zip(&names) {
         let mut request = commit_request(group_name, name, offset);
         let id = described(client, name).topic_id;

@@ -71,7 +71,8 @@ fn a_classic_group_becomes_one_of_consumers_and_a_classic_one_again() {
 
 #[test]
 fn a_group_whose_subscriptions_cannot_be_read_stays_classic() {
-    let (name, client) = ("consumers-opaque", &mut Client::connect(acme()));
+    let name = "consumers-opaque";
+    let client = &mut Client::connect(acme());
     let mut member = Member::join(client, name);
     assert_eq!(member.sync(client, &[]).0, 0);
     assert_eq!(client.ask(1, &join_topic(name, "a", name)).error_code, code::GROUP_ID_NOT_FOUND);

@@ -84,7 +84,8 @@ fn a_member_that_does_not_give_up_a_partition_in_time_is_removed() {
 #[test]
 fn a_pattern_matches_whole_names_that_its_user_may_see_also_of_later_topics() {
     let [name, secret, first, later] = ["consumers-pattern", "pattern-0", "pattern-1", "pattern-2"];
-    let (operator, bob) = (&mut Client::connect(acme()), &mut user(1));
+    let operator = &mut Client::connect(acme());
+    let bob = &mut user(1);
     let [_, _, first] = [secret, "pattern-10", first].map(|name| create(operator, creatable(name)).topic_id);
     add(operator, creation("User:alice", secret, READ, ALLOW));
     let by_name = join_topic(name, "a", secret);
@@ -102,8 +103,9 @@ fn a_pattern_matches_whole_names_that_its_user_may_see_also_of_later_topics() {
 #[test]
 fn a_group_has_its_own_times_within_the_nodes_bounds() {
     const GROUP_SETTINGS: i8 = 32;
-    let (name, interval, session) =
-        ("consumers-settings", "consumer.heartbeat.interval.ms", "consumer.session.timeout.ms");
+    let name = "consumers-settings";
+    let interval = "consumer.heartbeat.interval.ms";
+    let session = "consumer.session.timeout.ms";
     let client = &mut Client::connect(acme());
     for (setting, value, expected, interval_ms) in [
         (session, Some(" +50000 "), 0, 5_000),

@@ -25,14 +25,16 @@ const BY_SIZE: &str = r#"(module
       (then (call $deny (i32.const 4) (i32.const 4))))))"#;
 
 fn bind(topic: &str, module: &str) -> Result<(), String> {
-    let (module, deadline) = (wat::parse_str(module).unwrap(), tokio::time::Instant::now() + Duration::from_secs(60));
+    let module = wat::parse_str(module).unwrap();
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     let installed = run(install(&brokers()[0].topics, topic.into(), module.into(), &[topic.into()], deadline));
     installed.map(drop).map_err(|failure| failure.into_parts().1)
 }
 
 #[test]
 fn no_chunk_is_served_until_its_manifest_is_accepted_and_released() {
-    let ([at_acme, at_globex], [acme, globex]) = (topic("files-judged", &[]), brokers().map(|it| &it.ledgers));
+    let [at_acme, at_globex] = topic("files-judged", &[]);
+    let [acme, globex] = brokers().map(|it| &it.ledgers);
     let transforming = r#"(module (memory (export "memory") 1) (func (export "transform")))"#;
     assert!(bind("files-judged", transforming).unwrap_err().contains("`transform`"));
     bind("files-judged", BY_SIZE).unwrap();

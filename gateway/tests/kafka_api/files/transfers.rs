@@ -15,7 +15,8 @@ fn files_of_every_size_arrive_whole_and_consumers_get_one_record_for_each() {
     for (name, setting) in
         [("files-plain", ("waybill.ordering", "owner")), ("files-sealed", ("waybill.sealing", "key-on-receipt"))]
     {
-        let ([at_acme, at_globex], sizes) = (topic(name, &[setting]), [0, 1, MIB, MIB + 1, 9 * MIB + 5]);
+        let [at_acme, at_globex] = topic(name, &[setting]);
+        let sizes = [0, 1, MIB, MIB + 1, 9 * MIB + 5];
         let files = sizes.map(|size| put(&at_acme, &size.to_string(), size));
         for (file, size) in files.iter().zip(sizes) {
             await_check(file);
@@ -46,7 +47,8 @@ fn a_topic_of_files_takes_no_records_no_compaction_and_no_second_partition() {
 
 #[test]
 fn parts_come_in_any_order_and_the_last_of_a_number_counts() {
-    let ([at_acme, at_globex], whole) = (topic("files-parts", &[]), content(MIB + 300));
+    let [at_acme, at_globex] = topic("files-parts", &[]);
+    let whole = content(MIB + 300);
     let file = run(async {
         let upload = at_acme.begin(named("a")).await?;
         for (number, range) in [(7, 100..MIB + 300), (2, 5..9), (9, 0..1), (2, 0..100)] {
@@ -63,7 +65,8 @@ fn parts_come_in_any_order_and_the_last_of_a_number_counts() {
 
 #[test]
 fn an_upload_goes_on_after_its_last_chunk() {
-    let ([at_acme, at_globex], whole) = (topic("files-resumed", &[]), content(2 * MIB + 9));
+    let [at_acme, at_globex] = topic("files-resumed", &[]);
+    let whole = content(2 * MIB + 9);
     let upload = run(at_acme.begin(named("a"))).unwrap();
     for chunks in 0..2 {
         let mut writer = run(upload.resume()).unwrap();
@@ -79,7 +82,8 @@ fn an_upload_goes_on_after_its_last_chunk() {
 
 #[test]
 fn one_of_many_conditional_writes_wins() {
-    let ([at_acme, _], mut condition) = (topic("files-conditions", &[]), Condition::Absent);
+    let [at_acme, _] = topic("files-conditions", &[]);
+    let mut condition = Condition::Absent;
     for sizes in [1..9, 11..19] {
         let commit = Commit { condition, ..Commit::default() };
         let mut results = run(join_all(sizes.map(|size| put_with(&at_acme, "lock", content(size), commit.clone()))));
@@ -107,7 +111,8 @@ fn a_lazy_reader_has_the_names_and_signs_once_it_has_read_all_ranges() {
 
 #[test]
 fn a_manifest_that_lies_is_refused_and_later_files_go_on() {
-    let ([at_acme, at_globex], broker) = (topic("files-forged", &[]), brokers()[0]);
+    let [at_acme, at_globex] = topic("files-forged", &[]);
+    let broker = brokers()[0];
     let honest = put(&at_acme, "honest", 0);
     let partition =
         broker.ledgers.partition(broker.ledgers.system().topic(at_acme.ledger().topic).unwrap(), 0).unwrap();
@@ -117,7 +122,8 @@ fn a_manifest_that_lies_is_refused_and_later_files_go_on() {
         let mut manifest = Manifest { name: number.to_string(), ..Manifest::clone(&honest.manifest) };
         lie(&mut manifest);
         let canonical = batch::Canonical::single(0, Some(manifest.name.as_bytes()), &manifest.padded()).unwrap();
-        let (acks, piece) = (waybill_connector::Acks::One, honest.entry.send.piece.clone());
+        let acks = waybill_connector::Acks::One;
+        let piece = honest.entry.send.piece.clone();
         let batch = Batch { canonical, acks, txn_number: None, declaration: None, piece, in_place: None };
         run(async {
             let room = broker.exchange.room_for_batch(1).await?;

@@ -7,7 +7,8 @@ use std::process::Command;
 
 #[test]
 fn it_needs_neither_proxy_nor_certificate_authorities() {
-    let (proxy, empty) = (listener(), tempfile::tempdir().expect("a directory"));
+    let proxy = listener();
+    let empty = tempfile::tempdir().expect("a directory");
     let url = format!("http://{}", address(&proxy));
     let mut command = Command::new(env!("CARGO_BIN_EXE_waybill"));
     command.env_clear().env("SSL_CERT_FILE", empty.path().join("none")).env("SSL_CERT_DIR", empty.path());
@@ -44,8 +45,10 @@ fn it_says_why_there_is_no_answer() {
 
 /// The address of a server that answers one request. `response` begins with the status.
 fn node(response: &str) -> String {
-    let (listener, response) = (listener(), format!("HTTP/1.1 {response}"));
-    let (address, host) = (address(&listener), format!("\r\nhost: {}\r\n", address(&listener)));
+    let listener = listener();
+    let response = format!("HTTP/1.1 {response}");
+    let address = address(&listener);
+    let host = format!("\r\nhost: {address}\r\n");
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().expect("a connection");
         let request = read_until(&mut stream, "\r\n\r\n");

@@ -130,8 +130,8 @@ fn from_another_machine_no_route_answers_without_a_login() {
 fn handed_over(address: &str, request: &str) -> String {
     let context = Context::outside(Principal::Anonymous, address.parse().expect("an address"), "waybill");
     network().runtime.block_on(async {
-        let ((mut ours, socket), share) =
-            (tokio::io::duplex(1 << 20), Budget::new(1 << 20).share_of(context.address.ip()));
+        let (mut ours, socket) = tokio::io::duplex(1 << 20);
+        let share = Budget::new(1 << 20).share_of(context.address.ip());
         let handover = Handover { socket: Box::new(socket), context, share, stop: Tasks::default() };
         let request = format!("{request} HTTP/1.1\r\nHost: waybill\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
         ours.write_all(request.as_bytes()).await.expect("room for a request");

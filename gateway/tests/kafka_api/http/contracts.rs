@@ -12,8 +12,10 @@ const TOPIC: &str = "contract-removed";
 
 #[test]
 fn a_contract_is_listed_replaced_and_removed_by_its_owner() {
-    let (mut client, network) = (acme_with_topic(TOPIC), network());
-    let (acme, deadline) = (&network.brokers[0], Instant::now() + Duration::from_secs(60));
+    let mut client = acme_with_topic(TOPIC);
+    let network = network();
+    let acme = &network.brokers[0];
+    let deadline = Instant::now() + Duration::from_secs(60);
     let [first, second] = ["nop", "unreachable"].map(|body| {
         let module = wat::parse_str(format!(r#"(module (func (export "check") {body}))"#)).expect("a module");
         let bound =

@@ -25,7 +25,8 @@ fn the_manual_has_every_route() {
 
 #[test]
 fn queries_are_answered() {
-    let (port, mut client) = (network().acme.http, Client::connect(acme()));
+    let port = network().acme.http;
+    let mut client = Client::connect(acme());
     assert_eq!(create(&mut client, creatable("http-queries")).error_code, 0);
     append(&mut client, "http-queries", batch(&["one"]));
     eventually("a receipt", || ask(port, "GET /v1/receipts/http-queries/0/0", "").status == 200);

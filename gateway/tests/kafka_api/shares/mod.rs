@@ -75,7 +75,8 @@ fn a_waiting_fetch_gets_new_records_and_those_of_a_connection_that_ends() {
 
 #[test]
 fn a_group_begins_at_the_end_unless_it_was_there_before_the_topic() {
-    let (name, early_name) = ("shares-latest", "shares-early");
+    let name = "shares-latest";
+    let early_name = "shares-early";
     let mut owner = acme_with_topic(name);
     append(&mut owner, name, batch(&["before"]));
     let mut worker = Worker::join_with(Client::connect(acme()), name, "a", name);
@@ -213,7 +214,8 @@ fn a_name_belongs_to_one_kind_of_group_until_that_is_deleted() {
 
 #[test]
 fn dead_letters_wait_for_a_topic_that_takes_them_and_then_say_what_has_failed() {
-    let (name, letters) = ("shares-failing", "_dlq.shares");
+    let name = "shares-failing";
+    let letters = "_dlq.shares";
     append(&mut acme_with_topic(name), name, batch(&["rejected", "released", "accepted"]));
     let mut worker = Worker::join(globex(), "a", name);
     let client = &mut Client::connect(globex());

@@ -33,7 +33,8 @@ pub(super) fn api_versions(version: i16, clients: &mut Clients) {
 /// A client says which cluster and broker it means to reach (KIP-1242).
 fn meant_brokers(version: i16, clients: &mut Clients) {
     let cluster = clients.owner.ask(0, &DescribeClusterRequest::default()).cluster_id;
-    let (own, partner) = (network().acme.node as i32, network().globex.node as i32);
+    let own = network().acme.node as i32;
+    let partner = network().globex.node as i32;
     for (software, cluster, node, expected) in [
         ("other", Some(cluster.as_str()), own, 0),
         ("other", Some("another cluster"), own, code::REBOOTSTRAP_REQUIRED),

@@ -88,7 +88,8 @@ fn stored(version: i16, clients: &mut Clients, name: &str, wanted: Option<&[(&st
             topic.partitions.into_iter().map(move |partition| {
                 assert_eq!(partition.error_code, 0);
                 let metadata = partition.metadata.expect("a note").to_string();
-                let (index, epoch) = (partition.partition_index, partition.committed_leader_epoch);
+                let index = partition.partition_index;
+                let epoch = partition.committed_leader_epoch;
                 (topic.name.to_string(), index, partition.committed_offset, epoch, metadata)
             })
         });
@@ -110,7 +111,8 @@ fn stored(version: i16, clients: &mut Clients, name: &str, wanted: Option<&[(&st
         topic.partitions.iter().map(|partition| {
             assert_eq!(partition.error_code, 0);
             let metadata = partition.metadata.as_ref().expect("a note").to_string();
-            let (index, epoch) = (partition.partition_index, partition.committed_leader_epoch);
+            let index = partition.partition_index;
+            let epoch = partition.committed_leader_epoch;
             (topic.name.to_string(), index, partition.committed_offset, epoch, metadata)
         })
     });
@@ -150,7 +152,8 @@ fn offset_fetch_by_id(version: i16, client: &mut Client, name: &str, id: Uuid) {
             topic.partitions.iter().map(|it| (topic.topic_id, it.partition_index, it.committed_offset, it.error_code))
         }))
     };
-    let (unknown, nil) = (Uuid::from_u128(7), Uuid::nil());
+    let unknown = Uuid::from_u128(7);
+    let nil = Uuid::nil();
     let refused = |id| (id, 0, -1, code::UNKNOWN_TOPIC_ID);
     let wanted = [(id, 0), (id, 5), (unknown, 0), (nil, 0)];
     assert_eq!(positions(name, Some(&wanted)), [(id, 0, 2, 0), (id, 5, -1, 0), refused(unknown), refused(nil)]);

@@ -140,7 +140,8 @@ pub(super) fn incremental_alter_configs(version: i16, clients: &mut Clients) {
         let answer = owner.ask(version, &request);
         (answer.responses[0].error_code, given(owner, &name))
     };
-    let (before, after) = (["retention.ms=5", "segment.ms=6"], ["cleanup.policy=delete,compact", "retention.ms=8"]);
+    let before = ["retention.ms=5", "segment.ms=6"];
+    let after = ["cleanup.policy=delete,compact", "retention.ms=8"];
     assert_eq!(ask(&[("retention.ms", 0, Some("8"))], true), (0, before.map(Into::into).to_vec()));
     assert_eq!(ask(&[("waybill.visibility", 0, Some("parties"))], false).0, code::INVALID_CONFIG);
     let changes = [("retention.ms", 0, Some("8")), ("segment.ms", 1, None), ("cleanup.policy", 2, Some("compact"))];

@@ -107,7 +107,8 @@ pub(super) fn fetch(version: i16, data: &Topic) {
         [(Uuid::max(), 0, code::UNKNOWN_TOPIC_ID), (data.id, 7, code::UNKNOWN_TOPIC_OR_PARTITION)]
     {
         let mut request = opening.clone();
-        (request.topics[0].topic_id, request.topics[0].partitions[0].partition_index) = (id, index);
+        request.topics[0].topic_id = id;
+        request.topics[0].partitions[0].partition_index = index;
         assert_eq!(worker.ask(&request).error_code, expected);
     }
 }
@@ -156,8 +157,8 @@ pub(super) fn alter_offsets(version: i16, Clients { owner, .. }: &mut Clients, d
 }
 
 pub(super) fn delete_offsets(version: i16, Clients { owner, .. }: &mut Clients, data: &Topic) {
-    let (name, wanted) =
-        ("table-share-deleted", DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic(data.name)));
+    let name = "table-share-deleted";
+    let wanted = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic(data.name));
     let request = DeleteShareGroupOffsetsRequest::default().with_group_id(group(name)).with_topics(vec![wanted]);
     assert_eq!(owner.ask(version, &request).error_code, code::GROUP_ID_NOT_FOUND);
     let mut worker = worker(name, 2, data);

@@ -41,7 +41,8 @@ pub(super) fn metadata(version: i16, clients: &mut Clients, data: &Topic) {
     assert!(partition.replica_nodes.contains(&broker.node_id) && partition.offline_replicas.is_empty());
 
     let reader = clients.reader.ask(version, &named(data.name));
-    let (shared, own) = (&reader.topics[0].partitions[0], BrokerId(network().globex.node as i32));
+    let shared = &reader.topics[0].partitions[0];
+    let own = BrokerId(network().globex.node as i32);
     assert_eq!((shared.leader_id, shared.replica_nodes[0], partition.replica_nodes[0]), (own, own, broker.node_id));
     let denied = clients.witness.ask(version, &named(data.name));
     assert_eq!(denied.topics[0].error_code, code::TOPIC_AUTHORIZATION_FAILED);

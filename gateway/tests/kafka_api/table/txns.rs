@@ -88,7 +88,8 @@ pub(super) fn end_txn(version: i16, Clients { owner, .. }: &mut Clients) {
 }
 
 pub(super) fn txn_offset_commit(version: i16, Clients { owner, .. }: &mut Clients) {
-    let (name, offset) = ("table-txns", i64::from(version));
+    let name = "table-txns";
+    let offset = i64::from(version);
     let [old, mut producer] = producers(owner, name);
     if version < 5 {
         assert_eq!(producer.add_offsets(owner, 4, name), 0);

@@ -22,9 +22,11 @@ pub const READ_COMMITTED: i8 = 1;
 fn read(client: &mut Client, request: &FetchRequest) -> (Vec<i64>, i64) {
     let answer = fetched(client, 12, request);
     assert_eq!(answer.error_code, 0);
-    let (mut offsets, mut next) = (Vec::new(), request.topics[0].partitions[0].fetch_offset);
+    let mut offsets = Vec::new();
+    let mut next = request.topics[0].partitions[0].fetch_offset;
     let mut bytes = answer.records.unwrap_or_default();
-    let (mut listed, mut aborting) = (answer.aborted_transactions.unwrap_or_default(), Vec::new());
+    let mut listed = answer.aborted_transactions.unwrap_or_default();
+    let mut aborting = Vec::new();
     for batch in batch::split(bytes.clone()) {
         let batch = batch.expect("a batch");
         batch.check_crc().expect("whole");
@@ -50,7 +52,8 @@ fn from(name: &str, offset: i64, isolation: i8) -> FetchRequest {
 
 /// The offsets that a consumer gets on its way to `end`, where it has to stop.
 pub fn consumed(client: &mut Client, name: &str, isolation: i8, end: i64) -> Vec<i64> {
-    let (mut offsets, mut position) = (Vec::new(), 0);
+    let mut offsets = Vec::new();
+    let mut position = 0;
     eventually(&format!("offset {end} of {name}"), || {
         let (more, next) = read(client, &from(name, position, isolation));
         offsets.extend(more);
@@ -254,7 +257,8 @@ fn a_transactional_id_is_its_users_alone() {
     const TRANSACTIONAL_ID: i8 = 5;
     in_both_protocols("acls", |operator, name, mut producer| {
         add(operator, creation("User:alice", name, WRITE, ALLOW).with_resource_type(TRANSACTIONAL_ID));
-        let (mut alice, mut bob) = (user(0), user(1));
+        let mut alice = user(0);
+        let mut bob = user(1);
         producer.append(&mut alice, name);
         let codes = [
             bob.ask(5, &init_request(name)).error_code,

@@ -135,7 +135,8 @@ impl Producer {
             return response.error_code;
         }
         if self.protocol == 2 {
-            (self.id, self.epoch) = (response.producer_id, response.producer_epoch);
+            self.id = response.producer_id;
+            self.epoch = response.producer_epoch;
             self.sequences.clear();
         }
         self.wait_until(client, if ending { "CompleteCommit" } else { "CompleteAbort" });

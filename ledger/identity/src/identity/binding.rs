@@ -136,7 +136,8 @@ mod tests {
 
     #[test]
     fn a_key_votes_with_one_journal_for_all_its_life() {
-        let (keys, data) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let keys = TempDir::new().unwrap();
+        let data = TempDir::new().unwrap();
         let journal = data.path().join("journal");
         let identity = keys_in(keys.path());
         let bound = start(&identity, &journal).unwrap();
@@ -161,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_new_key_in_the_same_place_begins_anew() {
-        let (keys, data) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let keys = TempDir::new().unwrap();
+        let data = TempDir::new().unwrap();
         start(&keys_in(keys.path()), &data.path().join("first")).unwrap();
         let new = keys_in(keys.path());
         let bound = start(&new, &data.path().join("second")).unwrap();
@@ -170,7 +172,8 @@ mod tests {
 
     #[test]
     fn a_note_that_cannot_be_read_binds_to_nothing_and_is_left_as_it_is() {
-        let (keys, data) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let keys = TempDir::new().unwrap();
+        let data = TempDir::new().unwrap();
         let identity = keys_in(keys.path());
         start(&identity, &data.path().join("journal")).unwrap();
         let note = keys.path().join(NOTE);

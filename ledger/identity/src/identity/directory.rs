@@ -123,7 +123,8 @@ impl Directory {
         self.change(|known| {
             let mut nodes = known.nodes.clone();
             if let Some(Listed { entry, .. }) = nodes.get_mut(&node).map(Arc::make_mut) {
-                (entry.peer_address, entry.connector_address) = (peer_address, connector_address);
+                entry.peer_address = peer_address;
+                entry.connector_address = connector_address;
             }
             Known { nodes, ..known.clone() }
         });
@@ -237,7 +238,8 @@ impl Directory {
     /// Like [`peer`](Self::peer), for a long-lived connection that must be [rechecked](Self::still_admits) when the
     /// directory changes.
     pub fn admit(&self, certificates: &[CertificateDer<'_>]) -> Result<Admitted, Refusal> {
-        let (version, at) = (self.version(), UnixTime::now());
+        let version = self.version();
+        let at = UnixTime::now();
         let peer = self.peer_at(certificates, at)?;
         let certificates = certificates.iter().cloned().map(CertificateDer::into_owned).collect();
         Ok(Admitted { peer, certificates, at, version: version.into() })

@@ -128,7 +128,9 @@ fn to_base32(bytes: &[u8]) -> String {
 
 /// `None` unless these are the digits that [`to_base32`] gives for some bytes.
 fn from_base32(digits: impl Iterator<Item = char>) -> Option<Vec<u8>> {
-    let (mut bytes, mut held, mut bits) = (Vec::new(), 0, 0);
+    let mut bytes = Vec::new();
+    let mut held = 0;
+    let mut bits = 0;
     for digit in digits {
         held = held << 5 | ALPHABET.iter().position(|known| char::from(*known) == digit)?;
         bits += 5;
@@ -196,7 +198,8 @@ mod tests {
             let text = code.to_string();
             let (before, after) = text.split_at(8 + at.index(text.len() - 8));
             let digit = char::from(ALPHABET[digit]);
-            let (wrong, missing) = (format!("{before}{digit}{}", &after[1..]), format!("{before}{}", &after[1..]));
+            let wrong = format!("{before}{digit}{}", &after[1..]);
+            let missing = format!("{before}{}", &after[1..]);
             for damaged in [wrong, missing, format!("{before}{digit}{after}"), before.to_owned()] {
                 prop_assert!(damaged == text || damaged.parse::<Code>() == Err(CodeError::Damaged), "{}", damaged);
             }

@@ -175,7 +175,8 @@ codec_enum!(Application { 1 => Organisation { change, listens }, 2 => Node { nod
 
 #[cfg(feature = "fuzzing")]
 pub(crate) fn samples(code: &Code, change: &NetworkChange) -> (Hello, Vec<Greeting>, Vec<Application>) {
-    let (key, signature) = (code.key(), code.sign(b"a sample"));
+    let key = code.key();
+    let signature = code.sign(b"a sample");
     let role = waybill_types::network::Role::Member;
     let invitation = Invitation { key, org: change.part.org.id.clone(), role, expires_ms: 1 };
     let answers = [
@@ -186,7 +187,8 @@ pub(crate) fn samples(code: &Code, change: &NetworkChange) -> (Hello, Vec<Greeti
         Answer::Later("busy".into()),
         Answer::Refused("used".into()),
     ];
-    let (network, now_ms) = (NetworkId(Digest::ZERO), 1);
+    let network = NetworkId(Digest::ZERO);
+    let now_ms = 1;
     let welcome = |answer| Welcome { network, key, signature, now_ms, invitation: invitation.clone(), answer };
     let known = answers.map(|answer| Greeting::Known(Box::new(welcome(answer))));
     let node = |node: &NodeEntry| Application::Node {
@@ -220,7 +222,8 @@ mod tests {
     #[test]
     fn a_hello_counts_only_in_its_own_session() {
         let hello = Hello::new(&code(), &OURS, |bytes| Some(sign(NodeId(2), bytes)));
-        let (ours, other) = (member(2, "globex").key, member(3, "globex").key);
+        let ours = member(2, "globex").key;
+        let other = member(3, "globex").key;
         assert!(hello.has_code(&OURS) && hello.is_from(&ours, &OURS));
         assert!(!hello.has_code(&ANOTHER) && !hello.is_from(&ours, &ANOTHER) && !hello.is_from(&other, &OURS));
         assert!(!Hello { invitation: code().key(), ..hello }.has_code(&OURS));

@@ -129,7 +129,8 @@ impl KeyCommand {
         let mut child = child.map_err(|error| {
             failed(format!("cannot be started: {error}. Give its absolute path, or add it to PATH"))
         })?;
-        let (mut output, mut errors) = (Vec::new(), Vec::new());
+        let mut output = Vec::new();
+        let mut errors = Vec::new();
         let ended = wait(&mut child, self.timeout, &mut output, &mut errors);
         if !matches!(ended, Ok(Some(_))) {
             let _ = child.kill().and_then(|()| child.wait());
@@ -155,8 +156,8 @@ impl Secret {
     pub fn printed(output: &[u8]) -> Result<Self, String> {
         // It may print a file that an editor has saved.
         let text = waybill_storage::text_file::decode(output).unwrap_or_default();
-        let (line, is_digit) =
-            (text.as_bytes().trim_ascii(), |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte));
+        let line = text.as_bytes().trim_ascii();
+        let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte);
         if SECRET_CHARACTERS.contains(&line.len()) && line.iter().all(is_digit) {
             return Ok(Secret(line.to_vec()));
         }
@@ -206,7 +207,8 @@ fn drain(pipe: &mut (impl Read + AsFd), into: &mut Vec<u8>) -> io::Result<()> {
 
 /// The end of its standard error on one line, without what it has printed and whatever else could be a secret.
 fn quote(errors: &[u8], output: &[u8]) -> String {
-    let (errors, output) = (String::from_utf8_lossy(errors), String::from_utf8_lossy(output));
+    let errors = String::from_utf8_lossy(errors);
+    let output = String::from_utf8_lossy(output);
     let could_be_secret = |word: &str| {
         let mut runs = word.split(|it: char| !it.is_ascii_alphanumeric() && !"+/=-_".contains(it));
         // Paths and the names of errors are long too, but rarely have digits.

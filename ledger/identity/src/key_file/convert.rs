@@ -46,7 +46,8 @@ impl Conversion {
     pub fn apply(self) -> io::Result<()> {
         let Conversion { path, file, plain, was_plain, secret } = self;
         let closed = secret.as_ref().map(|secret| envelope::close(&plain, secret)).transpose();
-        let (closed, before) = (closed.map_err(io::Error::other)?, file.metadata()?);
+        let closed = closed.map_err(io::Error::other)?;
+        let before = file.metadata()?;
         files::replace_checked(&path, closed.as_ref().unwrap_or(&plain), Readers::Owner, |new, new_path| {
             if (new.metadata()?.uid(), new.metadata()?.gid()) != (before.uid(), before.gid()) {
                 fchown(new, Some(before.uid()), Some(before.gid()))?;
@@ -85,7 +86,9 @@ mod tests {
     #[test]
     fn a_key_survives_each_conversion_and_each_can_be_repeated() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, first, second) = (dir.path().join("signing.pk8"), printing("a"), printing("b"));
+        let path = dir.path().join("signing.pk8");
+        let first = printing("a");
+        let second = printing("b");
         fs::write(&path, b"the key").unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
         let old_blocks = File::open(&path).unwrap();

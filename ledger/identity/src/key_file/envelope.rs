@@ -33,7 +33,8 @@ pub(super) fn close(plain: &[u8], secret: &Secret) -> Result<Vec<u8>, String> {
 }
 
 fn close_with(plain: &[u8], secret: &Secret, salt: &[u8; 32]) -> Option<Vec<u8>> {
-    let ((key, check), mut content) = (derive(secret, salt)?, plain.to_vec());
+    let (key, check) = derive(secret, salt)?;
+    let mut content = plain.to_vec();
     key.seal_in_place_append_tag(Nonce::assume_unique_for_key([0; 12]), Aad::empty(), &mut content).ok()?;
     let bytes = [&[VERSION][..], salt, &check, &content].concat();
     let lines: Vec<_> = bytes.chunks(LINE_BYTES).map(|line| STANDARD.encode(line)).collect();
@@ -50,7 +51,8 @@ pub(super) fn open(stored: &[u8], secret: &Secret) -> Result<Vec<u8>, &'static s
     let rest = bytes.strip_prefix(&[VERSION]).ok_or("it was encrypted by a later release, or is damaged")?;
     let (salt, rest) = rest.split_first_chunk().ok_or(DAMAGED)?;
     let (found, content) = rest.split_first_chunk().ok_or(DAMAGED)?;
-    let ((key, check), mut content) = (derive(secret, salt).ok_or(DAMAGED)?, content.to_vec());
+    let (key, check) = derive(secret, salt).ok_or(DAMAGED)?;
+    let mut content = content.to_vec();
     match key.open_in_place(Nonce::assume_unique_for_key([0; 12]), Aad::empty(), &mut content) {
         Ok(plain) if check == *found => Ok(plain.to_vec()),
         Err(_) if check != *found => Err(
@@ -62,7 +64,8 @@ pub(super) fn open(stored: &[u8], secret: &Secret) -> Result<Vec<u8>, &'static s
 }
 
 fn derive(secret: &Secret, salt: &[u8; 32]) -> Option<(LessSafeKey, [u8; 8])> {
-    let (material, mut check) = (Salt::new(HKDF_SHA256, salt).extract(secret.bytes()), [0; 32]);
+    let material = Salt::new(HKDF_SHA256, salt).extract(secret.bytes());
+    let mut check = [0; 32];
     material.expand(&[b"waybill-key-file-check-v1"], HKDF_SHA256).ok()?.fill(&mut check).ok()?;
     let key = material.expand(&[b"waybill-key-file-v1"], &AES_256_GCM).ok()?;
     Some((LessSafeKey::new(key.into()), *check.first_chunk()?))

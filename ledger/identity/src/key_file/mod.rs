@@ -169,7 +169,9 @@ mod tests {
     #[test]
     fn beside_encrypted_keys_none_is_written_in_the_clear_or_under_another_secret() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, ours, other) = (|name: &str| dir.path().join(name), printing("a"), printing("b"));
+        let path = |name: &str| dir.path().join(name);
+        let ours = printing("a");
+        let other = printing("b");
         write_with(&path("signing.pk8"), b"first key", Some(&ours)).unwrap();
         fs::create_dir(path("next")).unwrap();
         for name in ["sealing.key", "next/tls.key.der"] {

@@ -115,8 +115,9 @@ impl Docket {
     }
 
     fn file(&mut self, roster: &Roster, proposal: Proposal) {
-        let (id, words, standing) =
-            (proposal.id(roster), words(self.network, &proposal.change), proposal.standing(roster));
+        let id = proposal.id(roster);
+        let words = words(self.network, &proposal.change);
+        let standing = proposal.standing(roster);
         self.filed.insert(id, Filed { id, proposal, words, standing });
     }
 
@@ -132,7 +133,8 @@ impl Docket {
         if proposal.to_bytes().len() > BYTES_MAX {
             return invalid("it is too large");
         }
-        let (part, is_own) = (&proposal.change.part, sponsor.org == *proposal.subject());
+        let part = &proposal.change.part;
+        let is_own = sponsor.org == *proposal.subject();
         // Otherwise anybody could ask an operator to sign a stranger's node into their own organisation.
         let keeps_nodes = part.nodes.is_empty() || roster.part(proposal.subject()) == Some(part);
         let is_vouched_for = keeps_nodes || proposal.is_signed_by(proposal.subject());

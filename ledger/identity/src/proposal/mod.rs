@@ -81,7 +81,8 @@ impl Proposal {
         admission: Option<Admission>,
         sign: impl FnOnce(&[u8]) -> Signature,
     ) -> Self {
-        let (signature, declines) = (Signature([0; 64]), BTreeMap::new());
+        let signature = Signature([0; 64]);
+        let declines = BTreeMap::new();
         let unsigned = Proposal { change, sponsor, made_ms, admission, certificate: None, signature, declines };
         Proposal { signature: sign(&unsigned.id(roster).0), ..unsigned }
     }
@@ -135,7 +136,8 @@ pub fn words(network: NetworkId, change: &NetworkChange) -> Words {
 
 /// Says what a change does, such as `globex joins as a member, with node 7 at globex.example:9094`.
 pub fn describe(roster: &Roster, change: &NetworkChange) -> String {
-    let (org, after) = (&change.part.org.id, &change.part.nodes);
+    let org = &change.part.org.id;
+    let after = &change.part.nodes;
     let listed = |nodes: Vec<&NodeEntry>| {
         nodes.iter().map(|node| format!("node {} {}", node.id, place_of(node))).collect::<Vec<_>>().join(" and ")
     };

@@ -62,7 +62,8 @@ fn signatures_merge_in_any_order_until_the_change_is_in_force() {
     let proposal = proposed(&roster, 1, joining(&roster, "stark", 50));
     let [acme, globex, initech] = ["acme", "globex", "initech"].map(|name| approved(&roster, &proposal, &[name]));
     assert_eq!(standings(&docket(&roster, &[&initech, &acme])), [open(1, &["globex", "umbrella"])]);
-    let (mut one, other) = (docket(&roster, &[&acme, &globex, &initech]), docket(&roster, &[&initech, &globex, &acme]));
+    let mut one = docket(&roster, &[&acme, &globex, &initech]);
+    let other = docket(&roster, &[&initech, &globex, &acme]);
     let filed = one.all().next().unwrap().clone();
     assert_eq!((&filed.standing, &filed.proposal), (&Standing::Signed, &other.find(&filed.id).unwrap().proposal));
     assert_eq!(one.merge(&roster, START_MS, acme.clone()), Ok(false));
@@ -78,8 +79,8 @@ fn signatures_merge_in_any_order_until_the_change_is_in_force() {
 fn two_that_propose_the_same_share_their_signatures() {
     let roster = rooted().roster();
     let leaves = |names| signed(&roster, roster.change_without(&org("umbrella")).unwrap(), names);
-    let (first, second) =
-        (proposed(&roster, 1, leaves(&["acme", "initech"])), proposed(&roster, 2, leaves(&["globex"])));
+    let first = proposed(&roster, 1, leaves(&["acme", "initech"]));
+    let second = proposed(&roster, 2, leaves(&["globex"]));
     assert_eq!(standings(&docket(&roster, &[&first, &second])), [Standing::Signed, Standing::Signed]);
     let withdrawn = declined_by(&roster, &first, "acme", 1);
     assert!(standings(&docket(&roster, &[&withdrawn, &second])).contains(&open(2, &["acme", "initech", "umbrella"])));
@@ -120,7 +121,8 @@ fn only_an_organisation_itself_proposes_its_nodes_and_only_its_root_certifies_th
     let admission = Admission { node: NodeId(60), tls_key: Bytes::from_static(b"key") };
     let proposal =
         Proposal::new(&roster, (NodeId(2), START_MS), change, Some(admission.clone()), |bytes| sign(NodeId(2), bytes));
-    let (mut docket, certificate) = (docket(&roster, &[&proposal]), Bytes::from_static(b"certificate"));
+    let mut docket = docket(&roster, &[&proposal]);
+    let certificate = Bytes::from_static(b"certificate");
     let by = |name| Proposal {
         certificate: Some((certificate.clone(), sign_as_root(name, &admission.signed(&certificate).0))),
         ..proposal.clone()
@@ -139,7 +141,8 @@ fn forged_lapsed_and_excessive_proposals_are_refused() {
     let proposal = proposed(&roster, 50, joining(&roster, "hooli", 51));
     let mut docket = docket(&roster, &[]);
     let mut unusable = proposal.change.clone();
-    (unusable.part.org.ca_certificate, unusable.consents) = (Bytes::new(), Vec::new());
+    unusable.part.org.ca_certificate = Bytes::new();
+    unusable.consents = Vec::new();
     for (now_ms, copy) in [
         (START_MS, Proposal { sponsor: NodeId(1), ..proposal.clone() }),
         (START_MS + LIFETIME_MS, proposal.clone()),

@@ -97,7 +97,8 @@ fn state_get(mut caller: Caller, key: u32, key_length: u32, out: u32, capacity: 
 
 fn state_set(mut caller: Caller, key: u32, key_length: u32, value: u32, value_length: u32) -> Result<(), Error> {
     enter(&mut caller, "state_set", is_ordered)?;
-    let (key, value) = (read(&mut caller, key, key_length)?, read(&mut caller, value, value_length)?);
+    let key = read(&mut caller, key, key_length)?;
+    let value = read(&mut caller, value, value_length)?;
     let host = caller.data_mut();
     host.state.admit(&key, &value)?;
     let old = host.state.replace(&key, value);

@@ -27,7 +27,8 @@ impl Code {
         let module = catch_unwind(|| wasmi::Module::new(&Engine::new(&config()), bytes).map_err(invalid))
             .unwrap_or_else(|_| Err(invalid("the interpreter cannot translate it")))?;
         let imports = module.imports().map(|import| {
-            let (space, name) = (import.module(), import.name());
+            let space = import.module();
+            let name = import.name();
             host::import(space, name).ok_or_else(|| LoadError::UnknownImport(format!("{space:.64}.{name:.64}")))
         });
         let imports = imports.collect::<Result<_, _>>()?;
@@ -137,7 +138,8 @@ impl Instance {
         let left = self.store.get_fuel().expect("fuel is metered");
         let fuel = mem::replace(&mut self.fuel, left) - left;
         let host = self.store.data_mut();
-        let (verdict, events) = (mem::replace(&mut host.verdict, Verdict::Allow), mem::take(&mut host.events));
+        let verdict = mem::replace(&mut host.verdict, Verdict::Allow);
+        let events = mem::take(&mut host.events);
         match ended {
             Ok(()) => Run { result: Ok(verdict), events, fuel },
             Err(error) => Run { result: Err(fault(&error)), events: Vec::new(), fuel },

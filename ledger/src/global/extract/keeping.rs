@@ -239,7 +239,8 @@ impl GlobalLedger {
             (0, state, Keyring::new(&self.genesis.founding()))
         });
 
-        let (mut state, mut topics) = (Some(state), BTreeMap::new());
+        let mut state = Some(state);
+        let mut topics = BTreeMap::new();
         for (leaf_index, proved) in leaves.range(first..) {
             let leaf = &proved.signed.leaf;
             if let (LedgerEntry::System(SystemChange::ChangeNetwork(change)), Outcome::Recorded) =
@@ -280,7 +281,8 @@ impl GlobalLedger {
             }
         }
         for proved in extract.leaves.values() {
-            let (leaf, leaf_index) = (&proved.signed.leaf, proved.index);
+            let leaf = &proved.signed.leaf;
+            let leaf_index = proved.index;
             let Some(term) = Term::begun_by(leaf) else { continue };
             let known = KnownEpoch { ledger: LedgerId::SYSTEM, leaf_index, time_ms: leaf.time_ms, term };
             stage.put(&Key::Epoch(LedgerId::SYSTEM, known.term.membership.epoch), &known);

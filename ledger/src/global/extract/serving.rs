@@ -63,7 +63,8 @@ impl GlobalLedger {
     /// program can read the one that says so.
     pub fn prove_for(&self, member: &OrgId, indices: &[u64]) -> Result<Vec<Bytes>, SourceError> {
         let shown = self.indices_for(member)?;
-        let (mut proofs, mut bytes) = (Vec::new(), 0);
+        let mut proofs = Vec::new();
+        let mut bytes = 0;
         for index in indices.iter().take_while(|index| shown.binary_search(index).is_ok()) {
             let Some(proved) = self.prove(LedgerId::SYSTEM, *index)? else { break };
             proofs.push(proved.to_bytes());
@@ -88,7 +89,8 @@ impl GlobalLedger {
                 crate::roster::changes_shown_to(org, &self.genesis.roster(), &all)
             });
         }
-        let (view, mut changes) = (self.view(LedgerId::SYSTEM), Vec::new());
+        let view = self.view(LedgerId::SYSTEM);
+        let mut changes = Vec::new();
         for index in self.indices_for(org)? {
             let leaf = view.signed_leaf(index)?.ok_or("a leaf of the system ledger is missing")?.leaf;
             if let (LedgerEntry::System(SystemChange::ChangeNetwork(change)), Outcome::Recorded) =

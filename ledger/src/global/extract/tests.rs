@@ -23,7 +23,8 @@ fn north() -> GlobalLedger {
 
 #[test]
 fn a_member_gets_its_own_leaves_and_no_byte_of_another_member() {
-    let (core, archive) = (core(&hub()), Archive::temporary());
+    let core = core(&hub());
+    let archive = Archive::temporary();
     let north = new_member(archive.clone());
     let (listing, proofs) = answer(&core, &north);
     let sent = [listing.to_bytes(), proofs.concat().into()].concat();
@@ -38,7 +39,8 @@ fn a_member_gets_its_own_leaves_and_no_byte_of_another_member() {
 
 #[test]
 fn no_leaf_of_another_member_is_proved() {
-    let (system, north) = (hub(), north());
+    let system = hub();
+    let north = north();
     let core = core(&system);
     for index in 0..system.leaves.len() as u64 + 1 {
         let is_proved = !core.prove_for(&org(NORTH), &[index]).unwrap().is_empty();
@@ -66,7 +68,8 @@ fn a_grant_concerns_its_topic_a_new_member_none_and_a_vote_to_hide_all() {
 
 #[test]
 fn a_list_counts_when_more_organisations_have_signed_it_than_may_lie() {
-    let (core, north) = (core(&revoked(NORTH)), north());
+    let core = core(&revoked(NORTH));
+    let north = north();
     let mut checked = check(&north, answer(&core, &north)).unwrap();
     // Node 11 is acme's too, and node 21 is not of the core.
     attest(&core, &mut checked, &[1, 11, 21]);
@@ -78,7 +81,8 @@ fn a_list_counts_when_more_organisations_have_signed_it_than_may_lie() {
 
 #[test]
 fn a_list_without_a_revocation_gets_no_honest_signature() {
-    let (core, north) = (core(&revoked(NORTH)), north());
+    let core = core(&revoked(NORTH));
+    let north = north();
     let (mut listing, _) = answer(&core, &north);
     let leaves = listing.leaves.as_mut().unwrap();
     leaves.pop();

@@ -62,7 +62,8 @@ impl Story {
     fn bring(&self, global: &GlobalLedger, last: Height) {
         apply(global, 1, &whole(&self.system));
         for certificate in &self.orders.certificates {
-            let (from, to) = (global.height(ORDERS_0), certificate.checkpoint.height);
+            let from = global.height(ORDERS_0);
+            let to = certificate.checkpoint.height;
             if from < to && to <= last {
                 assert_eq!(
                     apply(global, to, &anchor(&self.orders, from as usize, to as usize, certificate)),
@@ -194,7 +195,9 @@ fn a_witness_needs_no_more_room_as_the_ledger_goes_on() {
 #[test]
 fn a_new_node_and_one_that_was_away_go_on_from_a_snapshot_with_a_cut() {
     let mut story = Story::new();
-    let (leader, new, away) = (story.node(), story.empty_node(), story.empty_node());
+    let leader = story.node();
+    let new = story.empty_node();
+    let away = story.empty_node();
     story.bring(&away, 10);
     let before = proved(&away, 100);
     cut(&leader, "umbrella", ALL);
@@ -237,7 +240,8 @@ fn a_partition_skips_to_a_cut_and_still_knows_the_batches_that_it_had() {
             [0, 5, 6, 920]
         );
         assert_eq!(reader.log_bytes().unwrap(), 9000);
-        let (leaf, size) = (reader.entry_at(920).unwrap().unwrap().leaf_index, reader.tree_size());
+        let leaf = reader.entry_at(920).unwrap().unwrap().leaf_index;
+        let size = reader.tree_size();
         assert_eq!(reader.inclusion(leaf, size).unwrap(), story.orders.inclusion(leaf, size).unwrap());
     };
     check(&reader);
@@ -260,8 +264,8 @@ fn a_cut_must_prove_its_state_its_replicas_and_that_its_batches_are_deleted() {
         change(&mut cut);
         reader.verify_cut(&cut.to_bytes()).err()
     };
-    let (deleted, epoch) =
-        (Some(Refused::Unproved("that its batches are deleted")), Some(Refused::Unproved("the end of an epoch")));
+    let deleted = Some(Refused::Unproved("that its batches are deleted"));
+    let epoch = Some(Refused::Unproved("the end of an epoch"));
     assert_eq!(refusal(&|_| ()), None);
     assert_eq!(refusal(&|cut| cut.advance = None), deleted);
     assert_eq!(refusal(&|cut| cut.advance = earlier.advance.clone()), deleted);
@@ -280,7 +284,8 @@ fn a_deleted_topic_is_cut_whole_once_all_nodes_can_start_from_a_cut() {
         system.execute(START_MS + 9_000, vec![(1, vec![LedgerEntry::System(SystemChange::DeleteTopic(ORDERS))])]);
         system.certify(&[0, 1, 2]);
         let story = Story { system, orders };
-        let (global, new) = (story.node(), story.empty_node());
+        let global = story.node();
+        let new = story.empty_node();
         assert_eq!(cut(&global, "acme", ALL), end);
         install(&global, &new);
         assert_eq!((new.head(ORDERS_0), proved(&global, 7)), (global.head(ORDERS_0), proved(&story.node(), 7)));

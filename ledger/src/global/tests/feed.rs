@@ -12,7 +12,8 @@ use waybill_types::NodeId;
 /// Feeds a node what it lacks of a chain, up to a height.
 pub(super) fn feed(global: &GlobalLedger, chain: &Chain, last: Height) {
     for certificate in &chain.certificates {
-        let (from, to) = (global.whole_height(chain.ledger), certificate.checkpoint.height);
+        let from = global.whole_height(chain.ledger);
+        let to = certificate.checkpoint.height;
         if from < to && to <= last {
             assert_eq!(global.feed(&anchor(chain, from as usize, to as usize, certificate)).unwrap(), Ok(to));
         }
@@ -40,8 +41,12 @@ fn snapshot(global: &GlobalLedger) -> Vec<u8> {
 #[test]
 fn a_node_has_receipts_without_raft_and_shares_its_blocks_later() {
     for (story, is_for_all) in [(handed_over as fn(&Genesis) -> _, true), (among_parties, false)] {
-        let (genesis, ours, theirs) = (four(), Archive::temporary(), Archive::temporary());
-        let ((system, orders), ahead, other) = (story(&genesis), open(&ours, &genesis), open(&theirs, &genesis));
+        let genesis = four();
+        let ours = Archive::temporary();
+        let theirs = Archive::temporary();
+        let (system, orders) = story(&genesis);
+        let ahead = open(&ours, &genesis);
+        let other = open(&theirs, &genesis);
         [&system, &orders].into_iter().for_each(|chain| feed(&ahead, chain, Height::MAX));
         let ahead = open(&ours, &genesis);
         assert!(proved(&ahead, 16).is_some() && ahead.has_unshared(ORDERS_0).unwrap());
@@ -58,8 +63,8 @@ fn a_node_has_receipts_without_raft_and_shares_its_blocks_later() {
 #[test]
 fn a_node_that_is_ahead_accepts_only_what_the_others_do() {
     let genesis = four();
-    let ((system, orders), [ahead, other]) =
-        (handed_over(&genesis), [(); 2].map(|()| open(&Archive::temporary(), &genesis)));
+    let (system, orders) = handed_over(&genesis);
+    let [ahead, other] = [(); 2].map(|()| open(&Archive::temporary(), &genesis));
     [&system, &orders].into_iter().for_each(|chain| feed(&ahead, chain, Height::MAX));
     let heights = |new: &Anchor| {
         [&ahead, &other].map(|node| match apply(node, 1, new) {
@@ -71,7 +76,8 @@ fn a_node_that_is_ahead_accepts_only_what_the_others_do() {
     assert_eq!(heights(&anchor(&system, 0, 1, &system.certificates[0])), [Some(1); 2]);
     assert_eq!(heights(&good), [None; 2], "the shared part of the system ledger lacks the topic");
     assert_eq!(heights(&whole(&system)), [Some(2); 2]);
-    let (mut unsigned, mut altered) = (good.clone(), good.clone());
+    let mut unsigned = good.clone();
+    let mut altered = good.clone();
     unsigned.certificate.signatures.pop();
     altered.blocks[1].outcomes[0] = Outcome::Recorded;
     for forged in [unsigned, altered, anchor(&orders, 1, 4, &good.certificate), whole(&orders)] {
@@ -99,7 +105,8 @@ fn blocks_are_not_cut_before_they_are_shared_although_raft_has_not_brought_their
 #[test]
 fn a_private_topic_reaches_nobody_until_it_is_published_even_if_it_was_cut_meanwhile() {
     let genesis = Genesis { rules: Rules::NEWEST, ..four() };
-    let (mut system, mut home) = (Chain::system(&genesis), Home::default());
+    let mut system = Chain::system(&genesis);
+    let mut home = Home::default();
     let LedgerEntry::System(SystemChange::CreateTopic(mut create)) = create_orders(&[1]) else { panic!("no topic") };
     (create.readers, create.writers) = Default::default();
     let step = HomeStep::Change(SystemChange::CreateTopic(create));

@@ -23,7 +23,8 @@ fn sends(orders: &mut Chain, records: u32) {
 
 /// Offers a chain's blocks from a height on, and returns the reason if they are rejected.
 fn offer(global: &GlobalLedger, chain: &Chain, from: usize) -> Option<Reason> {
-    let (blocks, certificate) = (chain.blocks[from - 1..].to_vec(), chain.certificates.last().unwrap().clone());
+    let blocks = chain.blocks[from - 1..].to_vec();
+    let certificate = chain.certificates.last().unwrap().clone();
     let command = Command::Anchor(Anchor { ledger: chain.ledger, blocks, certificate });
     match Answer::from_bytes(&global.apply(&[], &command.to_bytes()).unwrap()).unwrap() {
         Answer::Anchored(_) => None,
@@ -50,7 +51,8 @@ fn a_key_counts_once_its_root_has_certified_it_and_receipts_then_carry_that() {
     system.certify(&[0, 2, 3]);
     // What this node has fed itself, another may lack.
     for chain in [&system, &orders] {
-        let (blocks, certificate) = (chain.blocks[2..].to_vec(), chain.certificates.last().unwrap().clone());
+        let blocks = chain.blocks[2..].to_vec();
+        let certificate = chain.certificates.last().unwrap().clone();
         assert_eq!(global.feed(&Anchor { ledger: chain.ledger, blocks, certificate }).unwrap(), Ok(3));
     }
     assert_eq!(offer(&global, &orders, 3), Some(Reason::UnknownLedger));
@@ -58,7 +60,8 @@ fn a_key_counts_once_its_root_has_certified_it_and_receipts_then_carry_that() {
 
     let global = GlobalLedger::open(archive, Arc::new(rooted())).unwrap();
     orders.execute(fixture::START_MS, vec![(7, vec![fixture::receive(0, 0)])]);
-    let (certificate, tip) = (orders.certify(&[0]), global.head(ORDERS_0).unwrap());
+    let certificate = orders.certify(&[0]);
+    let tip = global.head(ORDERS_0).unwrap();
     let orderers = Membership { epoch: certificate.checkpoint.epoch, ..orders.membership.clone() };
     let early = behind.scrutiny().verify_range(&tip, &orders.blocks[3..], &certificate, &orderers);
     assert_eq!(early, Err(crate::partition::VerifyError::Forged(4)));
@@ -89,7 +92,8 @@ fn what_the_orderer_signs_in_a_partners_name_is_refused_by_learners_and_never_au
 
 #[test]
 fn a_receipt_uses_the_first_checkpoint_with_valid_countersignatures() {
-    let ((system, orders), (_, mut other)) = (by_acme(4), by_acme(1));
+    let (system, orders) = by_acme(4);
+    let (_, mut other) = by_acme(1);
     sends(&mut other, 9);
     let global = anchored(Archive::temporary(), &[&system, &orders]);
     let keep = |certificate: &Certificate, witness| {
@@ -153,7 +157,8 @@ fn kept_evidence_stays_countersigned_as_it_was_through_every_cut() {
 
 #[test]
 fn a_second_history_is_proved_wherever_it_ends_and_one_history_never() {
-    let ((system, ours), (_, mut theirs)) = (by_acme(4), by_acme(1));
+    let (system, ours) = by_acme(4);
+    let (_, mut theirs) = by_acme(1);
     let global = anchored(Archive::temporary(), &[&system, &ours]);
     for height in 3..=7 {
         sends(&mut theirs, 2);

@@ -12,7 +12,8 @@ const NEXT: Offset = 3 + GAP as Offset;
 
 /// The system ledger, and the partition with two records in its certified block 2.
 fn lost(visibility: &str) -> (Chain, Chain) {
-    let (mut system, mut create) = (Chain::system(&rooted()), fixture::create_orders(&[1]));
+    let mut system = Chain::system(&rooted());
+    let mut create = fixture::create_orders(&[1]);
     if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.settings.push(("waybill.visibility".into(), visibility.into()));
     }
@@ -45,7 +46,8 @@ fn ranges(chain: &Chain) -> Vec<Anchor> {
 }
 
 fn copy_of(global: &GlobalLedger) -> GlobalLedger {
-    let (mut snapshot, copy) = (Vec::new(), open(&Archive::temporary(), &rooted()));
+    let mut snapshot = Vec::new();
+    let copy = open(&Archive::temporary(), &rooted());
     global.write_snapshot(&mut snapshot).unwrap();
     copy.install_snapshot(&mut snapshot.as_slice()).unwrap();
     copy
@@ -81,11 +83,13 @@ fn a_learner_follows_and_has_the_gap_as_one_entry() {
     let (system, mut orders) = lost("network");
     let global = anchored(Archive::temporary(), &[&system]);
     taken_over(&mut orders, "acme", |_| {});
-    let (network, first) = (rooted().network_id(), orders.membership.clone());
+    let network = rooted().network_id();
+    let first = orders.membership.clone();
     let (mut learner, reader) =
         Partition::open(Archive::temporary(), network, ORDERS_0, orders.cluster, first, 128).unwrap();
     for (at, Anchor { blocks, certificate, .. }) in ranges(&orders).into_iter().enumerate() {
-        let (tip, orderers) = (learner.tip(), learner.membership());
+        let tip = learner.tip();
+        let orderers = learner.membership();
         global.scrutiny().verify_range(tip, &blocks, &certificate, orderers).unwrap();
         let without_roots = verify_range(tip, &blocks, &certificate, orderers).err();
         assert_eq!(without_roots, (at == 1).then_some(VerifyError::NotTakenOver(3)));
@@ -112,7 +116,8 @@ fn a_takeover_needs_its_root_and_cannot_roll_back() {
     assert_eq!(answer("acme", |step| step.last.body = Digest::ZERO), (2, Reason::Unproved), "another history");
     assert_eq!(answer("acme", |step| step.certified = 3), (2, Reason::Unproved), "a certificate that nobody has");
 
-    let ((system, mut longer), (_, mut shorter)) = (lost("network"), lost("network"));
+    let (system, mut longer) = lost("network");
+    let (_, mut shorter) = lost("network");
     longer.execute(START_MS, vec![(1, vec![send(1, 9)])]);
     longer.certify(&[0]);
     taken_over(&mut shorter, "acme", |_| {});
@@ -166,7 +171,8 @@ fn outsiders_follow_the_headers_also_past_an_epoch_without_blocks() {
 
 /// Acme's new node 21 re-creates the system ledger of four, with these further signers: each an organisation and the name of a root.
 fn recreated(signers: &[(&str, &str)], is_admitted: bool) -> (Chain, Outcome) {
-    let (mut system, successor) = (lost("network").0, member(21, "acme"));
+    let mut system = lost("network").0;
+    let successor = member(21, "acme");
     let step = system.takeover("acme", |step| {
         step.successor = successor.clone();
         let sign = |root| fixture::sign_as_root(root, &step.signed().0);
@@ -195,6 +201,7 @@ fn the_roots_of_a_quorum_recreate_the_system_ledger_with_a_node_that_the_same_bl
     {
         assert_eq!(recreated(too_few, true).1, Outcome::Rejected(Rejection::Invalid), "{too_few:?}");
     }
-    let (global, unadmitted) = (anchored(Archive::temporary(), &[&lost("network").0]), recreated(&enough, false).0);
+    let global = anchored(Archive::temporary(), &[&lost("network").0]);
+    let unadmitted = recreated(&enough, false).0;
     assert_eq!(reason(apply(&global, 3, ranges(&unadmitted).last().unwrap())), (2, Reason::UnknownLedger));
 }

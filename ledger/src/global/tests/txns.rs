@@ -25,7 +25,8 @@ fn node(certifies_each_block: bool) -> GlobalLedger {
     let (system, mut orders) = story(&four_upgraded());
     let global = open(&Archive::temporary(), &orders.genesis);
     apply(&global, 1, &whole(&system));
-    let (early_ms, late_ms) = (START_MS + 5_000, START_MS + 5_000 + TXN_OPEN_MAX_MS);
+    let early_ms = START_MS + 5_000;
+    let late_ms = START_MS + 5_000 + TXN_OPEN_MAX_MS;
     let blocks = [
         (early_ms, 1, ENDS.map(|(id, ..)| send_in_txn(1, id, 1, 0)).to_vec()),
         (early_ms, 2, vec![receive(16, 16), receive(19, 19)]),

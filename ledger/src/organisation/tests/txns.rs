@@ -201,7 +201,8 @@ fn an_unused_id_is_forgotten_but_never_a_decided_commit() {
 
 #[test]
 fn after_the_last_epoch_comes_a_new_id_and_the_marker_keeps_the_old_one() {
-    let (last, renewed) = (i16::MAX - 1, ProducerEpoch { id: ID + 1, epoch: 0 });
+    let last = i16::MAX - 1;
+    let renewed = ProducerEpoch { id: ID + 1, epoch: 0 };
     let coordinator = Coordinator::after(&vec![init(None); last as usize]);
     assert_eq!(coordinator.step(add(last)), Ok(at(last)));
     assert_eq!((coordinator.step(end(2, last, Commit)), coordinator.txn().marker.producer_id), (Ok(renewed), ID));

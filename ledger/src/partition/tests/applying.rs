@@ -16,7 +16,8 @@ fn fresh(cluster: ClusterId) -> Partition {
 
 #[test]
 fn batches_get_offsets_and_everything_gets_an_answer() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let body = bodies.body(
         false,
         vec![
@@ -48,7 +49,8 @@ fn batches_get_offsets_and_everything_gets_an_answer() {
 
 #[test]
 fn a_null_body_is_an_empty_block_and_time_never_falls() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     bodies.time_ms = 5000;
     let before = replica.apply(bodies.body(false, vec![(OWNER, vec![send(OWNER, 1)])])).header;
     for null in [Bytes::new(), Body::default().to_bytes()] {
@@ -61,7 +63,8 @@ fn a_null_body_is_an_empty_block_and_time_never_falls() {
 
 #[test]
 fn an_envelope_executes_once_in_order_and_in_its_own_cluster() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let first = bodies.envelope(OWNER, vec![send(OWNER, 1)]);
     let second = bodies.envelope(OWNER, vec![send(OWNER, 1), send(OWNER, 1)]);
     let foreign = Envelope::new(ClusterId(Digest::ZERO), READER, 1, 0, vec![commit(0)], |bytes| sign(READER, bytes));
@@ -80,7 +83,8 @@ fn an_envelope_executes_once_in_order_and_in_its_own_cluster() {
 
 #[test]
 fn checkpoints_fall_where_the_body_asks_and_at_every_interval() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let mut heights = Vec::new();
     for height in 2..=20 {
         let applied = replica.apply(bodies.body(height == 5, vec![]));
@@ -100,7 +104,8 @@ fn a_later_configuration_in_a_body_counts_for_nothing() {
 
 #[test]
 fn the_owner_changes_the_configuration_for_what_follows() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let second = Config { version: 2, writers: vec![org("reader")], batch_bytes_limit: 50, ..config() };
     let applied = replica.apply(bodies.body(
         false,
@@ -161,7 +166,8 @@ fn a_ledger_begins_with_version_one_of_its_own_configuration() {
 
 #[test]
 fn a_certificate_counts_for_what_was_executed_here() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let mut made = Vec::new();
     for _ in 0..4 {
         let applied = replica.apply(bodies.body(true, vec![(OWNER, vec![send(OWNER, 1)])]));
@@ -196,7 +202,8 @@ proptest! {
     fn a_body_with_damaged_bytes_is_applied_or_refused(
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4), cut in any::<prop::sample::Index>(),
     ) {
-        let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+        let mut replica = Replica::started();
+        let mut bodies = Bodies::default();
         let entries = vec![send(OWNER, 1), retrieve("reader", 0, 0), commit(1), LedgerEntry::Config(config())];
         let mut body = bodies.body(true, vec![(OWNER, entries), (READER, vec![receive(0, 0)])]).to_vec();
         for (place, byte) in damage {

@@ -154,9 +154,12 @@ fn a_new_version_inherits_the_state_and_another_contract_does_not() {
 fn the_high_watermark_waits_for_each_quarantine_to_end() {
     let mut it = Bound::new();
     it.0.execute(&mut it.1, WRITER, [1, 3, 3, 3, 1].map(|records| batch(WRITER, records)).to_vec());
-    let (reader, quarantined, rejected) = (it.0.reader.clone(), Some(Withheld::Quarantined), Some(Withheld::Rejected));
+    let reader = it.0.reader.clone();
+    let quarantined = Some(Withheld::Quarantined);
+    let rejected = Some(Withheld::Rejected);
     assert_eq!((reader.last_stable_offset(), reader.high_watermark(), reader.log_end_offset()), (1, 1, 11));
-    let (config, entry) = (reader.config().unwrap(), reader.entry_at(2).unwrap().unwrap());
+    let config = reader.config().unwrap();
+    let entry = reader.entry_at(2).unwrap().unwrap();
     assert_eq!(authorise(&config, &org("owner"), &entry).err(), Some(Denied::Withheld(Withheld::Quarantined)));
     assert!(
         authorise_sender(&config, &org("reader"), &entry).is_err()
@@ -195,10 +198,12 @@ proptest! {
     /// One replica runs on. One restarts between any two blocks, from an archive of any age. One starts each block from a snapshot.
     #[test]
     fn replicas_agree_wherever_they_restart(blocks in prop::collection::vec((prop::collection::vec(0..16u32, 1..5), any::<bool>()), 30)) {
-        let (mut steady, mut restarting) = (Bound::new(), Bound::new());
+        let mut steady = Bound::new();
+        let mut restarting = Bound::new();
         certify(&mut steady.0, &mut steady.1);
         certify(&mut restarting.0, &mut restarting.1);
-        let (reader, mut restarting) = (steady.0.reader.clone(), restarting.0);
+        let reader = steady.0.reader.clone();
+        let mut restarting = restarting.0;
         for (choices, flushes) in blocks {
             let envelope = |choice| match choice {
                 0 => (OWNER, vec![bind(reader.config().unwrap().version + 1, Some(if flushes { "a" } else { "b" }), &MODULE)]),

@@ -32,7 +32,8 @@ fn certified_by(membership: &Membership, checkpoint: Checkpoint) -> Certificate 
 
 /// Block 3 ends the first epoch, block 5 has the second's first checkpoint. Neither is certified.
 fn two_epochs() -> (Replica, [Checkpoint; 2]) {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     replica.apply(bodies.body(false, vec![(OWNER, vec![send(OWNER, 2)])]));
     let last = replica.apply(bodies.body(false, votes(&replaced(2)))).checkpoint.unwrap();
     replica.apply(bodies.body(false, vec![(OWNER, vec![send(OWNER, 1)])]));
@@ -42,7 +43,8 @@ fn two_epochs() -> (Replica, [Checkpoint; 2]) {
 
 #[test]
 fn the_block_that_ends_an_epoch_is_the_old_ones_and_the_next_is_the_new_ones() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     assert_eq!((replica.partition.epoch_base(), replica.partition.ended()), (0, None));
     replica.apply(bodies.body(false, vec![(OWNER, vec![send(OWNER, 2)])]));
     let applied = replica.apply(bodies.body(false, votes(&replaced(2))));
@@ -63,7 +65,8 @@ fn the_block_that_ends_an_epoch_is_the_old_ones_and_the_next_is_the_new_ones() {
 
 #[test]
 fn votes_that_decide_nothing_end_nothing_but_a_checkpoint_falls() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     for group in votes(&replaced(2)).into_iter().take(2) {
         let applied = replica.apply(bodies.body(false, vec![group]));
         assert_eq!((applied.outcomes.as_slice(), applied.next_membership), (&[Outcome::Recorded][..], None));
@@ -97,7 +100,8 @@ fn blocks_are_verified_epoch_by_epoch() {
     let (replica, [last, next]) = two_epochs();
     let blocks = replica.reader.blocks(1, 5, usize::MAX).unwrap();
     let start = Tip::new(network(), LEDGER, cluster());
-    let (last, later) = (certificate(last), certified_by(&replaced(2), next.clone()));
+    let last = certificate(last);
+    let later = certified_by(&replaced(2), next.clone());
     let first = verify_range(&start, &blocks[..3], &last, &membership()).unwrap();
     assert_eq!(first.next_membership(), Some(&replaced(2)));
     let rest = verify_range(first.tip(), &blocks[3..], &later, &replaced(2)).unwrap();
@@ -134,7 +138,8 @@ fn an_epochs_first_leaf_is_the_vote_that_decided() {
 #[test]
 fn a_restart_finds_the_epoch_in_sled_or_by_replay() {
     let (mut replica, [last, next]) = two_epochs();
-    let (last, next) = (certificate(last), certified_by(&replaced(2), next));
+    let last = certificate(last);
+    let next = certified_by(&replaced(2), next);
     // Nothing is flushed: all comes from the journal, and the certificate is still awaited.
     let mut replayed = Replica::open(copy(&replica.archive), replica.journal.clone());
     replayed.recover();
@@ -161,7 +166,8 @@ fn a_restart_finds_the_epoch_in_sled_or_by_replay() {
 
 #[test]
 fn evidence_of_an_earlier_epoch_is_taken_in_a_later_one() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     replica.apply(bodies.body(false, votes(&replaced(2))));
     // The writer's replica signed twice before it left; the newcomer in its place did not.
     assert_eq!(replica.execute(&mut bodies, OWNER, vec![equivocation(2, 2)]), [Outcome::Recorded]);
@@ -191,8 +197,10 @@ proptest! {
         ),
         old_at in 0usize..25,
     ) {
-        let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
-        let (mut old, mut awaited) = (Archive::temporary(), Vec::new());
+        let mut replica = Replica::started();
+        let mut bodies = Bodies::default();
+        let mut old = Archive::temporary();
+        let mut awaited = Vec::new();
         for (number, (voters, shape, stale, certified, flushed)) in steps.into_iter().enumerate() {
             let current = replica.partition.membership().clone();
             let wanted = shaped(shape, current.epoch + u32::from(!stale));

@@ -85,7 +85,8 @@ fn drop(file: Offset, reason: DropReason) -> LedgerEntry {
 #[test]
 fn files_need_rules_0_3_and_never_mix_with_records() {
     let checked = LedgerEntry::FilesChecked(FilesChecked { first: 0, last: 0 });
-    let (mut records, mut bodies) = (Replica::started(), Bodies::default());
+    let mut records = Replica::started();
+    let mut bodies = Bodies::default();
     for new in [note(None), drop(0, Deleted), checked, LedgerEntry::Config(Config { has_files: true, ..config() })] {
         assert!(!Rules::SECOND.allow(&new) && Rules::NEWEST.allow(&new));
         assert_eq!(records.execute(&mut bodies, OWNER, vec![new]), [Rejected(Invalid)]);

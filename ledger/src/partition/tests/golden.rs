@@ -34,7 +34,8 @@ pub fn script(bodies: &mut Bodies) -> Vec<bytes::Bytes> {
 #[test]
 fn golden_chain() {
     let mut replica = Replica::started();
-    let (mut checkpoint, mut outcomes) = (None, Vec::new());
+    let mut checkpoint = None;
+    let mut outcomes = Vec::new();
     for body in script(&mut Bodies::default()).into_iter().skip(1) {
         let applied = replica.apply(body);
         checkpoint = applied.checkpoint.or(checkpoint);
@@ -76,7 +77,8 @@ fn golden_chain() {
 
 #[test]
 fn golden_evidence() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let accused = |replica| equivocation(replica, 2);
     let groups = vec![(WITNESS, vec![accused(2), accused(0)]), (OWNER, vec![accused(2)])];
     let applied = replica.apply(bodies.body(true, groups));

@@ -8,7 +8,8 @@ use waybill_types::*;
 
 /// A ledger with some history and a certificate of its last block.
 fn certified() -> (Replica, Bodies) {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let producer = |base_sequence| Producer { id: 3, epoch: 0, base_sequence, txn_number: None };
     replica.execute(&mut bodies, OWNER, vec![send_as(OWNER, 5, producer(0)), send(OWNER, 2)]);
     replica.execute(&mut bodies, READER, vec![receive(0, 4), commit(3)]);

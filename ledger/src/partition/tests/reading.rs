@@ -69,7 +69,8 @@ fn batches_are_found_by_time() {
 
 #[test]
 fn log_append_time_is_the_blocks_time() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let second = Config { version: 2, log_append_time: true, ..config() };
     let entries = vec![send_at(OWNER, 1, 99), LedgerEntry::Config(second), send_at(OWNER, 1, 99)];
     replica.execute(&mut bodies, OWNER, entries);
@@ -106,12 +107,14 @@ fn a_log_is_kept_from_the_first_batch_that_is_young_enough_and_fits() {
 #[test]
 fn a_batch_without_timestamps_is_as_old_as_its_block() {
     for largest_ms in [-1, 0] {
-        let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+        let mut replica = Replica::started();
+        let mut bodies = Bodies::default();
         let mut untimed = send_at(OWNER, 1, largest_ms);
         let LedgerEntry::Send(send) = &mut untimed else { unreachable!() };
         send.base_timestamp_ms = -1;
         replica.execute(&mut bodies, OWNER, vec![send_at(OWNER, 1, 0), untimed, send_at(OWNER, 1, 5)]);
-        let (reader, week) = (&replica.reader, Retention { time_ms: Some(604_800_000), bytes: None });
+        let reader = &replica.reader;
+        let week = Retention { time_ms: Some(604_800_000), bytes: None };
         let expires_ms = reader.entry_at(1).unwrap().unwrap().time_ms + 604_800_000;
         assert_eq!([expires_ms, expires_ms + 1].map(|now_ms| reader.log_start_by(week, now_ms).unwrap()), [1, 3]);
     }
@@ -120,7 +123,8 @@ fn a_batch_without_timestamps_is_as_old_as_its_block() {
 /// One batch is rewritten twice. Claims by another sender, or about a payload that is not current, change nothing.
 #[test]
 fn a_batch_has_the_payload_that_its_sender_named_last() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let payload = |number| Commitment(digest_of(number));
     let compact = LedgerEntry::Config(Config { version: 2, compacted: true, ..config() });
     let sends = vec![compact, send(OWNER, 3), send(OWNER, 2), send(OWNER, 1)];
@@ -178,8 +182,10 @@ fn a_batch_has_the_payload_that_its_sender_named_last() {
 fn every_leaf_is_proved_and_signed() {
     let mut replica = long_log();
     let mut bodies = Bodies::default();
-    let (reader, members) = (replica.reader.clone(), members());
-    let (size, root) = (replica.partition.tip().tree.size(), replica.partition.tip().tree.root());
+    let reader = replica.reader.clone();
+    let members = members();
+    let size = replica.partition.tip().tree.size();
+    let root = replica.partition.tip().tree.root();
     for index in [0, 1, 50, 51, 255, 256, 1023, 1500, 1800, 1801, size - 1] {
         let signed = reader.signed_leaf(index).unwrap().unwrap();
         let path = reader.inclusion(index, size).unwrap().unwrap();
@@ -205,7 +211,8 @@ fn every_leaf_is_proved_and_signed() {
 
 #[test]
 fn the_first_certificate_above_a_leaf_covers_it_before_and_after_its_flush() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let mut heights = Vec::new();
     for number in 0..12 {
         let applied = replica.apply(bodies.body(true, vec![(OWNER, vec![send(OWNER, 1)])]));
@@ -255,7 +262,8 @@ fn a_body_that_is_not_the_blocks_is_not_handed_on_as_leaves() {
 /// Rows move from memory to the archive while readers read them.
 #[test]
 fn readers_see_no_gap_while_blocks_are_applied_and_flushed() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let blocks: Vec<_> = (0..150)
         .map(|_| bodies.body(true, vec![(OWNER, (0..20).map(|_| send(OWNER, 2)).collect()), (READER, vec![commit(0)])]))
         .collect();
@@ -325,12 +333,14 @@ proptest! {
     /// However ranges overlap, and wherever flushes fall: the first leaf that covers an offset is the one shown.
     #[test]
     fn deliveries_are_those_of_a_plain_list(reports in reports()) {
-        let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+        let mut replica = Replica::started();
+        let mut bodies = Bodies::default();
         replica.execute(&mut bodies, OWNER, vec![send(OWNER, 100)]);
         replica.execute(&mut bodies, WRITER, vec![send(WRITER, 1)]);
         let mut model: [BTreeMap<(i64, &str), u64>; 3] = Default::default();
         for (by_owner, one, other, flush) in reports {
-            let (first, last) = (one.min(other), one.max(other));
+            let first = one.min(other);
+            let last = one.max(other);
             let (node, name) = if by_owner { (OWNER, "owner") } else { (READER, "reader") };
             let leaf = replica.reader.tree_size();
             let entries = vec![receive(first, last), commit(last)];

@@ -62,13 +62,15 @@ proptest! {
         certify in prop::collection::vec((any::<bool>(), any::<bool>()), 30),
         old_at in 0usize..30,
     ) {
-        let (mut plain, mut flushing) = (Replica::started(), Replica::started());
+        let mut plain = Replica::started();
+        let mut flushing = Replica::started();
         let mut bodies = Bodies::default();
         let mut old = Archive::temporary();
         let mut last_checkpoint = None;
         for (number, ((checkpoint, envelopes), (certified, flushed))) in blocks.into_iter().zip(certify).enumerate() {
             let body = bodies.body(checkpoint, envelopes);
-            let (applied, same) = (flushing.apply(body.clone()), plain.apply(body));
+            let applied = flushing.apply(body.clone());
+            let same = plain.apply(body);
             prop_assert_eq!(&applied.header, &same.header);
             prop_assert_eq!(&applied.checkpoint, &same.checkpoint);
             last_checkpoint = applied.checkpoint.or(last_checkpoint);
@@ -104,7 +106,8 @@ pub(super) fn copy(archive: &Archive) -> Archive {
 
 /// Blocks 2 to 11, a checkpoint in each.
 fn ten_blocks() -> (Replica, Vec<Checkpoint>) {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let blocks = (0..10).map(|_| bodies.body(true, vec![(OWNER, vec![send(OWNER, 2), send(OWNER, 1)])]));
     let checkpoints =
         blocks.collect::<Vec<_>>().into_iter().filter_map(|body| replica.apply(body).checkpoint).collect();

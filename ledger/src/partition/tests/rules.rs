@@ -18,7 +18,8 @@ fn rules_around(partition: &Partition, height: Height) -> [Option<Rules>; 2] {
 
 #[test]
 fn newer_rules_begin_behind_the_block_that_decides_on_them_and_never_end() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let origins = replica.partition.origins();
     assert_eq!(replica.partition.rules(), Some(Rules::FIRST));
     let applied = replica.apply(bodies.body(false, votes(2, Rules::NEWEST)));
@@ -36,7 +37,8 @@ fn newer_rules_begin_behind_the_block_that_decides_on_them_and_never_end() {
 
 #[test]
 fn rules_that_this_program_does_not_know_stop_the_ledger_with_the_release_that_it_takes() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let unknown: Rules = "9.3".parse().unwrap();
     replica.apply(bodies.body(false, votes(2, unknown)));
     let error = replica.partition.apply(3, Bytes::new()).unwrap_err();

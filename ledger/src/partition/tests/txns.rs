@@ -9,7 +9,8 @@ use waybill_types::txn::TxnId;
 use waybill_types::{Offset, Outcome, Rejection, Rules};
 
 pub(super) fn upgraded() -> (Replica, Bodies) {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let mut replica = Replica::started();
+    let mut bodies = Bodies::default();
     let checkpoint = replica.apply(bodies.body(true, votes(2, Rules::NEWEST))).checkpoint;
     replica.partition.certified(&certificate(checkpoint.unwrap())).unwrap();
     (replica, bodies)

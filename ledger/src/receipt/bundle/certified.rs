@@ -89,7 +89,8 @@ impl Certified {
 
     /// Of a proof that has been verified, the part for these leaves.
     pub(super) fn narrow(&self, cluster: ClusterId, kept: &BTreeSet<u64>) -> Option<Self> {
-        let (mut hashes, mut extracts) = (Vec::new(), Vec::new());
+        let mut hashes = Vec::new();
+        let mut extracts = Vec::new();
         for extract in &self.extracts {
             hashes.extend(extract.leaves(extract.header(cluster)?).map(|(index, leaf)| (index, leaf.hash())));
             extracts.push(extract.narrow(kept)?);
@@ -100,7 +101,8 @@ impl Certified {
     }
 
     fn leaves(&self, trusted: &Trusted) -> Result<Leaves, &'static str> {
-        let (mut headers, mut hashes) = (Vec::new(), Vec::new());
+        let mut headers = Vec::new();
+        let mut hashes = Vec::new();
         for extract in &self.extracts {
             let header = extract.header(trusted.cluster).ok_or(NOT_IN_ENVELOPE)?;
             hashes.extend(extract.leaves(header).map(|(index, leaf)| (index, leaf.hash())));
@@ -126,17 +128,18 @@ impl Extract {
     /// An extract of just this leaf. `None` if the leaf was not in an envelope.
     pub fn of_leaf(index: u64, SignedLeaf { leaf, signed }: SignedLeaf) -> Option<Self> {
         let Leaf { height, time_ms, origin, entry, outcome } = leaf;
-        let ((EnvelopeHeader { origin, incarnation, number, count, .. }, place), (signature, branch)) =
-            (origin?, signed?);
-        let (first_leaf, entries) = (index.checked_sub(place.into())?, vec![ExtractedEntry { place, entry, outcome }]);
+        let (EnvelopeHeader { origin, incarnation, number, count, .. }, place) = origin?;
+        let (signature, branch) = signed?;
+        let first_leaf = index.checked_sub(place.into())?;
+        let entries = vec![ExtractedEntry { place, entry, outcome }];
         Some(Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch })
     }
 
     /// An extract of the `wanted` leaves (in ascending order) that the excerpt contains.
     pub fn of_excerpt(excerpt: Excerpt, wanted: &[u64]) -> Self {
         let Excerpt { height, time_ms, first_leaf, envelope, outcomes } = excerpt;
-        let (EnvelopeHeader { origin, incarnation, number, count, .. }, signature) =
-            (envelope.header, envelope.signature);
+        let EnvelopeHeader { origin, incarnation, number, count, .. } = envelope.header;
+        let signature = envelope.signature;
         let hashes: Vec<_> = envelope.entries.iter().map(hash).collect();
         let entries: Vec<_> = (0..)
             .zip(envelope.entries.into_iter().zip(outcomes))

@@ -57,16 +57,19 @@ pub fn export_content(
         cursor.is_of_file = extent == Extent::File;
         if extent == Extent::WholeBatches && cursor.next <= cursor.last {
             let batch = |offset| global.sent_at(cursor.view.ledger(), offset).map_err(SourceError::from);
-            let (first, last) = (batch(cursor.next)?, batch(cursor.last)?);
+            let first = batch(cursor.next)?;
+            let last = batch(cursor.last)?;
             cursor.next = first.map_or(cursor.next, |batch| batch.base_offset);
             cursor.last = last.map_or(cursor.last, |batch| *batch.offsets().end());
         }
     }
-    let (mut writer, mut exported) = (Writer::new(global, &known, &cursors, CONTENT_TITLE)?, Exported::default());
+    let mut writer = Writer::new(global, &known, &cursors, CONTENT_TITLE)?;
+    let mut exported = Exported::default();
     for cursor in &mut cursors {
         while let Some((section, mut openings)) = next_section(global, cursor, io)? {
             for stories in writer.section(section)?.chunk_by(|left, right| left.batch() == right.batch()) {
-                let (partition, (first, last)) = (stories[0].partition, stories[0].batch().into_inner());
+                let partition = stories[0].partition;
+                let (first, last) = stories[0].batch().into_inner();
                 let opening = openings.remove(&first).flatten();
                 let opened = opening.as_ref().map(|opening| Opened::new(opening, &stories[0], read)).transpose()?;
                 let mut records = opened.iter().flat_map(|opened| &opened.records);
@@ -107,7 +110,8 @@ fn next_section(
     cursor: &mut Cursor<'_>,
     io: &mut dyn ContentIo,
 ) -> Result<Option<(Section, Openings)>, ExportError> {
-    let (ledger, mut spans) = (cursor.view.ledger(), cursor.spans()?);
+    let ledger = cursor.view.ledger();
+    let mut spans = cursor.spans()?;
     let mut offsets: Vec<_> = spans.iter().map(|span| span.batch.base_offset).collect();
     offsets.dedup();
     if offsets.is_empty() {

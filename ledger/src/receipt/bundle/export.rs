@@ -210,7 +210,9 @@ impl<'a> Cursor<'a> {
     fn new(global: &'a GlobalLedger, ledger: LedgerId, selection: &'a Selection) -> Self {
         let Selection { offsets, receiver, .. } = selection;
         let (end, tree_size) = global.head(ledger).map_or((0, 0), |tip| (tip.next_offset, tip.tree.size()));
-        let (next, last, receiver) = (*offsets.start(), *offsets.end().min(&(end - 1)), receiver.as_ref());
+        let next = *offsets.start();
+        let last = *offsets.end().min(&(end - 1));
+        let receiver = receiver.as_ref();
         Cursor {
             view: global.view(ledger),
             receiver,

@@ -77,7 +77,8 @@ pub fn verify_fork(
             reason: "its checkpoints are not shown to conflict",
         });
     }
-    let (topic, orderers) = (created.topic.name, Orderers::new(&trusted.membership));
+    let topic = created.topic.name;
+    let orderers = Orderers::new(&trusted.membership);
     Ok(ProvedFork { topic, orderers, checkpoints: [fork.earlier.checkpoint, fork.later.checkpoint] })
 }
 

@@ -113,7 +113,8 @@ pub(super) fn decode<T: Codec>(bytes: &Bytes) -> Result<T, ParseError> {
 #[cfg(feature = "fuzzing")]
 pub(crate) fn with_checksums(file: &[u8]) -> Vec<u8> {
     let frames = Bytes::copy_from_slice(file.get(TITLE.len()..).unwrap_or_default());
-    let (mut input, mut writer) = (waybill_types::codec::Reader::new(frames), FrameWriter::new());
+    let mut input = waybill_types::codec::Reader::new(frames);
+    let mut writer = FrameWriter::new();
     while let Ok((body, _)) = <(Bytes, Checksum)>::decode(&mut input) {
         writer.push(&body);
     }

@@ -24,7 +24,8 @@ pub fn narrow(
             ParseError::Encoding(DecodeError::Invalid("its first line is not waybill-receipt@v2 or @v3")).into()
         );
     }
-    let (mut frames, mut output) = (FrameReader::new(input), FrameWriter::titled(&title));
+    let mut frames = FrameReader::new(input);
+    let mut output = FrameWriter::titled(&title);
     let head = frames.read()?.unwrap_or_default();
     let mut verifier = Verifier::new(&decode(&head)?, genesis, changes)?;
     output.push(&head);
@@ -33,7 +34,8 @@ pub fn narrow(
     let mut steps: Vec<(u32, Certified)> = Vec::new();
     while let Some(frame) = frames.read()? {
         let mut section: Section = decode(&frame)?;
-        let (partition, stories) = (section.partition, verifier.section(&section)?);
+        let partition = section.partition;
+        let stories = verifier.section(&section)?;
         steps.retain(|(of, _)| *of == partition);
         steps.extend(section.steps.drain(..).map(|step| (partition, step)));
         let kept: Vec<_> = stories.iter().filter(|story| is_kept(partition, story.batch())).cloned().collect();

@@ -88,7 +88,8 @@ impl<R: Read> Stories<R> {
                 true => rest.frames.read()?,
                 false => Some(rest.frames.read_at_most(CONTENT_BYTES_MAX)?.ok_or(ParseError::NotCanonical)?),
             };
-            (self.rest, self.ready) = (next.map(|next| Rest { next, ..rest }), stories);
+            self.rest = next.map(|next| Rest { next, ..rest });
+            self.ready = stories;
         }
         Ok(self.ready.pop_front())
     }

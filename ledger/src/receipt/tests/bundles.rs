@@ -26,8 +26,10 @@ const QUARANTINES_PAIRS: &str = r#"(module
 
 /// A sealed topic with a contract and a deadline, on which every level occurs. All but its last batch is deleted in the end.
 pub(super) fn eventful() -> GlobalLedger {
-    let (genesis, wasm) = (four_upgraded(), Bytes::from(wat::parse_str(QUARANTINES_PAIRS).unwrap()));
-    let (module, mut create) = (waybill_sandbox::hash(&wasm), fixture::create_orders(&[1, 2, 3, 4]));
+    let genesis = four_upgraded();
+    let wasm = Bytes::from(wat::parse_str(QUARANTINES_PAIRS).unwrap());
+    let module = waybill_sandbox::hash(&wasm);
+    let mut create = fixture::create_orders(&[1, 2, 3, 4]);
     if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         let settings = [
             ("waybill.contract", &format!("pairs@{module}")[..]),
@@ -43,7 +45,8 @@ pub(super) fn eventful() -> GlobalLedger {
     system.execute(START_MS, vec![(1, vec![LedgerEntry::System(install), create])]);
     system.certify(&[0, 1, 2]);
 
-    let (digest, commitment) = (Digest([2; 32]), Commitment(Digest([6; 32])));
+    let digest = Digest([2; 32]);
+    let commitment = Commitment(Digest([6; 32]));
     let declared = |entry| {
         let LedgerEntry::Send(send) = entry else { unreachable!() };
         let declaration = Declaration { module, runtime: Runtime::Wasmi2, principal: digest, input: Some(commitment) };
@@ -129,7 +132,8 @@ fn every_level_is_shown_with_consistent_times_in_both_formats_also_after_a_cut()
         ];
         assert_eq!(outline(&stories), expected);
         for story in stories {
-            let (system, orders) = (global.view(LedgerId::SYSTEM), global.view(ORDERS_0));
+            let system = global.view(LedgerId::SYSTEM);
+            let orders = global.view(ORDERS_0);
             let text = export(global.genesis(), &system, &orders, "orders", story.last_offset).unwrap().to_text();
             assert_eq!(told(text.as_bytes(), global.genesis()).unwrap()[0].events, story.events);
         }
@@ -140,7 +144,8 @@ fn every_level_is_shown_with_consistent_times_in_both_formats_also_after_a_cut()
 fn a_bundle_has_exactly_the_listed_ranges_or_fails() {
     let global = eventful();
     let listed = |only: &[(u32, std::ops::RangeInclusive<Offset>)]| {
-        let (topic, only) = ("orders".into(), Some(only.to_vec()));
+        let topic = "orders".into();
+        let only = Some(only.to_vec());
         let selection = Selection { topic, partition: None, offsets: 0..=Offset::MAX, receiver: None, only };
         let mut file = Vec::new();
         export_bundle(&global, &selection, |piece| {
@@ -160,7 +165,9 @@ fn a_bundle_has_exactly_the_listed_ranges_or_fails() {
 #[test]
 fn stories_explanations_summaries_and_audits_tell_of_claims_quarantine_and_contracts() {
     let global = eventful();
-    let (mut words, mut summary, mut table) = (String::new(), Summary::default(), Vec::new());
+    let mut words = String::new();
+    let mut summary = Summary::default();
+    let mut table = Vec::new();
     for story in told(&bundle(&global, 0..=13), global.genesis()).unwrap() {
         write!(words, "{story}{}", story.explain()).unwrap();
         summary.add(story);

@@ -15,7 +15,8 @@ use waybill_types::{LedgerEntry, Salt, hex};
 /// The receipt with other frames, and correct checksums.
 fn forged(file: &[u8], change: impl FnOnce(&mut Vec<Bytes>)) -> Vec<u8> {
     let (title, rest) = file.split_at(CONTENT_TITLE.len());
-    let (mut reader, mut writer) = (FrameReader::new(rest), FrameWriter::titled(title));
+    let mut reader = FrameReader::new(rest);
+    let mut writer = FrameWriter::titled(title);
     let mut frames: Vec<_> = std::iter::from_fn(|| reader.read().unwrap()).collect();
     change(&mut frames);
     frames.iter().for_each(|frame| writer.push(frame));
@@ -95,7 +96,8 @@ fn a_check_counts_for_the_manifest_and_a_drop_for_every_piece() {
     let said = |story: &Story| ["checked ", "dropped ", "IN PLACE"].map(|word| story.to_string().contains(word));
     let stories = Vec::from_iter(told(&file, &rooted()).unwrap().iter().map(said));
     assert_eq!(stories, [[false, true, false], [false, true, true], [true; 3]]);
-    let (system, orders) = (global.view(LedgerId::SYSTEM), global.view(fixture::ORDERS_0));
+    let system = global.view(LedgerId::SYSTEM);
+    let orders = global.view(fixture::ORDERS_0);
     check(&rooted(), "valid.pieces.v1", export(&rooted(), &system, &orders, "orders", 2).unwrap().to_text().as_bytes());
 
     let mut table = Vec::new();
@@ -114,7 +116,8 @@ fn lying_replicas_cannot_put_files_on_a_topic_of_records() {
         evidence.reissue(0, 1, 1, |sent| {
             let LedgerEntry::Send(send) = sent else { unreachable!() };
             let kind = PieceKind::Manifest { guard: Guard { slot: 0, seen: None }, in_place: false };
-            (send.record_count, send.piece) = (1, Some(Box::new(Piece { file: None, kind })));
+            send.record_count = 1;
+            send.piece = Some(Box::new(Piece { file: None, kind }));
         });
         evidence.certify(&[0, 1, 2]);
     });

@@ -75,7 +75,8 @@ impl Draft {
 
 #[test]
 fn an_orderer_cannot_invent_a_key_an_organisation_or_a_root() {
-    let (good, genesis) = (by_acme(rooted(), None), rooted());
+    let good = by_acme(rooted(), None);
+    let genesis = rooted();
     let with_change = |draft: &mut Draft, name, its_root, signers: &[(&str, &str)]| {
         draft.received_by_new_node(name);
         draft.changes = vec![change(&genesis, &[member(7, name)], root(its_root), signers)];
@@ -97,7 +98,9 @@ fn an_orderer_cannot_invent_a_key_an_organisation_or_a_root() {
     });
     good.check("signature.invented-in-a-config", |draft| {
         let mut config = genesis.system_body().config.unwrap();
-        (config.version, config.ledger, config.founding) = (2, fixture::ORDERS_0, None);
+        config.version = 2;
+        config.ledger = fixture::ORDERS_0;
+        config.founding = None;
         config.origins.push(member(7, "globex"));
         let mut configured = draft.evidence.clone();
         configured.reissue(3, 1, 1, |entry| *entry = LedgerEntry::Config(config));
@@ -144,7 +147,8 @@ fn old_rules_let_an_orderer_vouch_for_its_own_keys_only() {
     });
 
     // An honest receipt of that time looks like the first forgery. The verifier's own file tells them apart.
-    let (mut honest, mut agreement) = (good, Agreement::new(genesis.clone()));
+    let mut honest = good;
+    let mut agreement = Agreement::new(genesis.clone());
     honest.received_by_new_node("globex");
     agreement.propose(change(&genesis, &[member(7, "globex")], root("globex"), &[("globex", "globex")])).unwrap();
     let file = honest.bundle();
@@ -171,7 +175,8 @@ fn a_receipt_says_who_ordered_and_who_countersigned_when() {
         );
     });
     good.check("valid.times-contradict", |draft| {
-        let (checkpoint, witness) = (&draft.evidence.certificate.checkpoint, &witnesses[0]);
+        let checkpoint = &draft.evidence.certificate.checkpoint;
+        let witness = &witnesses[0];
         let early =
             Countersignature::new(checkpoint, witness, START_MS / 1000 - 3600, |message| sign(witness.node, message));
         draft.countersignatures = vec![early];
@@ -218,7 +223,8 @@ fn a_takeover_counts_only_by_the_root_of_the_lost_replicas() {
     let signed_by = |draft: &mut Draft, root_name, change: fn(&mut Takeover)| {
         let takeover = orders.takeover(root_name, change);
         let LedgerEntry::TakeOver(step) = &takeover else { unreachable!() };
-        (draft.steps[0].membership, draft.evidence.membership) = (step.membership(), step.membership());
+        draft.steps[0].membership = step.membership();
+        draft.evidence.membership = step.membership();
         draft.steps[0].leaves[0].1.leaf.outcome = Outcome::Appended { base_offset: 0 };
         draft.steps[0].reissue(0, step.successor.node.0, 1, |vote| *vote = takeover.clone());
         draft.steps[0].certify(&[0]);
@@ -254,7 +260,8 @@ fn a_takeover_counts_only_by_the_root_of_the_lost_replicas() {
 
 #[test]
 fn a_member_signs_without_a_step_that_names_it_and_approves_nobody() {
-    let (good, genesis) = (by_acme(rooted(), None), rooted());
+    let good = by_acme(rooted(), None);
+    let genesis = rooted();
     let joins = |node, name: &str, approvers: &[&str]| {
         let mut joins =
             NetworkChange { role: Some(Role::Member), ..change(&genesis, &[member(node, name)], root(name), &[]) };
@@ -278,7 +285,8 @@ fn a_member_signs_without_a_step_that_names_it_and_approves_nobody() {
 
 #[test]
 fn the_system_ledger_is_recreated_only_by_the_roots_of_a_quorum() {
-    let (good, mut system) = (by_acme(rooted(), None), Chain::system(&rooted()));
+    let good = by_acme(rooted(), None);
+    let mut system = Chain::system(&rooted());
     system.certify(&[0, 1, 2]);
     // Each consent is an organisation, the root that it names, and the root that signs.
     let found = |draft: &mut Draft, consents: [Option<[&str; 3]>; 2]| {

@@ -36,7 +36,8 @@ fn check(name: &str, file: &[u8]) -> Vec<Story> {
 }
 
 fn card(name: &str, revision: u64, legal_name: &str, root_name: &str) -> SignedCard {
-    let (address, register_number) = ("1 High Street, Exampleton".into(), "HRB 4711".into());
+    let address = "1 High Street, Exampleton".into();
+    let register_number = "HRB 4711".into();
     let card = Card { org: org(name), revision, legal_name: legal_name.into(), address, register_number };
     let root = root(root_name);
     SignedCard { signature: sign_as_root(root_name, &card.signed(&genesis().founding().digest(), &root).0), card, root }
@@ -88,7 +89,8 @@ fn batch(first: Offset, last: Offset, payload: &Opening) -> ReceivedBatch {
 }
 
 fn receive_batches(revision: u32, batches: &[ReceivedBatch]) -> LedgerEntry {
-    let (first, last) = (batches[0].first, batches[batches.len() - 1].last);
+    let first = batches[0].first;
+    let last = batches[batches.len() - 1].last;
     let batches = Some(BatchesRoot::new(revision, batches));
     LedgerEntry::Receive(Receive { first, last, salts: Digest([2; 32]), batches })
 }
@@ -101,7 +103,9 @@ fn receive_again(revision: u32, batch: &ReceivedBatch) -> LedgerEntry {
 /// acme erases a record of the batch at offsets 0 to 2, and rewrites that.
 fn erase(offset: Offset, before: &Opening, after: &Opening) -> Vec<LedgerEntry> {
     let erase = Erase { first: offset, last: offset, reason: "asked".into(), records_only: true };
-    let (before, size_bytes, after) = (before.commitment(), after.batch.len() as u32, after.commitment());
+    let before = before.commitment();
+    let size_bytes = after.batch.len() as u32;
+    let after = after.commitment();
     let batches = vec![Rewritten { first: 0, last: 2, before, after, size_bytes }];
     vec![LedgerEntry::Erase(erase), LedgerEntry::Rewrite(Rewrite { erased_through: 2, batches })]
 }
@@ -111,7 +115,8 @@ fn payloads() -> [Opening; 4] {
 }
 
 fn text(global: &GlobalLedger, offset: Offset) -> String {
-    let (system, orders) = (global.view(LedgerId::SYSTEM), global.view(ORDERS_0));
+    let system = global.view(LedgerId::SYSTEM);
+    let orders = global.view(ORDERS_0);
     export(&genesis(), &system, &orders, "orders", offset).unwrap().to_text()
 }
 
@@ -137,7 +142,8 @@ fn history(payload: &Opening, signed: &Opening) -> Draft {
 /// Checks a draft in all three formats.
 fn check_draft(name: &str, draft: &Draft, payload: &Opening) {
     let bundle = draft.bundle();
-    let (mut frames, mut with_content) = (FrameReader::new(&bundle[TITLE.len()..]), FrameWriter::titled(CONTENT_TITLE));
+    let mut frames = FrameReader::new(&bundle[TITLE.len()..]);
+    let mut with_content = FrameWriter::titled(CONTENT_TITLE);
     while let Some(frame) = frames.read().unwrap() {
         with_content.push(&frame);
     }
@@ -150,7 +156,8 @@ fn check_draft(name: &str, draft: &Draft, payload: &Opening) {
 #[test]
 fn an_owner_cannot_swap_a_batch_in_a_second_history() {
     let [_, _, real, other] = payloads();
-    let (first, mut second) = (history(&real, &real), history(&other, &real));
+    let first = history(&real, &real);
+    let mut second = history(&other, &real);
     check_draft("valid.first-history", &first, &real);
     let signature = |draft: &Draft| draft.evidence.proof(2).signature;
     assert_eq!(signature(&first), signature(&second), "acme needs only what globex has signed in the first");
@@ -194,7 +201,8 @@ fn a_receipt_says_who_signed_for_which_bytes() {
     let global = ledger("records", vec![(1, sends), (2, receives)]);
     let stocked = Stocked { global, openings: [(0, three), (3, sealed), (4, one.clone()), (5, one)].into() };
     let stories = check("valid.signed-for.v3", &stocked.export(0..=5, Extent::Exact).unwrap());
-    let (sent, offsets) = (Some(SignedFor::Sent), Some(SignedFor::Offsets));
+    let sent = Some(SignedFor::Sent);
+    let offsets = Some(SignedFor::Offsets);
     assert_eq!(signed_for(&stories), [sent, sent, offsets, None], "a false root is no evidence");
     let said = |story: &Story| {
         ["the keys of these two alone", "ONLY CIPHERTEXT", "ONLY OFFSETS"].map(|words| {
@@ -298,7 +306,8 @@ fn the_proof_adds_at_most_500_bytes() {
         let global = ledger("records", vec![(1, vec![sent(&payload, 1, None); all.len()]), (2, vec![receive])]);
         [text(&global, 100).len(), fixture::bundle(&global, 100..=100).len()]
     };
-    let (before, after) = (sizes(receive(0, 255)), sizes(receive_batches(0, &all)));
+    let before = sizes(receive(0, 255));
+    let after = sizes(receive_batches(0, &all));
     // That of a rewritten batch also has a commitment, of 32 bytes or 44 characters.
     for (before, after) in before.into_iter().zip(after) {
         assert!((300..=500 - 44).contains(&(after - before)), "{before} bytes, then {after}");
@@ -310,7 +319,9 @@ fn a_root_is_of_1_to_256_batches_and_a_repeated_one_of_one_rewritten_batch() {
     let (_, mut orders) = network("records");
     order(&mut orders, vec![(1, vec![send(1, 300)])]);
     let mut outcome = |node, is_repeated, revision, count| {
-        let (first, last, salts) = (0, 299, Digest::ZERO);
+        let first = 0;
+        let last = 299;
+        let salts = Digest::ZERO;
         let batches = BatchesRoot { revision, count, root: Digest::ZERO };
         let entry = match is_repeated {
             true => LedgerEntry::ReceiveAgain(ReceiveAgain { first, last, salts, batches }),
@@ -318,7 +329,8 @@ fn a_root_is_of_1_to_256_batches_and_a_repeated_one_of_one_rewritten_batch() {
         };
         orders.execute(START_MS + 9000, vec![(node, vec![entry])])[0]
     };
-    let (recorded, invalid) = (Outcome::Recorded, Outcome::Rejected(Rejection::Invalid));
+    let recorded = Outcome::Recorded;
+    let invalid = Outcome::Rejected(Rejection::Invalid);
     assert_eq!([0, 1, 256, 257].map(|count| outcome(2, false, 0, count)), [invalid, recorded, recorded, invalid]);
     let again = [(0, 1), (1, 2), (1, 1)].map(|(revision, count)| outcome(2, true, revision, count));
     assert_eq!(again, [invalid, invalid, recorded]);
@@ -370,9 +382,10 @@ fn a_receipt_has_the_cards_that_its_parties_had_then_and_no_other() {
     };
     assert_eq!(cards(0), ["acme 1", "globex 1"]);
     assert_eq!(cards(1), ["acme 2"]);
-    let (offsets, only) = (0..=Offset::MAX, Some(vec![(0, 1..=1)]));
-    let (selection, mut listed) =
-        (Selection { topic: "orders".into(), partition: None, offsets, receiver: None, only }, Vec::new());
+    let offsets = 0..=Offset::MAX;
+    let only = Some(vec![(0, 1..=1)]);
+    let selection = Selection { topic: "orders".into(), partition: None, offsets, receiver: None, only };
+    let mut listed = Vec::new();
     let write = |piece| {
         listed.extend(piece);
         Ok(())
@@ -393,7 +406,8 @@ fn requiring(name: &str, root_name: &str, agreement: &Agreement, draft: &Draft) 
 #[test]
 fn a_required_root_must_have_certified_the_keys_that_signed() {
     let payload = Opening { salt: Salt([8; 32]), ..payloads()[2].clone() };
-    let (agreement, draft) = (signed_by_founders(&genesis()), history(&payload, &payload));
+    let agreement = signed_by_founders(&genesis());
+    let draft = history(&payload, &payload);
     assert_eq!(requiring("globex", "globex", &agreement, &draft), Ok(()));
     assert!(requiring("globex", "other", &agreement, &draft).unwrap_err().contains("NOT the required organisation"));
     assert!(requiring("initech", "initech", &agreement, &draft).unwrap_err().contains("has signed nothing"));

@@ -33,18 +33,22 @@ impl Part {
 
     /// A node signs the entry of one of the leaves anew, in an envelope of `count`.
     pub fn reissue(&mut self, which: usize, node: u32, count: usize, change: impl FnOnce(&mut LedgerEntry)) {
-        let (SignedLeaf { leaf, signed }, node) = (&mut self.leaves[which].1, NodeId(node));
+        let SignedLeaf { leaf, signed } = &mut self.leaves[which].1;
+        let node = NodeId(node);
         change(&mut leaf.entry);
-        let (cluster, all) = (self.certificate.checkpoint.cluster, vec![leaf.entry.clone(); count]);
+        let cluster = self.certificate.checkpoint.cluster;
+        let all = vec![leaf.entry.clone(); count];
         let envelope = Envelope::new(cluster, node, 1, which as u64, all, |bytes| sign(node, bytes));
-        (leaf.origin, *signed) = (Some((envelope.header, 0)), Some((envelope.signature, envelope.path(0))));
+        leaf.origin = Some((envelope.header, 0));
+        *signed = Some((envelope.signature, envelope.path(0)));
     }
 
     /// These replicas sign a tree with the leaves as they are now.
     pub fn certify(&mut self, signers: &[u8]) {
         self.leaves.iter().for_each(|(index, signed)| self.tree[*index as usize] = signed.leaf.hash());
         let Certificate { checkpoint, signatures } = &mut self.certificate;
-        (checkpoint.tree_size, checkpoint.tree_root) = (self.tree.len() as u64, merkle::root(&self.tree));
+        checkpoint.tree_size = self.tree.len() as u64;
+        checkpoint.tree_root = merkle::root(&self.tree);
         checkpoint.epoch = self.membership.epoch;
         let signed = |index: u8| sign(self.membership.members[usize::from(index)].node, checkpoint.text().as_bytes());
         *signatures = signers.iter().map(|index| (*index, signed(*index))).collect();
@@ -109,9 +113,13 @@ impl Draft {
     }
 
     pub fn of(genesis: Genesis, offset: Offset, created: Part, step: Part, evidence: Part) -> Self {
-        let (names, changes, countersignatures) = (["acme", "globex", "globex", "globex"], Vec::new(), Vec::new());
-        let (system_steps, steps) = (Vec::new(), vec![step]);
-        let (cards, inclusions) = (Vec::new(), Vec::new());
+        let names = ["acme", "globex", "globex", "globex"];
+        let changes = Vec::new();
+        let countersignatures = Vec::new();
+        let system_steps = Vec::new();
+        let steps = vec![step];
+        let cards = Vec::new();
+        let inclusions = Vec::new();
         Draft {
             genesis,
             offset,
@@ -159,8 +167,10 @@ impl Draft {
     }
 
     pub fn bundle(&self) -> Vec<u8> {
-        let (changes, countersignatures) = (self.changes.clone(), self.countersignatures.clone());
-        let (cards, inclusions) = (self.cards.clone(), self.inclusions.clone());
+        let changes = self.changes.clone();
+        let countersignatures = self.countersignatures.clone();
+        let cards = self.cards.clone();
+        let inclusions = self.inclusions.clone();
         let steps = self.system_steps.iter().map(Part::certified).collect();
         let head =
             Head { network: self.genesis.network_id(), steps, created: self.created.certified(), changes, cards };

@@ -206,7 +206,9 @@ fn partners_ask_for_what_is_offered_and_owners_answer() {
         assert_eq!(apply(&mut state, node, ask.clone()).0, Outcome::Recorded);
     }
     let decline = |partner| {
-        let (partner, topics, reason) = (org(partner), literal("lab-results"), "no contract".into());
+        let partner = org(partner);
+        let topics = literal("lab-results");
+        let reason = "no contract".into();
         SystemChange::DeclineAccess(DeclineAccess { partner, topics, operation: Read, reason })
     };
     assert_eq!(apply(&mut state, 1, decline("org-4")).0, Outcome::Recorded);
@@ -262,7 +264,8 @@ fn nothing_of_this_is_there_by_older_rules_and_without_it_the_state_is_as_before
     let mut state = state();
     assert_eq!(alter(&mut state, 1, &[], &[allow(literal("*"), "*", Read)]), Outcome::Rejected(Rejection::Invalid));
     let mut state = begun();
-    let (root, bytes) = (state.root(), state.to_bytes());
+    let root = state.root();
+    let bytes = state.to_bytes();
     let grant = allow(literal("x"), "org-0", Read);
     assert_eq!(alter(&mut state, 1, &[], std::slice::from_ref(&grant)), Outcome::Recorded);
     assert!(state.root() != root && state.to_bytes() != bytes);

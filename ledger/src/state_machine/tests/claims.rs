@@ -49,7 +49,8 @@ fn answer(reader: &str, last: Offset, text: &str) -> LedgerEntry {
 }
 
 fn request() -> PullRequest {
-    let (network, receiver) = (cluster().network, org("reader"));
+    let network = cluster().network;
+    let receiver = org("reader");
     PullRequest {
         network,
         ledger: LEDGER,
@@ -111,7 +112,8 @@ fn an_open_pull_covers_what_is_ordered_within_ten_seconds_however_late_it_is_rep
 
 #[test]
 fn a_request_outlives_the_rotation_of_its_key() {
-    let (mut state_machine, mut membership) = (state_machine(None), Membership::clone(&cluster().membership));
+    let mut state_machine = state_machine(None);
+    let mut membership = Membership::clone(&cluster().membership);
     membership.epoch += 1;
     membership.members[1].key = public_key(STRANGER);
     let vote = LedgerEntry::Reconfigure(Reconfiguration { membership, origins: Vec::new(), left: Vec::new() });
@@ -198,7 +200,8 @@ fn a_held_partner_neither_sends_nor_claims_and_its_deadlines_start_over() {
         let held_partners = held.iter().map(|(name, scope)| (org(name), *scope)).collect();
         LedgerEntry::Config(Config { version, held_partners, ..with_deadline(Some(500)) })
     };
-    let (send, appended) = (|node| LedgerEntry::Send(batch(node)), Outcome::Appended { base_offset: 1000 });
+    let send = |node| LedgerEntry::Send(batch(node));
+    let appended = Outcome::Appended { base_offset: 1000 };
     for (time_ms, origin, entry, expected) in [
         (1000, READER, demand(5, 50), Recorded),
         (1000, OWNER, demand(5, 50), Recorded),

@@ -44,7 +44,8 @@ fn permissions() {
     let advance = |_| LedgerEntry::Advance(Advance { log_start: 10 });
     let erase = |_| LedgerEntry::Erase(Erase { first: 0, last: 1, reason: "by mistake".into(), records_only: false });
     let system = |_| LedgerEntry::System(SystemChange::DeleteTopic(LEDGER.topic));
-    let (yes, no) = (None, Some(NotAuthorised));
+    let yes = None;
+    let no = Some(NotAuthorised);
     // By owner, reader, writer, witness, stranger.
     type Make<'a> = &'a dyn Fn(NodeId) -> LedgerEntry;
     let table: [(&str, Make, [Option<Rejection>; 5]); 9] = [
@@ -265,7 +266,8 @@ fn a_reader_that_is_shut_out_still_tells_what_it_got_before() {
         let later = [outcome(READER, 2, receive), outcome(READER, 3, commit), outcome(WRITER, 2, retrieve)];
         assert_eq!(later, [Outcome::Rejected(NotAuthorised); 3], "what came after it is not its business");
 
-        let (root, bytes) = (exchange.root(), exchange.snapshot().to_bytes());
+        let root = exchange.root();
+        let bytes = exchange.snapshot().to_bytes();
         let mut restored = Exchange::restore(Codec::from_bytes(&bytes).unwrap());
         assert_eq!((restored.root(), restored.snapshot().to_bytes()), (root, bytes));
         let again = Config { version: 3, readers: vec![org("reader")], ..revoke };
@@ -312,7 +314,8 @@ fn the_owner_deletes_when_it_likes_and_others_what_has_been_due_for_an_hour() {
     for offset in 0..10 {
         exchange.execute(&at(OWNER, offset, 1000 * offset as u64), &LedgerEntry::Send(batch(OWNER)));
     }
-    let (begun, restored) = (exchange.root(), Exchange::restore(exchange.snapshot()).root());
+    let begun = exchange.root();
+    let restored = Exchange::restore(exchange.snapshot()).root();
     assert_eq!(begun, restored);
     for (origin, log_start, time_ms, expected) in [
         (WITNESS, 1, HOUR_MS, Err(NotAuthorised)),
@@ -372,7 +375,8 @@ fn a_sender_rewrites_batches_after_an_erasure_or_on_a_compacted_topic() {
 #[test]
 fn from_the_third_rules_on_an_erasure_is_carried_out_and_answered_behind_the_log_start() {
     use waybill_types::Rules;
-    let (before, after) = (batch(WRITER).commitment, batch(WRITER).commitment);
+    let before = batch(WRITER).commitment;
+    let after = batch(WRITER).commitment;
     let rewrite = |first| {
         let batches = vec![Rewritten { first, last: first + 1, before, after, size_bytes: 1 }];
         LedgerEntry::Rewrite(Rewrite { erased_through: 0, batches })

@@ -92,7 +92,8 @@ fn sequences_wrap() {
 fn each_organisation_has_its_own_producer_ids() {
     let mut producers = Producers::new();
     let producer = |epoch, base_sequence| Producer { id: 5, epoch, base_sequence, txn_number: None };
-    let (owner, writer) = (org("owner"), org("writer"));
+    let owner = org("owner");
+    let writer = org("writer");
     // The other organisation was first, and far ahead: in epochs, in sequences, and in the last it may use.
     producers.remember(&writer, &producer(i16::MAX, 0), 7, 0, 1);
     assert_eq!(producers.check(&owner, &producer(0, 0), 1), NEXT, "not fenced by a stranger's epoch");
@@ -164,7 +165,8 @@ fn one_producer_too_many_displaces_the_longest_silent_of_its_organisation() {
 #[test]
 fn the_root_is_of_the_content_alone() {
     let producer = |id, base_sequence| Producer { id, epoch: 0, base_sequence, txn_number: None };
-    let (mut one, mut other) = (Producers::new(), Producers::new());
+    let mut one = Producers::new();
+    let mut other = Producers::new();
     for id in 0..200 {
         one.remember(&org("owner"), &producer(id, 0), 1, id, 5);
         if id % 50 == 0 {

@@ -50,7 +50,8 @@ fn a_topic_is_bound_to_its_owners_module_from_its_first_block() {
 
 #[test]
 fn modules_are_limited_for_each_organisation() {
-    let (mut state, module) = (state(), vec![0; MODULE_BYTES_MAX + 1]);
+    let mut state = state();
+    let module = vec![0; MODULE_BYTES_MAX + 1];
     state.follow(Rules::NEWEST);
     assert_eq!(install(&mut state, 1, "large", &module), Rejected(Invalid));
     assert_eq!(install(&mut state, 1, "a@b", b""), Rejected(Invalid));

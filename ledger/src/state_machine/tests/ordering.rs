@@ -47,7 +47,8 @@ fn private(state: &SystemState) -> CreateTopic {
 }
 
 fn reading(topic: &str, is_granted: bool) -> SystemChange {
-    let (partner, operation) = (Some(org("org-1")), PartnerOperation::Read);
+    let partner = Some(org("org-1"));
+    let operation = PartnerOperation::Read;
     let grants = vec![Grant { topics: topic.into(), partner, operation, allow: true, until_ms: None }];
     let (added, removed) = if is_granted { (grants, Vec::new()) } else { (Vec::new(), grants) };
     SystemChange::AlterAccess(AlterAccess { removed, added })
@@ -112,8 +113,10 @@ fn auto_is_due_to_the_network_only_while_a_topic_is_shared() {
 
 #[test]
 fn a_private_topic_is_in_its_owner_s_directory_and_keeps_its_ledgers_when_it_is_published() {
-    let (mut state, mut home) = (network(), Home::default());
-    let (network, ledger) = (NetworkId(Digest::ZERO), LedgerId::new(PRIVATE, 0));
+    let mut state = network();
+    let mut home = Home::default();
+    let network = NetworkId(Digest::ZERO);
+    let ledger = LedgerId::new(PRIVATE, 0);
     for change in [SystemChange::CreateTopic(private(&state)), order_by(PRIVATE, "owner"), move_to(PRIVATE, &[5])] {
         assert_eq!(directory(&state, &home).check_at_home(&org("org-0"), 500, &change), Ok(()));
         assert_eq!(at_home(&mut home, HomeStep::Change(change)), RECORDED);
@@ -174,7 +177,8 @@ fn only_what_could_have_begun_at_home_is_published() {
 
 #[test]
 fn a_restriction_counts_when_it_is_queued_and_a_grant_when_it_is_forwarded() {
-    let (mut state, mut home) = (network(), Home::default());
+    let mut state = network();
+    let mut home = Home::default();
     let reads = |state: &SystemState, home: &Home| {
         directory(state, home).topic(SHARED).unwrap().allows(&org("org-1"), PartnerOperation::Read, 500)
     };
@@ -198,10 +202,14 @@ fn a_restriction_counts_when_it_is_queued_and_a_grant_when_it_is_forwarded() {
 
 #[test]
 fn a_hold_counts_at_once_and_its_end_only_with_the_system_ledger() {
-    let (mut state, mut home) = (network(), Home::default());
-    let (topic, partner, reason) = (SHARED, org("org-2"), String::from("why"));
+    let mut state = network();
+    let mut home = Home::default();
+    let topic = SHARED;
+    let partner = org("org-2");
+    let reason = String::from("why");
     let hold = HoldPartner { topic, partner: partner.clone(), scope: HoldScope::Writes, reason: reason.clone() };
-    let (hold, end) = (SystemChange::HoldPartner(hold), EndPartnerHold { topic, partner, revoked: false, reason });
+    let hold = SystemChange::HoldPartner(hold);
+    let end = EndPartnerHold { topic, partner, revoked: false, reason };
     let is_held = |state: &SystemState, home: &Home| {
         directory(state, home).topic(SHARED).unwrap().is_held(&org("org-2"), PartnerOperation::Write)
     };

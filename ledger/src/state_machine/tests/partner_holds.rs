@@ -82,7 +82,8 @@ fn every_partition_gets_the_hold_also_one_that_is_added_later() {
 #[test]
 fn holds_are_bounded_and_ended_ones_make_room() {
     let mut holds = super::super::partner_holds::PartnerHolds::default();
-    let (state, owner) = (begun(), org("org-1"));
+    let state = begun();
+    let owner = org("org-1");
     let id = |number: usize| TopicId((number as u128).to_be_bytes());
     for number in 0..PARTNER_HOLDS_MAX {
         holds.hold(&owner, &HoldPartner { topic: id(number), ..hold("org-3", Pulls) }, 1);

@@ -36,7 +36,8 @@ fn record(state: &mut SystemState, node: u32, change: SystemChange) {
 }
 
 fn reading(topics: &str, partner: &str, allow: bool, until_ms: Option<u64>) -> SystemChange {
-    let (partner, operation) = (Some(org(partner)), PartnerOperation::Read);
+    let partner = Some(org(partner));
+    let operation = PartnerOperation::Read;
     let grant = Grant { topics: topics.into(), partner, operation, allow, until_ms };
     SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added: vec![grant] })
 }

@@ -10,7 +10,8 @@ use waybill_types::sealing::{SEAL_BYTES, SealingKey};
 
 #[test]
 fn a_batch_must_be_sealed_as_demanded_and_its_plain_size_counts() {
-    let (limit, new) = (config().batch_bytes_limit, Rules::NEWEST);
+    let limit = config().batch_bytes_limit;
+    let new = Rules::NEWEST;
     for (rules, topic, sealed, size_bytes, rejection) in [
         (new, Some(KeyOnPull), None, 100, Some(Rejection::NotSealed)),
         (new, Some(KeyOnReceipt), Some(KeyOnPull), 100, Some(Rejection::NotSealed)),

@@ -202,7 +202,8 @@ fn further(state: &SystemState, count: usize) -> AddPartitions {
 fn a_topic_gets_further_partitions_and_keeps_what_it_has() {
     let mut state = state();
     apply(&mut state, 6, SystemChange::CreateTopic(create()));
-    let (before, root) = (state.clone(), state.root());
+    let before = state.clone();
+    let root = state.root();
     let add = further(&state, 2);
     let (outcome, event) = apply(&mut state, 1, SystemChange::AddPartitions(add));
     let topic = state.topic_named("lab-results").unwrap().clone();

@@ -161,7 +161,8 @@ fn a_transaction_gets_no_second_end_when_its_producer_is_forgotten() {
 fn each_phase_has_its_own_root_and_survives_a_snapshot() {
     let mut roots = Vec::new();
     let mut restore = |run: &mut Run| {
-        let (root, bytes) = (run.exchange.root(), run.exchange.snapshot().to_bytes());
+        let root = run.exchange.root();
+        let bytes = run.exchange.snapshot().to_bytes();
         run.exchange = Exchange::restore(Snapshot::from_bytes(&bytes).unwrap());
         assert_eq!((run.exchange.root(), run.exchange.snapshot().to_bytes()), (root, bytes));
         assert!(!roots.contains(&root), "phase {}", roots.len());

@@ -263,7 +263,8 @@ mod tests {
 
     #[test]
     fn a_record_header_is_refused_in_another_place_or_segment_and_with_any_bit_flipped() {
-        let (header, bytes) = (header(), header().to_bytes());
+        let header = header();
+        let bytes = header.to_bytes();
         assert_eq!(RecordHeader::parse(&bytes, header.nonce, 4096), Some(header));
         assert_eq!(RecordHeader::parse(&bytes, header.nonce + 1, 4096), None);
         assert_eq!(RecordHeader::parse(&bytes, header.nonce, 4104), None);

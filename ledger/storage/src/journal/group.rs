@@ -65,7 +65,8 @@ impl Group {
     /// Writes everything at `offset` in as few calls as possible, and empties the group. For a large group, write-back
     /// starts while the rest is still being copied, instead of all at the sync.
     pub fn write_to(&mut self, file: &File, offset: u64) -> io::Result<()> {
-        let (mut at, mut handed_over) = (offset, offset);
+        let mut at = offset;
+        let mut handed_over = offset;
         let mut slices = Vec::new();
         let mut bytes = 0;
         for chunk in &self.chunks {
@@ -73,7 +74,8 @@ impl Group {
             while !rest.is_empty() {
                 let (piece, behind) = rest.split_at(rest.len().min(WRITE_BYTES - bytes));
                 slices.push(IoSlice::new(piece));
-                (bytes, rest) = (bytes + piece.len(), behind);
+                bytes = bytes + piece.len();
+                rest = behind;
                 if bytes < WRITE_BYTES && slices.len() < SLICES_MAX {
                     continue;
                 }
@@ -104,7 +106,8 @@ impl Group {
 /// `POSIX_FADV_DONTNEED` is meant to drop clean pages, but it also starts writing dirty ones without waiting for them.
 /// A system that behaves differently simply writes them at the sync.
 fn start_write_back(file: &File, from: u64, to: u64) -> u64 {
-    let (from, end) = (from.next_multiple_of(BLOCK_BYTES), to / BLOCK_BYTES * BLOCK_BYTES);
+    let from = from.next_multiple_of(BLOCK_BYTES);
+    let end = to / BLOCK_BYTES * BLOCK_BYTES;
     let Some(length) = end.checked_sub(from).and_then(NonZeroU64::new) else { return from };
     match rustix::fs::fadvise(file, from, Some(length), Advice::DontNeed) {
         Ok(()) => end,

@@ -215,7 +215,8 @@ impl Journal {
     /// whatever the visitor has built; no record in the files has been modified.
     pub fn open(dir: &Path, options: Options, visit: &mut Visitor<'_>) -> Result<Self, OpenError> {
         if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&options.segment_bytes) {
-            let (option, value) = ("segment_bytes", options.segment_bytes);
+            let option = "segment_bytes";
+            let value = options.segment_bytes;
             return Err(OpenError::Option { option, value, limits: "8 KiB to 2 GiB" });
         }
         let lock = Arc::new(directory::lock(dir)?);
@@ -234,7 +235,9 @@ impl Journal {
         let name = format!("journal-{}", options.name);
         let writer = Writer::new(Arc::clone(&segments), Arc::clone(&queue), options, tail, memory.clone());
         let writer = Arc::new(Mutex::new(writer));
-        let (held, driven, waiting) = (Arc::clone(&lock), Arc::clone(&writer), Arc::clone(&queue));
+        let held = Arc::clone(&lock);
+        let driven = Arc::clone(&writer);
+        let waiting = Arc::clone(&queue);
         let spawned = Thread::spawn(name, move || {
             Writer::drive(&driven, &waiting);
             drop(held);

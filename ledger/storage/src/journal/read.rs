@@ -21,7 +21,8 @@ pub(super) const USUAL_BYTES: u32 = 1024;
 /// The whole payload, its checksum verified. One that is longer than `expected_bytes` takes a second read.
 pub(super) fn read(segments: &Segments, position: Position, expected_bytes: u32) -> Result<Bytes, ReadError> {
     const HEADER: usize = RECORD_HEADER_BYTES as usize;
-    let (segment, mut record) = (open(segments, position)?, Vec::new());
+    let segment = open(segments, position)?;
+    let mut record = Vec::new();
     let fill = |record: &mut Vec<u8>, length: u32| {
         extend_to(&segment.file, u64::from(position.offset), record, HEADER + length as usize)
             .map_err(io_error(&segment))
@@ -45,9 +46,13 @@ pub(super) fn read_run(
     first: Position,
     bytes: usize,
 ) -> Result<Vec<(StreamId, Bytes)>, ReadError> {
-    let (segment, start, mut run) = (open(segments, first)?, u64::from(first.offset), Vec::new());
+    let segment = open(segments, first)?;
+    let start = u64::from(first.offset);
+    let mut run = Vec::new();
     extend_to(&segment.file, start, &mut run, bytes).map_err(io_error(&segment))?;
-    let (run, mut at, mut records) = (Bytes::from(run), start, Vec::new());
+    let run = Bytes::from(run);
+    let mut at = start;
+    let mut records = Vec::new();
     while let Some(framed) = run.get((at - start) as usize..)
         && let Some(header) = RecordHeader::parse(framed, segment.nonce, at)
         && let Some(payload) = checked_payload(framed, &header)
@@ -149,7 +154,8 @@ fn list(segments: &Segments, number: u64) -> Result<(Vec<Listed>, u64), ReadErro
     let first = Position { segment: number, offset: FIRST_RECORD as u32 };
     let segment = open(segments, first)?;
     let mut reader = SegmentReader::new(segment.clone(), false).map_err(io_error(&segment))?;
-    let (mut records, mut at) = (Vec::new(), FIRST_RECORD);
+    let mut records = Vec::new();
+    let mut at = FIRST_RECORD;
     while at < reader.file_bytes {
         let position = Position { offset: at as u32, ..first };
         match reader.header_at(at).map_err(io_error(&segment))? {

@@ -113,7 +113,9 @@ impl Recovery<'_, '_> {
     fn scan_last(&mut self, number: u64) -> Result<Tail, OpenError> {
         let mut reader = self.reader(number)?;
         let path = reader.segment.path.clone();
-        let (mut at, mut synced, mut sealed) = (FIRST_RECORD, FIRST_RECORD, false);
+        let mut at = FIRST_RECORD;
+        let mut synced = FIRST_RECORD;
+        let mut sealed = false;
         let mut damaged = Damaged::default();
         while !sealed {
             let Some(header) = reader.header_at(at).map_err(OpenError::io("read", &path))? else {
@@ -226,7 +228,9 @@ impl Damaged {
         self.count += 1;
         self.last_end = header.next_at();
         if self.count <= DAMAGED_NAMED_MAX {
-            let (file, offset, stream) = (reader.segment.path.display(), header.offset, header.stream);
+            let file = reader.segment.path.display();
+            let offset = header.offset;
+            let stream = header.stream;
             tracing::error!(%file, offset, ?stream, "the payload of this record was damaged after it had been synced");
         }
         Ok(true)
@@ -236,7 +240,8 @@ impl Damaged {
         let name = [metrics::Label::new("journal", journal.to_owned())];
         metrics::counter!("waybill_journal_damaged_payloads_total", name.iter()).increment(self.count);
         if self.count > DAMAGED_NAMED_MAX {
-            let (file, count) = (path.display(), self.count);
+            let file = path.display();
+            let count = self.count;
             tracing::error!(%file, count, "total number of payloads that were damaged after they had been synced");
         }
     }
@@ -255,7 +260,8 @@ fn is_torn(reader: &mut SegmentReader, at: u64) -> Result<bool, OpenError> {
     }
     let torn = behind.count > 0 || reader.damaged_header_at(at).map_err(OpenError::io("read", &path))?;
     if torn {
-        let (file, headers) = (path.display(), behind.count);
+        let file = path.display();
+        let headers = behind.count;
         tracing::warn!(%file, offset = at, headers, "the end of the journal is torn: truncating the records that are not known to have been synced");
     }
     Ok(torn)
@@ -280,7 +286,8 @@ fn write_again(reader: &SegmentReader, synced: u64, end: u64) -> io::Result<()> 
 fn mark_again(reader: &SegmentReader, at: u64) -> io::Result<u64> {
     let Segment { nonce, file, .. } = reader.segment.as_ref();
     file.sync_all()?;
-    let (stream, offset) = (StreamId([0; 16]), at as u32);
+    let stream = StreamId([0; 16]);
+    let offset = at as u32;
     let mark =
         RecordHeader { kind: Kind::Mark, nonce: *nonce, stream, length: 0, payload_crc: 0, offset, synced: offset };
     // A torn record started here, so even a partly written mark overwrites no header that proves anything.

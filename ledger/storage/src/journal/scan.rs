@@ -80,7 +80,8 @@ impl SegmentReader {
 
     /// The header at `offset`, if one is there and its record lies within the file. The payload is not looked at.
     pub fn header_at(&mut self, offset: u64) -> io::Result<Option<RecordHeader>> {
-        let (nonce, file_bytes) = (self.segment.nonce, self.file_bytes);
+        let nonce = self.segment.nonce;
+        let file_bytes = self.file_bytes;
         let bytes = self.bytes(offset, RECORD_HEADER_BYTES as usize)?;
         let header = RecordHeader::parse(bytes, nonce, offset);
         Ok(header.filter(|header| header.payload_at() + u64::from(header.length) <= file_bytes))
@@ -102,7 +103,9 @@ impl SegmentReader {
 
     /// Whether the record's payload matches its checksum. Uses constant memory.
     pub fn verify(&mut self, header: &RecordHeader) -> io::Result<bool> {
-        let (mut crc, mut at, end) = (0, header.payload_at(), header.payload_at() + u64::from(header.length));
+        let mut crc = 0;
+        let mut at = header.payload_at();
+        let end = header.payload_at() + u64::from(header.length);
         while at < end {
             let wanted = (end - at).min(self.window.len() as u64) as usize;
             let bytes = self.bytes(at, wanted)?;

@@ -216,7 +216,8 @@ impl Writer {
     }
 
     fn push_header(&mut self, kind: Kind, stream: StreamId, length: u32, payload_crc: u32) {
-        let (offset, synced) = (offset_u32(self.end), offset_u32(self.synced));
+        let offset = offset_u32(self.end);
+        let synced = offset_u32(self.synced);
         let nonce = self.segment.nonce;
         let header = RecordHeader { kind, nonce, stream, length, payload_crc, offset, synced };
         self.group.push_copy(&header.to_bytes());

@@ -100,7 +100,9 @@ mod tests {
     #[test]
     fn only_changes_of_access_carry_a_number() {
         let numbered = |change| SystemChange::Numbered(Numbered { number: 7, change: Box::new(change) });
-        let (topic, partner, reason) = (TopicId([1; 16]), OrgId::new("acme").unwrap(), String::from("why"));
+        let topic = TopicId([1; 16]);
+        let partner = OrgId::new("acme").unwrap();
+        let reason = String::from("why");
         let hold = HoldPartner { topic, partner: partner.clone(), scope: HoldScope::Both, reason: reason.clone() };
         let access = SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added: Vec::new() });
         for change in [

@@ -28,7 +28,8 @@ async fn listen() -> (TcpListener, String) {
 
 /// Answers one request, and returns its head in lower case.
 async fn answer(listener: &TcpListener, status_and_headers: &str) -> String {
-    let (mut stream, mut head) = (listener.accept().await.unwrap().0, Vec::new());
+    let mut stream = listener.accept().await.unwrap().0;
+    let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.unwrap());
     }
@@ -78,7 +79,8 @@ async fn an_unusable_proxy_fails_the_requests_that_would_take_it_without_being_s
 async fn a_proxy_gets_its_own_password_and_nothing_of_a_secure_request() {
     let (proxy, address) = listen().await;
     let setting = format!("http://glo%40bex:p/w@{address}");
-    let (variables, login) = ([("ALL_PROXY", setting.as_str())], "proxy-authorization: basic z2xvqgjledpwl3c=");
+    let variables = [("ALL_PROXY", setting.as_str())];
+    let login = "proxy-authorization: basic z2xvqgjledpwl3c=";
     let (sent, head) = tokio::join!(get(&variables, "https://a.example/secret"), answer(&proxy, "407 Who"));
     assert!(head.starts_with("connect a.example:443 ") && head.contains(login), "{head}");
     assert!(!head.contains("token") && !head.contains("secret"), "{head}");
@@ -96,8 +98,8 @@ async fn a_proxy_gets_its_own_password_and_nothing_of_a_secure_request() {
 #[tokio::test]
 async fn a_server_on_this_machine_sees_no_proxys_password_and_cannot_redirect() {
     let (server, address) = listen().await;
-    let (variables, url) =
-        ([("ALL_PROXY", "u:p@127.0.0.1:1")], format!("http://{}/", address.replace("127.0.0.1", "localhost")));
+    let variables = [("ALL_PROXY", "u:p@127.0.0.1:1")];
+    let url = format!("http://{}/", address.replace("127.0.0.1", "localhost"));
     let redirect = format!("307 There\r\nlocation: http://{address}/other");
     let (sent, head) = tokio::join!(get(&variables, &url), answer(&server, &redirect));
     assert!(head.starts_with("get / ") && head.contains("bearer token") && !head.contains("proxy"), "{head}");

@@ -105,10 +105,12 @@ fn batches(now_ms: i64) -> Vec<(String, Vec<u8>)> {
 
 /// Without a producer.
 fn batch(attributes: i16, time_ms: i64, count: i32, records: &[u8]) -> Vec<u8> {
-    let (last, time) = ((count - 1).to_be_bytes(), time_ms.to_be_bytes());
+    let last = (count - 1).to_be_bytes();
+    let time = time_ms.to_be_bytes();
     let checked =
         [&attributes.to_be_bytes()[..], &last, &time, &time, &[0xff; 14], &count.to_be_bytes(), records].concat();
-    let (length, crc) = ((checked.len() as u32 + 9).to_be_bytes(), crc32c::crc32c(&checked).to_be_bytes());
+    let length = (checked.len() as u32 + 9).to_be_bytes();
+    let crc = crc32c::crc32c(&checked).to_be_bytes();
     [&[0; 8][..], &length, &[0xff; 4], &[2], &crc, &checked].concat()
 }
 

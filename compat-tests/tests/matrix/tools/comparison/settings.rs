@@ -157,7 +157,8 @@ fn lists(both: &mut Both) {
         ("leader.replication.throttled.replicas", &["0:1", "1:2", "2:1,0:1", "1:2,1:2"]),
     ] {
         for _ in 0..20 {
-            let (operation, items) = (both.one_of(&[APPEND, SUBTRACT]), both.one_of(items));
+            let operation = both.one_of(&[APPEND, SUBTRACT]);
+            let items = both.one_of(items);
             change(both, name, operation, Some(items));
         }
     }

@@ -90,7 +90,8 @@ fn meant_brokers(both: &mut Both) {
 fn offsets_by_id(both: &mut Both) {
     // The topic, an unknown one, and the nil id.
     let ids = |broker: &mut Broker| {
-        let (known, nil) = (described(broker).topic_id, MetadataResponseTopic::default().topic_id);
+        let known = described(broker).topic_id;
+        let nil = MetadataResponseTopic::default().topic_id;
         [known, "00000000-0000-0000-0000-000000000007".parse().expect("an id"), nil]
     };
     let commit = |broker: &mut Broker, which: usize, index: i32| {

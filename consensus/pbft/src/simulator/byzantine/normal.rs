@@ -109,8 +109,10 @@ impl Attacker<'_> {
                 self.propose(it.view, it.sequence.saturating_add(distance), it.body)
             }
             Message::Prepare(it) => {
-                let (view, sequence, digest, proposal) =
-                    (it.view, it.sequence.saturating_add(distance), it.digest, it.proposal);
+                let view = it.view;
+                let sequence = it.sequence.saturating_add(distance);
+                let digest = it.digest;
+                let proposal = it.proposal;
                 let signature = self.sign(Kind::Prepare, view, sequence, &digest);
                 Message::Prepare(Prepare { view, sequence, digest, proposal, signature })
             }

@@ -99,7 +99,9 @@ impl Attacker<'_> {
 
     /// A prepared certificate that proves nothing: of another view or digest, with a vote twice, too few, or the primary's.
     fn mix_prepared(&mut self, view: u64, prepared: &mut Prepared, all: &[Prepared]) {
-        let (me, at, sequence) = (self.config.me, prepared.view, prepared.sequence);
+        let me = self.config.me;
+        let at = prepared.view;
+        let sequence = prepared.sequence;
         match self.random.between(0, 7) {
             0 => prepared.view = at.saturating_add(1).min(view.saturating_sub(1)),
             1 => prepared.view = view,

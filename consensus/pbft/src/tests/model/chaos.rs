@@ -127,14 +127,16 @@ impl Chaos {
     }
 
     fn restart(&mut self) {
-        let (index, keeps_all) = (self.correct(), self.below(2) == 0);
+        let index = self.correct();
+        let keeps_all = self.below(2) == 0;
         self.cluster.crash(index, keeps_all);
         self.cluster.start(index);
     }
 
     /// The faulty node says something, to some.
     fn lie(&mut self) {
-        let (view, sequence) = (self.below(3) as View, self.first + self.below(2) as Sequence);
+        let view = self.below(3) as View;
+        let sequence = self.first + self.below(2) as Sequence;
         let (body, proposal) = self.proposal(sequence);
         let digest = Body::digest(&body);
         let faulty = self.faulty;

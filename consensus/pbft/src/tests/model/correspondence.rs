@@ -34,7 +34,8 @@ fn a_certificate_can_be_made_in_the_model_where_the_core_accepts_what_the_signat
 
 /// A certificate of A from all signatures that there are: those of who has accepted it, and of the faulty replica.
 fn assemble(rules: &Rules, state: &State, view: View) -> Prepared {
-    let (config, digest) = (&rules.config, digest(Value::A));
+    let config = &rules.config;
+    let digest = digest(Value::A);
     let primary = config.primary(view);
     let signs = |index: &u8| {
         *index == rules.faulty || state.replicas[usize::from(*index)].slots[view as usize].accepted.is_some()

@@ -106,7 +106,9 @@ fn every_broken_rule_lets_two_values_be_committed() {
         (
             "a quorum of 2f",
             |rules| {
-                (rules.prepare_quorum, rules.commit_quorum, rules.view_change_quorum) = (2, 2, 2);
+                rules.prepare_quorum = 2;
+                rules.commit_quorum = 2;
+                rules.view_change_quorum = 2;
             },
             "A is committed in v0, and B in v0",
         ),

@@ -137,7 +137,8 @@ impl<'a> Steps<'a> {
                 visit(next);
             };
             let replica = &state.replicas[index];
-            let (view, changing) = (replica.view, replica.is_changing());
+            let view = replica.view;
+            let changing = replica.is_changing();
             // Its view's proposal comes, or it makes it, in view 0.
             if (view == 0 || !self.rules.leaves_views) && replica.slots[0].accepted.is_none() {
                 for value in self.proposed(state, index, 0, Value::FRESH.into_iter()) {

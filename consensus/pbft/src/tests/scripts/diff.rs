@@ -9,7 +9,8 @@ const CONTEXT: usize = 3;
 
 /// Lines that are gone with `-`, new ones with `+`, and some that are the same around them.
 pub(super) fn lines(before: &str, after: &str) -> String {
-    let (before, after): (Vec<&str>, Vec<&str>) = (before.lines().collect(), after.lines().collect());
+    let before: Vec<&str> = before.lines().collect();
+    let after: Vec<&str> = after.lines().collect();
     let edits = edits(&before, &after);
     let changed: Vec<usize> = (0..edits.len()).filter(|at| edits[*at].0 != ' ').collect();
     let mut text = String::new();
@@ -42,12 +43,15 @@ fn edits<'a>(before: &[&'a str], after: &[&'a str]) -> Vec<(char, &'a str)> {
             };
         }
     }
-    let (mut left, mut right, mut edits) = (0, 0, Vec::new());
+    let mut left = 0;
+    let mut right = 0;
+    let mut edits = Vec::new();
     while left < before.len() || right < after.len() {
         let same = left < before.len() && right < after.len() && before[left] == after[right];
         if same {
             edits.push((' ', before[left]));
-            (left, right) = (left + 1, right + 1);
+            left = left + 1;
+            right = right + 1;
         } else if right == after.len() || (left < before.len() && common[left + 1][right] >= common[left][right + 1]) {
             edits.push(('-', before[left]));
             left += 1;

@@ -77,7 +77,8 @@ pub(super) fn message(cluster: &Cluster, bodies: &Bodies, from: usize, words: &[
             Ok(Message::Commit(Commit { view, sequence, digest }))
         }
         ["STATUS", view, "wish", wish] => {
-            let (view, wish) = (numbered("v", view)?, numbered("v", wish)?);
+            let view = numbered("v", view)?;
+            let wish = numbered("v", wish)?;
             let slots = Bytes::new();
             Ok(Message::Status(Status { view, changing: false, wish, stable: 0, executed: 0, slots }))
         }
@@ -96,7 +97,8 @@ pub(super) fn message(cluster: &Cluster, bodies: &Bodies, from: usize, words: &[
             let mut proposed = Vec::new();
             for pair in proposals.chunks(2) {
                 let [sequence, name] = pair else { return Err(Stuck("a sequence without a body".into())) };
-                let (sequence, digest) = (numbered("s", sequence)?, Body::digest(&bodies.named(name)?));
+                let sequence = numbered("s", sequence)?;
+                let digest = Body::digest(&bodies.named(name)?);
                 let signature = signed(cluster, from, Kind::PrePrepare, view, sequence, &digest);
                 proposed.push(Proposal { sequence, digest, signature });
             }

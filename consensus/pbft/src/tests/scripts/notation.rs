@@ -171,7 +171,8 @@ pub(super) fn lost_too(last: &str, next: &str) -> Option<String> {
         let (to, message) = rest.split_once(' ')?;
         Some((from.to_string(), to.to_string(), message.to_string()))
     };
-    let ((from, to, message), (next_from, next_to, next_message)) = (split(last)?, split(next)?);
+    let (from, to, message) = split(last)?;
+    let (next_from, next_to, next_message) = split(next)?;
     let same = from == next_from && message == next_message;
     same.then(|| format!("lost: {from} -> {to},{next_to} {message}"))
 }
@@ -204,7 +205,8 @@ fn performed(output: &Output) -> String {
 
 fn evidence(it: &Evidence) -> String {
     let Evidence { replica, kind, view, sequence, first, second } = it;
-    let (first, second) = (digest(&first.0), digest(&second.0));
+    let first = digest(&first.0);
+    let second = digest(&second.0);
     format!("evidence: {replica} signed {kind:?} v{view} s{sequence} {first} and {second}")
 }
 
@@ -235,7 +237,8 @@ impl Pattern {
         let mut pattern = Pattern::default();
         let mut words = words;
         if let [from, "->", to, rest @ ..] = words {
-            (pattern.from, pattern.to) = (nodes_or_all(from)?, nodes_or_all(to)?);
+            pattern.from = nodes_or_all(from)?;
+            pattern.to = nodes_or_all(to)?;
             words = rest;
         }
         for word in words {

@@ -76,7 +76,9 @@ impl Runner {
     /// `cluster 4`, or `cluster 4 interval 8 status 4000`.
     fn new(words: &[&str]) -> Result<Runner, Stuck> {
         let [n, options @ ..] = words else { return Err(Stuck("cluster N [interval K] [status MS]".into())) };
-        let (n, mut interval, mut status_ms) = (number(n)?, 16, None);
+        let n = number(n)?;
+        let mut interval = 16;
+        let mut status_ms = None;
         for option in options.chunks(2) {
             match option {
                 ["interval", k] => interval = number(k)?,
@@ -92,9 +94,12 @@ impl Runner {
         });
         // Long enough for the next submission to get a checkpoint flag.
         cluster.pass(1_000);
-        let (told, began) = (cluster.steps.len(), cluster.now);
+        let told = cluster.steps.len();
+        let began = cluster.now;
         cluster.nodes.iter_mut().for_each(|node| node.sent.clear());
-        let (rules, bodies, faulty) = (Vec::new(), Bodies::default(), BTreeSet::new());
+        let rules = Vec::new();
+        let bodies = Bodies::default();
+        let faulty = BTreeSet::new();
         Ok(Runner { cluster, began, rules, bodies, faulty, told, only: Vec::new(), hidden: Vec::new(), writes: false })
     }
 
@@ -201,7 +206,8 @@ impl Runner {
 
     /// Starts a node again; its links come back, as the shells on both ends learn.
     fn restart(&mut self, node: usize) -> String {
-        let (height, records) = (self.cluster.nodes[node].ledger.height(), self.cluster.nodes[node].records.len());
+        let height = self.cluster.nodes[node].ledger.height();
+        let records = self.cluster.nodes[node].records.len();
         let line = format!("{node} starts with s{height} executed and {records} records");
         self.cluster.start(node);
         for other in (0..self.cluster.nodes.len()).filter(|other| *other != node) {
@@ -236,7 +242,8 @@ impl Runner {
                 None => format!("{index} is down, s{} executed", node.ledger.height()),
                 Some(replica) => {
                     let voting = if replica.is_voting() { "in" } else { "waits for" };
-                    let (view, stable) = (replica.view(), replica.stable());
+                    let view = replica.view();
+                    let stable = replica.stable();
                     let height = node.ledger.height();
                     format!("{index} {voting} v{view} of {}, s{height} executed, s{stable} stable", replica.primary())
                 }

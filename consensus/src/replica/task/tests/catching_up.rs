@@ -40,7 +40,8 @@ fn a_replica_far_behind_votes_from_a_snapshot_while_its_ledger_follows() {
     let behind = (primary + 1) % SITES;
     let others: Vec<usize> = (0..SITES).filter(|site| *site != behind).collect();
     miss(&mut cluster, behind, 40);
-    let (height, missed) = (cluster.height(primary), cluster.height(behind));
+    let height = cluster.height(primary);
+    let missed = cluster.height(behind);
     assert!(height > missed + 30, "{missed} of {height}");
 
     // It is back, and so far nobody gives it blocks. With another one away its votes are needed.

@@ -221,7 +221,8 @@ impl<'a> Cluster<'a> {
         });
         let journal = Arc::new(journal.unwrap());
         let config = self.stage.config(at);
-        let (me, others) = (self.stage.identities[at].clone(), config.peers().map(|peer| NodeId(u32::from(peer) + 1)));
+        let me = self.stage.identities[at].clone();
+        let others = config.peers().map(|peer| NodeId(u32::from(peer) + 1));
         let links = Unlinked::new(me.node, others);
         let parts = ReplicaParts {
             config,
@@ -376,7 +377,8 @@ impl<'a> Cluster<'a> {
 
     /// Ends a site's isolation without anybody's noticing, and tells it how far the global ledger is.
     pub(super) fn heal_silently(&mut self, anchored: Height) {
-        let (_runtime, site) = (self.runtime.enter(), self.isolated.take().unwrap());
+        let _runtime = self.runtime.enter();
+        let site = self.isolated.take().unwrap();
         let running = self.sites[site].running.as_mut().unwrap();
         running.handle.catch_up_to(anchored);
         running.task.on_arrivals(&running.channels.inbox);
@@ -438,7 +440,8 @@ impl<'a> Cluster<'a> {
                 return;
             }
             let ups = self.sites.iter_mut().filter_map(|site| site.running.as_mut());
-            let (mut timeouts, mut fetching) = (Vec::new(), false);
+            let mut timeouts = Vec::new();
+            let mut fetching = false;
             let _runtime = self.runtime.enter();
             for running in ups {
                 // Its time is the machine's, and would not come here.
@@ -537,7 +540,8 @@ impl<'a> Cluster<'a> {
     }
 
     fn take_answers(&mut self) {
-        let (acknowledged, sites) = (&mut self.acknowledged, &self.sites);
+        let acknowledged = &mut self.acknowledged;
+        let sites = &self.sites;
         self.waiting.retain_mut(|(at, commitment, executed)| match executed.try_recv() {
             Ok(Executed { outcome: Outcome::Appended { base_offset }, .. }) => {
                 acknowledged.push((*commitment, base_offset));
@@ -585,15 +589,18 @@ impl<'a> Cluster<'a> {
         let Site { moments, running, .. } = &mut self.sites[at];
         let Some(Running { task, channels, wakes, .. }) = running else { return false };
         let sends = matches!(output, Output::Send { .. });
-        let (mut groups, mut waits) = (0, false);
+        let mut groups = 0;
+        let mut waits = false;
         match &output {
             Output::Persist { record, .. } => {
                 moments.begin(record_kind(record));
-                (groups, waits) = (1, true);
+                groups = 1;
+                waits = true;
             }
             Output::Sync(_) => {
                 moments.begin("what is written");
-                (groups, waits) = (1, true);
+                groups = 1;
+                waits = true;
             }
             Output::Send { message, .. } => {
                 moments.begin(message_kind(message));
@@ -703,7 +710,9 @@ impl<'a> Cluster<'a> {
         let is_silent = self.sites[at].boots > 1;
         let Some(running) = &mut self.sites[at].running else { return };
         let core = running.task.voting.core();
-        let (view, stable, is_voting) = (core.view(), core.stable(), core.is_voting());
+        let view = core.view();
+        let stable = core.stable();
+        let is_voting = core.is_voting();
         let nothing = Status { view, changing: false, wish: view, stable, executed: stable, slots: Bytes::new() };
         let bytes = Message::Status(nothing).to_wire(running.task.voting.config().membership.epoch);
         let from = running.task.voting.config().peers().next().unwrap();

@@ -107,7 +107,8 @@ fn rounds(
     syncs: &Syncs,
     goal: impl Fn(&Partition) -> bool,
 ) -> (usize, usize) {
-    let (mut rounds, mut synced) = (0, 0);
+    let mut rounds = 0;
+    let mut synced = 0;
     loop {
         let held = hold_writer(journal);
         let before = syncs.0.load(Ordering::Relaxed);

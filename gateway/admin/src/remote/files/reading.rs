@@ -35,7 +35,8 @@ pub(in crate::remote) async fn find(
 }
 
 pub(in crate::remote) async fn list(call: Call, List { topic, prefix, after }: List) -> Result<Listed, FileError> {
-    let (topic, mut files) = (call.files(&topic).await?, Vec::new());
+    let topic = call.files(&topic).await?;
+    let mut files = Vec::new();
     let page = topic.list(Listing { prefix: &prefix, delimiter: "", after: &after, limit: FILES_AT_ONCE }).await?;
     for file in page.files {
         files.push(row(&file, &topic.deliveries(&file)?));
@@ -57,7 +58,9 @@ pub(in crate::remote) async fn read_small(mut call: Call) -> Reply {
     if offsets.len() > FILES_AT_ONCE || !offsets.is_sorted() || offsets.last() == Some(&waybill_types::Offset::MAX) {
         return Err(Refused::bad_request(format!("ask for up to {FILES_AT_ONCE} files, in ascending order")));
     }
-    let (mut versions, mut contents, mut room) = (Vec::new(), Vec::new(), BYTES_AT_ONCE as u64);
+    let mut versions = Vec::new();
+    let mut contents = Vec::new();
+    let mut room = BYTES_AT_ONCE as u64;
     for file in call.files(&topic).await?.files_at(&offsets).await? {
         if let Ok(file) = file
             && file.manifest.size <= room.min(ReadSmall::BYTES_MAX)
@@ -77,7 +80,9 @@ pub(in crate::remote) async fn watch(call: Call, Watch { topic, offsets }: Watch
     if offsets.len() > FILES_AT_ONCE {
         return Err(FileError::Invalid(format!("ask for up to {FILES_AT_ONCE} files")));
     }
-    let (topic, deadline, mut fates) = (call.files(&topic).await?, Instant::now() + WATCH_FOR, Vec::new());
+    let topic = call.files(&topic).await?;
+    let deadline = Instant::now() + WATCH_FOR;
+    let mut fates = Vec::new();
     // Another node may have taken the files.
     topic.settle().await?;
     for mut file in join_all(offsets.into_iter().map(|offset| topic.version(offset))).await {
@@ -138,6 +143,7 @@ fn those(deliveries: &BTreeMap<OrgId, Delivery>, counts: impl Fn(Delivery) -> bo
 }
 
 pub(super) fn version(File { manifest, entry, .. }: &File) -> Version {
-    let (sha256, metadata) = (Hex(manifest.sha256), manifest.metadata.clone());
+    let sha256 = Hex(manifest.sha256);
+    let metadata = manifest.metadata.clone();
     Version { offset: entry.base_offset, size: manifest.size, sha256, metadata }
 }

@@ -16,7 +16,8 @@ pub(in crate::remote) async fn prepare(
     let is_created = call.broker.files.prepare_writing(Some(&call.session), &topic, &settings).await?;
     let end_offset = Some(call.files(&topic).await?.end_offset().await?);
     let named = call.session.topic(&topic, AclOperation::Write)?;
-    let (actual, mut differing) = (&named.topic.policy.settings, Vec::new());
+    let actual = &named.topic.policy.settings;
+    let mut differing = Vec::new();
     for (name, value) in settings.into_iter().filter(|_| !is_created) {
         let setting =
             topic_setting(&name).ok_or_else(|| FileError::Invalid(format!("unknown topic setting: {name}")))?;

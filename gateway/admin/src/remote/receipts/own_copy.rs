@@ -37,7 +37,8 @@ impl OwnCopy {
 
 pub(in crate::remote) async fn own_copy(mut call: Call) -> Reply {
     let request: OwnCopy = call.json().await?;
-    let (broker, session) = (call.broker, call.session);
+    let broker = call.broker;
+    let session = call.session;
     let (sender, mut pieces) = mpsc::channel(1);
     let sending = async move {
         let sent = Box::pin(send(&broker, &session, &request, &sender)).await;
@@ -60,7 +61,8 @@ async fn send(
     if !found.topic.has_files() {
         return Err(FileError::NotOfFiles(topic.clone()));
     }
-    let (exchange, ledger) = (&broker.exchange, LedgerId::new(found.topic.id, 0));
+    let exchange = &broker.exchange;
+    let ledger = LedgerId::new(found.topic.id, 0);
     let lacking = || {
         let org = &broker.ledgers.org;
         FileError::Invalid(format!("{org} has neither sent nor signed for all of it, or it is deleted or erased"))

@@ -36,12 +36,14 @@ pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, pat
 
 /// The change that a form asks for, and what to say once it is made.
 fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), ActionError> {
-    let (topic, group, user) = (form.text("topic").trim(), form.text("group"), form.text("user"));
+    let topic = form.text("topic").trim();
+    let group = form.text("group");
+    let user = form.text("user");
     Ok(match path {
         CREATE_TOPIC => (AdminChange::CreateTopic(new_topic(form)?), format!("Created the topic {topic}.")),
         CONFIGURE_TOPIC => {
-            let (name, value) =
-                (form.text("setting").trim(), Some(form.text("value").trim()).filter(|it| !it.is_empty()));
+            let name = form.text("setting").trim();
+            let value = Some(form.text("value").trim()).filter(|it| !it.is_empty());
             // Kafka lets an unknown setting be deleted, and the page would report that as a change.
             known_setting(name).map_err(ActionError::UnknownSetting)?;
             let done = format!("{name} of {topic} is now {}.", value.unwrap_or("the default"));
@@ -56,7 +58,8 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), ActionError
         }
         DELETE_TOPIC => (AdminChange::DeleteTopic(topic.into()), format!("Deleted the topic {topic}.")),
         RESET_OFFSETS => {
-            let (place, to) = ((topic.into(), form.optional("partition")?), form.text("to").trim().parse()?);
+            let place = (topic.into(), form.optional("partition")?);
+            let to = form.text("to").trim().parse()?;
             (
                 AdminChange::ResetOffsets(group.into(), place, to),
                 format!("Reset the offsets of {group} in {topic}, to those shown below."),
@@ -64,7 +67,8 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), ActionError
         }
         DELETE_GROUP => (AdminChange::DeleteGroup(group.into()), format!("Deleted the group {group}.")),
         SET_PASSWORD => {
-            let (user, password) = (user.trim().trim_start_matches("User:"), form.text("password").to_owned());
+            let user = user.trim().trim_start_matches("User:");
+            let password = form.text("password").to_owned();
             (AdminChange::SetPassword(user.into(), Some(password)), format!("Set the password of {user}."))
         }
         DELETE_USER => {

@@ -101,7 +101,8 @@ async fn decide_batch(
     let topic = viewer.topic(form.text("topic")).map_err(ActionError::Denied)?.name;
     let offset = form.number("offset")?;
     let done = format!("The batch at offset {offset} of {topic} is {}.", if release { "released" } else { "rejected" });
-    let (partition, reason) = (form.number("partition")?, form.text("reason").to_owned());
+    let partition = form.number("partition")?;
+    let reason = form.text("reason").to_owned();
     let command = Deciding {
         topic,
         partition,

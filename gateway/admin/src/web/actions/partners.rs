@@ -18,8 +18,9 @@ pub(super) async fn change_access(
     form: &Fields,
     path: &str,
 ) -> Result<String, ActionError> {
-    let (partner, asked, write) =
-        (form.text("partner").to_owned(), form.text("topics").trim(), form.text("access") == "write");
+    let partner = form.text("partner").to_owned();
+    let asked = form.text("topics").trim();
+    let write = form.text("access") == "write";
     let what = format!("{partner} to {} {asked}", if write { "write" } else { "read" });
     // The command removes our organisation's name from the front, as people type it. Other forms have the ledger's own text.
     let prefix = format!("{}.", broker.ledgers.org);

@@ -41,7 +41,8 @@ fn pending(visit: &Visit) -> Markup {
 }
 
 fn granted(visit: &Visit) -> Markup {
-    let (org, topics) = (&visit.ledgers().org, visit.viewer.topics());
+    let org = &visit.ledgers().org;
+    let topics = visit.viewer.topics();
     let theirs = topics.iter().filter(|named| named.topic.owner != *org);
     let mut all: Vec<_> = theirs.flat_map(|it| [(it, PartnerOperation::Read), (it, PartnerOperation::Write)]).collect();
     all.retain(|(named, operation)| named.topic.allows(org, *operation, visit.now_ms));

@@ -53,7 +53,8 @@ fn view<'a>(visit: &Visit, alert: &'a Alert) -> AlertView<'a> {
 }
 
 fn card(visit: &Visit, alert: &Alert) -> Markup {
-    let (finding, id) = (&alert.finding, alert.id.to_string());
+    let finding = &alert.finding;
+    let id = alert.id.to_string();
     let view = view(visit, alert);
     let named = finding.topic.and_then(|topic| visit.viewer.topic_by_id(topic));
     let tone = match (&alert.expected, &finding.unusual) {

@@ -55,7 +55,8 @@ fn card(
     first: Offset,
     batch: &QuarantinedBatch,
 ) -> Markup {
-    let (partition, offset) = (partition.to_string(), first.to_string());
+    let partition = partition.to_string();
+    let offset = first.to_string();
     html! {
         header {
             h3 { (topic_link(&named.name)) ", partition " (partition) ", offsets " (offsets(first, batch.last)) }

@@ -51,7 +51,8 @@ fn newest(
 ) -> Result<(Vec<Row>, Option<Offset>), Box<dyn Error>> {
     let consensus = &visit.ledgers().consensus;
     let reader = consensus.replica(ledger).ok_or("this node has no replica of the partition")?.reader.clone();
-    let (start, end) = (reader.log_start_offset(), reader.log_end_offset());
+    let start = reader.log_start_offset();
+    let end = reader.log_end_offset();
     let end = before.map_or(end, |before| before.min(end).max(0));
     let mut first = end;
     for _ in 0..BATCHES_PER_PAGE {
@@ -77,7 +78,8 @@ fn receivers(visit: &Visit, named: &NamedTopic, batch: &Row) -> Markup {
             None => reads.then(|| html! { (text(org)) " " (badge(Tone::Neutral, "not pulled")) }),
         }
     });
-    let (lines, received) = (Vec::from_iter(lines), batch.organisations.values().filter(|it| it.received.is_some()));
+    let lines = Vec::from_iter(lines);
+    let received = batch.organisations.values().filter(|it| it.received.is_some());
     let summary = format!("{} of {} received", received.count(), lines.len());
     folded(lines, summary)
 }

@@ -44,7 +44,8 @@ pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
         Ok(files) => files,
         Err(reason) => return section("Files", html! { p.empty { (text(reason)) } }),
     };
-    let (prefix, is_first) = (visit.query.text("prefix"), visit.query.text("after").is_empty());
+    let prefix = visit.query.text("prefix");
+    let is_first = visit.query.text("after").is_empty();
     let to = |prefix: &str, after: &str| link("/ui/topic", &[("name", name), ("prefix", prefix), ("after", after)]);
     let folders = page.folders.iter().map(|folder| {
         let mut cells: [Markup; 7] = Default::default();

@@ -14,7 +14,8 @@ use waybill_types::access::{Grant, TopicPattern};
 
 /// Those that are in force and pass the filter.
 pub(super) fn list(visit: &Visit, filter: impl Fn(&Grant) -> bool) -> Markup {
-    let (ledgers, mut decisions) = (visit.ledgers(), visit.site.decisions.lock());
+    let ledgers = visit.ledgers();
+    let mut decisions = visit.site.decisions.lock();
     if let Err(error) = decisions.catch_up(ledgers.consensus.global(), &ledgers.org) {
         return html! { p.bad { "The system ledger cannot be read: " (text(error)) } };
     }
@@ -43,7 +44,8 @@ pub(super) fn list(visit: &Visit, filter: impl Fn(&Grant) -> bool) -> Markup {
 
 /// The form that shares this topic, or any, if the viewer may.
 pub(super) fn sharing(visit: &Visit, topic: Option<&str>) -> Markup {
-    let (ledgers, roster) = (visit.ledgers(), visit.system.roster());
+    let ledgers = visit.ledgers();
+    let roster = visit.system.roster();
     if visit.viewer.may_decide_for_partners().is_err() || !ledgers.trades {
         return html! {};
     }

@@ -72,7 +72,8 @@ fn partitions(visit: &Visit, group: &Group, members: &[SavedMember]) -> Markup {
 }
 
 fn forms(visit: &Visit, group: &Group) -> Markup {
-    let (may, hidden) = (|operation| visit.viewer.may_change_group(group.name, operation), [("group", group.name)]);
+    let may = |operation| visit.viewer.may_change_group(group.name, operation);
+    let hidden = [("group", group.name)];
     let only_topic = if let [only] = &group.backlogs[..] { Some(&only.topic_name) } else { None };
     html! {
         @if may(AclOperation::Read) {

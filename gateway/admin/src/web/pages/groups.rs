@@ -9,7 +9,8 @@ use waybill_broker::observe::lag::Reader;
 
 pub(super) fn page(visit: &Visit, states: &States) -> Page {
     let backlogs = backlogs::visible(visit, |backlog| matches!(backlog.reader, Reader::Group(_)));
-    let (broker, groups) = (&visit.site.broker, groups::all(states, |name| visit.viewer.sees_group(name), backlogs));
+    let broker = &visit.site.broker;
+    let groups = groups::all(states, |name| visit.viewer.sees_group(name), backlogs);
     let search = search(visit, "Group, type, state or topic");
     let list = List::new(visit, "page", &groups)
         .alone()

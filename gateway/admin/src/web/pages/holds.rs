@@ -13,7 +13,8 @@ use waybill_types::{LedgerId, OrgId};
 const REASON: &str = "Reason (other organisations see it)";
 
 pub(super) fn page(visit: &Visit) -> Page {
-    let (search, all) = (search(visit, "Partner or topic"), visible(visit));
+    let search = search(visit, "Partner or topic");
+    let all = visible(visit);
     let list = List::new(visit, "page", &all)
         .text("Partner", |(_, held)| held.partner.to_string())
         .text("Topic", |(named, _)| named.name.clone())

@@ -39,7 +39,8 @@ pub(super) fn invited(visit: &Visit) -> Markup {
     let may_withdraw = visit.viewer.may_decide_for_partners().is_ok();
     let list = List::new(visit, "invitations", &all).text("Invited", |it| it.organisation.clone());
     let list = list.text("Code", |it| it.state.clone()).table(["Invited", "Code", "Words", ""], "", |it| {
-        let (is_open, hidden) = (it.state == "open", [("partner", &*it.organisation)]);
+        let is_open = it.state == "open";
+        let hidden = [("partner", &*it.organisation)];
         let state = format!("{} {} {}", it.state, if is_open { "until" } else { "at" }, it.time);
         let withdrawal = html! { @if is_open && may_withdraw { (confirmed(visit, "Withdraw", UNINVITE, &hidden)) } };
         (it.words.clone(), [text(&it.organisation), text(state), text(&it.words), withdrawal])

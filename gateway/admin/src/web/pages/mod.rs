@@ -69,7 +69,8 @@ pub(super) struct Waiting {
 
 impl<'a> Visit<'a> {
     pub fn new(site: &'a Site, viewer: &'a Viewer, uri: &'a Uri, missing: &'a MissingEvidence) -> Self {
-        let (ledgers, query) = (&site.broker.ledgers, Fields::parse(uri.query().unwrap_or_default().as_bytes()));
+        let ledgers = &site.broker.ledgers;
+        let query = Fields::parse(uri.query().unwrap_or_default().as_bytes());
         Visit {
             site,
             viewer,

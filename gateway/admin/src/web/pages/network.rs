@@ -30,7 +30,9 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
 
 /// Whether each organisation's nodes are reachable, and which of `topics` it has to do with. Those with nodes down come first.
 pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
-    let (own, roster, peers) = (&visit.ledgers().org, visit.system.roster(), health::peers(&visit.ledgers().consensus));
+    let own = &visit.ledgers().org;
+    let roster = visit.system.roster();
+    let peers = health::peers(&visit.ledgers().consensus);
     let links = |org: &OrgId, connected| peers.iter().filter(|it| it.org == *org && it.connected == connected).count();
     let owned = |org: &OrgId| topics.iter().filter(|named| named.topic.owner == *org).count() as u64;
     let may = |org: &OrgId, operation| {
@@ -51,7 +53,8 @@ pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
         .number("May write", |org| may(org, PartnerOperation::Write))
         .number("Owns", |org| owned(org));
     list.table(["Organisation", "Role", "Nodes", "May read", "May write", "Owns"], "", |org| {
-        let (up, nodes) = (links(org, true), roster.nodes_of(org).len());
+        let up = links(org, true);
+        let nodes = roster.nodes_of(org).len();
         let state = match (up, links(org, false)) {
             (0, 0) => badge(Tone::Neutral, "no link needed"),
             (_, 0) => badge(Tone::Good, &format!("{up} of {nodes} up")),

@@ -9,11 +9,13 @@ const ALERTS_SHOWN: usize = 3;
 
 pub(super) fn page(visit: &Visit) -> Page {
     let Waiting { alerts, requests, holds } = visit.waiting();
-    let (topics, sees_cluster) = (visit.viewer.topics(), visit.viewer.sees_cluster().is_ok());
+    let topics = visit.viewer.topics();
+    let sees_cluster = visit.viewer.sees_cluster().is_ok();
     let mut health = visit.site.broker.health.check();
     // That warning may name topics that the viewer must not see.
     health.warnings.retain(|warning| warning.kind != Kind::Unwritable);
-    let (mut open, behind) = (alerts::open(visit), backlogs::visible(visit, |backlog| backlog.records > 0));
+    let mut open = alerts::open(visit);
+    let behind = backlogs::visible(visit, |backlog| backlog.records > 0);
     open.truncate(ALERTS_SHOWN);
     let body = html! {
         @if sees_cluster {

@@ -37,7 +37,8 @@ pub(super) fn list(visit: &Visit, named: &NamedTopic) -> Markup {
         .number("Throughput", |(ledger, _)| Usage::of(visit.ledgers(), [*ledger]).recent_bytes);
     let columns = ["Partition", "State", "First offset", "Next offset", "Stored", "Throughput", "Sequenced by"];
     list.table(columns, "There are no partitions.", |(ledger, state)| {
-        let (index, usage) = (ledger.partition.to_string(), Usage::of(visit.ledgers(), [*ledger]));
+        let index = ledger.partition.to_string();
+        let usage = Usage::of(visit.ledgers(), [*ledger]);
         let mut cells: [Markup; 7] = Default::default();
         cells[0] = html! { a href=(link("/ui/topic", &[("name", &named.name), ("partition", &index)])) { "Partition " (index) } };
         cells[1] = html! { (badge(tone(state), state.name())) " " (text(state.obstacle().unwrap_or_default())) };

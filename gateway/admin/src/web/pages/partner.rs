@@ -15,7 +15,8 @@ pub(super) fn link_to(name: &str) -> Markup {
 }
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
-    let (viewer, name) = (visit.viewer, visit.query.text("name"));
+    let viewer = visit.viewer;
+    let name = visit.query.text("name");
     viewer.sees_cluster().map_err(Unavailable::Forbidden)?;
     let is_visible = |id| viewer.session().is_ok_and(|it| it.may_see_known(id)) || viewer.principal().is_none();
     let profile = Profile::of(&visit.site.broker, name, &is_visible, &|alert| viewer.sees_alert(alert));

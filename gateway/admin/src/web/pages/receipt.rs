@@ -62,17 +62,20 @@ pub(super) fn file(visit: &Visit) -> Result<Response, String> {
 /// The stem of a file name, and the receipt in the format that `waybill receipt export` would choose.
 fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
     let named = visit.viewer.evidence_topic(visit.query.text("topic").trim())?;
-    let (partition, offset): (u32, Offset) = (visit.query.number("partition")?, visit.query.number("offset")?);
+    let partition: u32 = visit.query.number("partition")?;
+    let offset: Offset = visit.query.number("offset")?;
     if partition as usize >= named.topic.partitions.len() {
         return Err(format!("{} has no partition {partition}.", named.name));
     }
     if offset < 0 {
         return Err("Offsets begin at 0.".into());
     }
-    let (global, id) = (visit.ledgers().consensus.global(), named.topic.id);
+    let global = visit.ledgers().consensus.global();
+    let id = named.topic.id;
     let mut bytes = Vec::new();
     let exported = if visit.system.rules() == Rules::FIRST {
-        let (system, ledger) = (global.view(LedgerId::SYSTEM), global.view(LedgerId::new(id, partition)));
+        let system = global.view(LedgerId::SYSTEM);
+        let ledger = global.view(LedgerId::new(id, partition));
         let exported = receipt::export(global.genesis(), &system, &ledger, &id.to_string(), offset);
         exported.map(|receipt| bytes = receipt.to_text().into_bytes())
     } else {
@@ -108,7 +111,9 @@ pub(in crate::web) fn verdict(ledgers: &Ledgers, bytes: &[u8]) -> Markup {
 fn verify(ledgers: &Ledgers, bytes: &[u8]) -> Result<Markup, VerifyError> {
     let global = ledgers.consensus.global();
     let changes = global.scrutiny().keyring().changes().to_vec();
-    let (mut summary, mut cards, mut count) = (Summary::default(), Vec::new(), 0);
+    let mut summary = Summary::default();
+    let mut cards = Vec::new();
+    let mut count = 0;
     let Arrived { receipt, page } = Arrived::read(bytes)?;
     for story in receipt::stories_with(receipt, global.genesis(), &changes)?.reading(read_for_page) {
         let mut story = story?;

@@ -45,7 +45,9 @@ pub(in crate::web) async fn load(
     viewer: &Viewer,
     query: &Fields,
 ) -> Result<Browsed, String> {
-    let (session, topic, from) = (viewer.session()?, query.text("topic"), query.text("from").trim());
+    let session = viewer.session()?;
+    let topic = query.text("topic");
+    let from = query.text("from").trim();
     let partition: u32 = query.optional("partition")?.unwrap_or(0);
     let start = match (from.parse(), parse_utc(from)) {
         _ if from.is_empty() => Start::Before(query.optional("before")?.unwrap_or(Offset::MAX)),
@@ -55,7 +57,8 @@ pub(in crate::web) async fn load(
     };
     let turn = browsing.acquire().await;
     let window = Window::plan(&broker.exchange, session, (topic, partition as i32), start).map_err(in_words)?;
-    let (log, offsets) = (window.log.clone(), window.offsets.clone());
+    let log = window.log.clone();
+    let offsets = window.offsets.clone();
     // Only this session can agree, and only to these offsets, so neither somebody else's link nor a reload pulls more.
     let key = hmac::Key::new(hmac::HMAC_SHA256, viewer.token().as_bytes());
     let consent = URL_SAFE_NO_PAD.encode(hmac::sign(&key, format!("{topic} {partition} {offsets:?}").as_bytes()));
@@ -74,8 +77,8 @@ pub(in crate::web) async fn load(
 pub(super) fn page(visit: &Visit, browsed: Result<Browsed, String>) -> Result<Page, Unavailable> {
     let named = visit.viewer.topic(visit.query.text("topic")).map_err(Unavailable::NotFound)?;
     visit.viewer.may_read(&named).map_err(Unavailable::Forbidden)?;
-    let (partition, last) =
-        (visit.query.number("partition").unwrap_or(0_u32), named.topic.partitions.len().saturating_sub(1));
+    let partition = visit.query.number("partition").unwrap_or(0_u32);
+    let last = named.topic.partitions.len().saturating_sub(1);
     let body = html! {
         form.card {
             input type="hidden" name="topic" value=(named.name);

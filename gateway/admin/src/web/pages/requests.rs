@@ -32,7 +32,8 @@ pub(super) fn incoming(visit: &Visit) -> Markup {
 }
 
 fn card(visit: &Visit, (partner, request, made): &Asked) -> Markup {
-    let (topics, access) = (request.topics.to_string(), verb(request.operation));
+    let topics = request.topics.to_string();
+    let access = verb(request.operation);
     let hidden = [("partner", partner.as_str()), ("topics", &topics), ("access", access)];
     html! {
         header {

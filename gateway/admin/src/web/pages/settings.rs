@@ -52,7 +52,8 @@ pub(super) fn list(visit: &Visit, named: &NamedTopic) -> Markup {
 
 /// Those that the viewer may use.
 pub(super) fn forms(visit: &Visit, named: &NamedTopic) -> Markup {
-    let (may, hidden) = (|operation| visit.viewer.may_change(named, operation), [("topic", &*named.name)]);
+    let may = |operation| visit.viewer.may_change(named, operation);
+    let hidden = [("topic", &*named.name)];
     html! {
         @if may(AclOperation::AlterConfigs) {
             (panel("Change a setting", form(visit, CONFIGURE_TOPIC, &hidden, html! {

@@ -16,7 +16,8 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
     let shown = shown.map_err(|_| Unavailable::NotFound(format!("{} has no such partition.", named.name)))?;
     let quarantined = batches::quarantined(visit, Some(topic.id));
     let readers = backlogs::visible(visit, |backlog| backlog.topic == topic.id);
-    let (usage, is_ours) = (Usage::of(visit.ledgers(), topic.ledgers()), topic.owner == visit.ledgers().org);
+    let usage = Usage::of(visit.ledgers(), topic.ledgers());
+    let is_ours = topic.owner == visit.ledgers().org;
     let partners = |operation| topics::partners(visit, topic, operation).unwrap_or_else(|| text("only the owner"));
     let browse = link(records::PATH, &[("topic", &named.name), ("partition", &shown.partition.to_string())]);
     let body = html! {

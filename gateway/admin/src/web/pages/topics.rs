@@ -13,7 +13,8 @@ use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
 
 pub(super) fn page(visit: &Visit) -> Page {
-    let (search, mut topics) = (search(visit, "Topic or owner"), visit.viewer.topics());
+    let search = search(visit, "Topic or owner");
+    let mut topics = visit.viewer.topics();
     topics.sort_unstable_by(|left, right| left.name.cmp(&right.name));
     let usage = |named: &NamedTopic| Usage::of(visit.ledgers(), named.topic.ledgers());
     let list = List::new(visit, "page", &topics)
@@ -62,7 +63,8 @@ pub(super) fn partner(visit: &Visit, topic: &Topic, org: &OrgId) -> Markup {
 
 fn creating(visit: &Visit) -> Markup {
     let settings = &visit.site.broker.settings;
-    let (usual, readers) = (format!("default ({})", settings.default_ordering), &settings.default_readers);
+    let usual = format!("default ({})", settings.default_ordering);
+    let readers = &settings.default_readers;
     let readers: Vec<_> = readers.iter().filter(|org| **org != visit.ledgers().org).map(|org| org.as_str()).collect();
     let controls = html! {
         label { "Name" input name="topic" autocapitalize="none" required; }

@@ -42,7 +42,8 @@ pub(super) fn removal(
 }
 
 fn users(visit: &Visit, may_change: bool) -> Markup {
-    let (users, permissions) = (visit.ledgers().organisation().users(), &visit.site.broker.settings.permissions);
+    let users = visit.ledgers().organisation().users();
+    let permissions = &visit.site.broker.settings.permissions;
     let list = List::new(visit, "users", &users).text("User", |(name, _)| name.clone());
     list.table(["User", "Role", ""], "No user has a password.", |(name, _)| {
         let is_super = permissions.super_users.contains(&format!("User:{name}"));

@@ -87,7 +87,8 @@ impl Setting {
         self.read_only = false;
         if let Some((_, value)) = given.iter().find(|(name, _)| name == self.name) {
             self.synonyms.insert(0, Synonym { name: self.name, value: value.clone(), source });
-            (self.value, self.source) = (value.clone(), source);
+            self.value = value.clone();
+            self.source = source;
         }
     }
 }

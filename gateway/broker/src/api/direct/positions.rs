@@ -107,7 +107,8 @@ async fn list(
     isolation: Isolation,
 ) -> Result<Offset, Refusal> {
     let wanted = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(timestamp);
-    let (sources, deadline) = ((&*broker.events, &*broker.exchange), Instant::now() + PAYLOAD_TIMEOUT);
+    let sources = (&*broker.events, &*broker.exchange);
+    let deadline = Instant::now() + PAYLOAD_TIMEOUT;
     let found = list_offsets::of_partition(&session.context, sources, named, &wanted, isolation, deadline).await;
     found.map(|(offset, ..)| offset)
 }

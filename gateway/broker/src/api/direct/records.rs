@@ -117,7 +117,8 @@ pub fn write<'a>(
             .map(|(index, batch)| PartitionProduceData::default().with_index(index).with_records(Some(batch)));
         let topic = TopicProduceData::default().with_name(topic_name(name)).with_partition_data(partitions.collect());
         let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(PRODUCE_TIMEOUT_MS);
-        let (request, paths) = (request.with_topic_data(vec![topic]), (&*broker.exchange, &*broker.schemas));
+        let request = request.with_topic_data(vec![topic]);
+        let paths = (&*broker.exchange, &*broker.schemas);
         let offsets = produce::offsets(session, &broker.topics, paths, &broker.txns, request).await;
         sleep(throttle_time).await;
         Ok(Outcomes { partitions: offsets, partition_count: named.topic.partitions.len() })

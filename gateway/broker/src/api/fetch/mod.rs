@@ -84,7 +84,8 @@ pub(super) async fn gather(
     let deadline = started + wait + wait.min(Duration::from_millis(1));
     // As in Kafka, never wait for more bytes than the response can carry.
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(plan::bytes_max(&request));
-    let (node, mut watched) = (&exchange.ledgers.consensus, context.idle.take(idle_for(session, exchange, wait)));
+    let node = &exchange.ledgers.consensus;
+    let mut watched = context.idle.take(idle_for(session, exchange, wait));
     let mut system = node.system_changed();
     watched.refresh((*system.borrow_and_update(), node.organisation().access_revision()));
     let unknown = request.topics.iter().filter(|it| it.partitions.iter().any(|one| watched.idle(it, one).is_none()));
@@ -168,8 +169,8 @@ struct Answer {
 /// Reads the payloads of a plan, several partitions at a time.
 async fn read(exchange: &Exchange, plan: Plan, deadline: Instant) -> Answer {
     let topics = Vec::with_capacity(plan.topics.len());
-    let (mut answer, mut unread) =
-        (Answer { topics, bytes: 0, read: BTreeMap::new(), refused: plan.refused }, Vec::new());
+    let mut answer = Answer { topics, bytes: 0, read: BTreeMap::new(), refused: plan.refused };
+    let mut unread = Vec::new();
     for PlannedTopic { name, id, real_id, partitions } in plan.topics {
         let mut topic = FetchedTopic { name, id, partitions: Vec::with_capacity(partitions.len()) };
         for PlannedPartition { index, found } in partitions {

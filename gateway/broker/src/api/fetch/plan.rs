@@ -87,7 +87,8 @@ impl Plan {
         events_opened: Result<(), Refusal>,
         watched: &mut Watched,
     ) -> Self {
-        let (bytes_max, isolation) = (bytes_max(request), Isolation::of(request.isolation_level));
+        let bytes_max = bytes_max(request);
+        let isolation = Isolation::of(request.isolation_level);
         let mut plan = Plan { topics: Vec::with_capacity(request.topics.len()), isolation, bytes: 0, refused: false };
         for topic in &request.topics {
             let resolved = OnceCell::new();
@@ -192,8 +193,10 @@ fn find(
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     let reader = &partition.replica.reader;
     // Read before the high watermark, which they must not pass.
-    let (end, last_stable_offset) = (isolation.end(reader), reader.last_stable_offset());
-    let (log_start_offset, high_watermark) = (reader.log_start_offset(), reader.high_watermark());
+    let end = isolation.end(reader);
+    let last_stable_offset = reader.last_stable_offset();
+    let log_start_offset = reader.log_start_offset();
+    let high_watermark = reader.high_watermark();
     if wanted.fetch_offset < log_start_offset {
         return Err(Refusal::OffsetOutOfRange);
     }
@@ -223,7 +226,9 @@ fn fitting(
     partition: &Partition,
     Wanted { offsets, bytes_max, first_whole, .. }: Wanted,
 ) -> Result<(usize, usize), Refusal> {
-    let (mut bytes, mut count, mut next) = (0, 0, offsets.start);
+    let mut bytes = 0;
+    let mut count = 0;
+    let mut next = offsets.start;
     let erasures = partition.replica.reader.erasures();
     while next < offsets.end {
         let entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(|error| {
@@ -238,7 +243,8 @@ fn fitting(
             if with_this > bytes_max && !is_included {
                 return Ok((bytes, count));
             }
-            (bytes, count) = (with_this, count + 1);
+            bytes = with_this;
+            count = count + 1;
         }
     }
     Ok((bytes, count))

@@ -101,7 +101,8 @@ pub(super) async fn finish(
     waiting: Waiting,
 ) -> Result<Option<Response>, ConnectionError> {
     let mut body = ProduceResponse::default().with_throttle_time_ms(throttle_time_ms(context.throttle_time));
-    let (mut failed, mut explained_bytes) = (None, 0);
+    let mut failed = None;
+    let mut explained_bytes = 0;
     for (mut answered, partitions) in answers {
         for (index, taken) in partitions {
             let mut response = match outcome(taken, &waiting).await {
@@ -113,7 +114,8 @@ pub(super) async fn finish(
                 explained_bytes += response.error_message.as_ref().map_or(0, |reason| reason.len());
                 explained_bytes += response.record_errors.len() * FAULT_BYTES;
                 if explained_bytes > EXPLAINED_BYTES_MAX {
-                    (response.error_message, response.record_errors) = (None, Vec::new());
+                    response.error_message = None;
+                    response.record_errors = Vec::new();
                 }
             }
             answered.partition_responses.push(response);
@@ -150,7 +152,8 @@ pub(super) async fn outcome(
 
 async fn acknowledged(taken: Taken, waiting: &Waiting) -> Result<PartitionProduceResponse, Refused> {
     let Taken { publication, partition, after } = taken;
-    let (node, ledger) = (waiting.quorums.node(), partition.replica.ledger);
+    let node = waiting.quorums.node();
+    let ledger = partition.replica.ledger;
     let executed = waiting.quorums.wait(&partition, (waiting.taken_at, waiting.deadline), publication.executed()).await;
     node.load().note_use(ledger, Some(waiting.taken_at.into_std()));
     let (executed, commitment) =

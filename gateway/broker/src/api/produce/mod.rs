@@ -102,7 +102,8 @@ async fn queue(
     txns: &Arc<TxnCoordinator>,
     request: ProduceRequest,
 ) -> (Answers, Waiting) {
-    let (refused, arrived_at) = (refusal_of_all(&session.context, &request), Instant::now());
+    let refused = refusal_of_all(&session.context, &request);
+    let arrived_at = Instant::now();
     let deadline = arrived_at + answer_within(request.timeout_ms);
     let mut txn = RequestTxn { txns, id: request.transactional_id, partitions: Vec::new(), admitted: None };
     let mut named = Vec::with_capacity(request.topic_data.len());
@@ -262,7 +263,8 @@ async fn take(
     data: PartitionProduceData,
     (start, arrived_at): (&mut Start, Instant),
 ) -> Result<Box<Taken>, Refused> {
-    let (context, org) = (&session.context, &exchange.ledgers.org);
+    let context = &session.context;
+    let org = &exchange.ledgers.org;
     let config = partition.config()?;
     if !session.trades() {
         return Err(Refused::because(Refusal::TopicDenied, format!("{org} has no connector: it only witnesses")));
@@ -281,7 +283,8 @@ async fn take(
     exchange.check_writable(&partition, &config, arrived_at).await?;
     member_limits::check_room(&exchange.ledgers, &partition.topic)?;
     let canonical = batch::produced(data.records.unwrap_or_default())?;
-    let (facts, admission) = (*canonical.facts(), records::Admission::of(&exchange.ledgers, &partition)?);
+    let facts = *canonical.facts();
+    let admission = records::Admission::of(&exchange.ledgers, &partition)?;
     admission.check_size(facts.size_bytes)?;
     if facts.codec == Codec::Zstd && context.version < ZSTD_SINCE {
         let reason = format!("zstd needs Produce {ZSTD_SINCE} or later");
@@ -300,8 +303,8 @@ async fn take(
     let (canonical, declaration) = match partition.replica.reader.contract() {
         None => (canonical, None),
         Some(module) => {
-            let (user, count) =
-                (session.context.principal.logged_in(), |series, tally| session.detection().add(series, tally));
+            let user = session.context.principal.logged_in();
+            let count = |series, tally| session.detection().add(series, tally);
             let preparing = contracts::payloads::prepare(
                 &exchange.ledgers,
                 &exchange.denials,

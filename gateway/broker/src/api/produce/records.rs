@@ -30,7 +30,9 @@ pub(super) struct Admission {
 
 impl Admission {
     pub fn of(ledgers: &Ledgers, partition: &Partition) -> Result<Self, Refusal> {
-        let (config, network_rules, now_ms) = (partition.config()?, ledgers.system().rules(), ledgers.now_ms() as i64);
+        let config = partition.config()?;
+        let network_rules = ledgers.system().rules();
+        let now_ms = ledgers.now_ms() as i64;
         let given = &partition.topic.policy.settings;
         let record_rules = settings::record_rules(given, config.log_append_time, now_ms);
         let compression = settings::compression(given).filter(|_| network_rules.know_large_batches());

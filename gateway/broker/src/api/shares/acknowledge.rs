@@ -97,7 +97,9 @@ pub(super) async fn apply(
     if sent.len() > PARTITIONS_MAX {
         return Err(Refusal::InvalidRequest.into());
     }
-    let (mut results, mut keys, mut partitions) = (Results::new(), Vec::new(), Vec::new());
+    let mut results = Results::new();
+    let mut keys = Vec::new();
+    let mut partitions = Vec::new();
     for (key, batches) in sent {
         let checked = runs(&batches, may_renew).map_err(|reason| Failure::new(Refusal::InvalidRequest, reason));
         let checked = checked.and_then(|runs| Ok((ledger(session, key)?, runs)));

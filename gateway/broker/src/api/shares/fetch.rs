@@ -68,7 +68,8 @@ async fn answer(
     request: &ShareFetchRequest,
     stop: &Tasks,
 ) -> Result<(ShareFetchResponse, usize), Failure> {
-    let (shares, epoch) = (&broker.shares, request.share_session_epoch);
+    let shares = &broker.shares;
+    let epoch = request.share_session_epoch;
     let member = member(session, request.group_id.as_ref(), request.member_id.as_ref())?;
     let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let sent = acknowledgements(request);
@@ -152,8 +153,10 @@ struct Readable {
 
 impl Fetch<'_> {
     async fn run(mut self, keys: &[Key], stop: &Tasks) -> BTreeMap<Key, Delivery> {
-        let (ledgers, group) = (&self.broker.ledgers, self.member.group.as_str());
-        let (mut changes, mut behind_pause) = (Changes::of(ledgers), BEHIND_PAUSE);
+        let ledgers = &self.broker.ledgers;
+        let group = self.member.group.as_str();
+        let mut changes = Changes::of(ledgers);
+        let mut behind_pause = BEHIND_PAUSE;
         loop {
             // Noted before the look, so that no change is missed.
             let revisions = || (ledgers.organisation().share_version(group), ledgers.organisation().access_revision());
@@ -192,7 +195,8 @@ impl Fetch<'_> {
         keys: &[Key],
         isolation: Isolation,
     ) -> (Vec<Readable>, FuturesUnordered<BoxFuture<'static, ()>>) {
-        let (mut readable, grown) = (Vec::new(), FuturesUnordered::new());
+        let mut readable = Vec::new();
+        let grown = FuturesUnordered::new();
         let early = self.broker.groups.ledger().group_topics(&self.member.group);
         for of_topic in keys.chunk_by(|(one, _), (next, _)| one == next) {
             let named = super::topic(self.session, of_topic[0].0, AclOperation::Read);
@@ -300,7 +304,8 @@ impl Fetch<'_> {
     }
 
     fn demand(&self, readable: &[Readable], isolation: Isolation) -> Demand {
-        let (request, quota) = (self.request, self.broker.quotas.of(&self.session.context, QuotaKey::ConsumerByteRate));
+        let request = self.request;
+        let quota = self.broker.quotas.of(&self.session.context, QuotaKey::ConsumerByteRate);
         let limit = |number: i32| u64::try_from(number).unwrap_or(0);
         let bytes = request.max_bytes.min(quota.map_or(i32::MAX, |quota| answer_bytes_max(&quota)));
         let bytes = limit(bytes).min(RESPONSE_BYTES_MAX as u64);

@@ -128,7 +128,8 @@ async fn altered_topics(
 ) -> Result<Vec<altered::AlterShareGroupOffsetsResponseTopic>, Failure> {
     let group = session.group(&request.group_id, AclOperation::Read)?;
     partitions_once(&mut request.topics, |topic| (&topic.topic_name, &mut topic.partitions), |it| it.partition_index);
-    let (mut starts, mut logged) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut logged = Vec::new();
     let topics = request.topics.into_iter().map(|topic| {
         let named = session.topic(&topic.topic_name, AclOperation::Read);
         let partitions = topic.partitions.iter().map(|wanted| {

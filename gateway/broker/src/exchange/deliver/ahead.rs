@@ -47,7 +47,8 @@ pub(super) fn read_after(
     let (Some(first), Some(last)) = (served.first(), served.last()) else { return };
     let offsets = exchange.cursors.advance(first.ledger, first.base_offset..last.last_offset() + 1, end);
     let Some(connector) = exchange.connector.clone().filter(|_| !offsets.is_empty()) else { return };
-    let (reader, org) = (partition.replica.reader.clone(), exchange.ledgers.org.clone());
+    let reader = partition.replica.reader.clone();
+    let org = exchange.ledgers.org.clone();
     let count = RESPONSES * served.len() + 1;
     exchange.tasks.job("read-ahead", async move {
         // The fetch that needs them reports a failure.

@@ -64,7 +64,8 @@ impl Listed {
 impl<'a> Log<'a> {
     pub fn open(exchange: &'a Exchange, topic: &'a Topic, partition: u32) -> Self {
         let ledgers = &exchange.ledgers;
-        let (node, system) = (&ledgers.consensus, ledgers.system());
+        let node = &ledgers.consensus;
+        let system = ledgers.system();
         let ledger = LedgerId::new(topic.id, partition);
         let is_in_use = system.topic(topic.id).is_some() && !system.is_frozen(topic.id);
         let served = readable(exchange, ledger).and_then(|topic| ledgers.partition(&topic, partition as i32).ok());
@@ -150,7 +151,9 @@ impl<'a> Log<'a> {
         let if_lacking = if copies.is_ok() { Omission::Unreadable } else { Omission::Unavailable };
         let mut copies = copies.into_iter().flatten();
         let deleted_before = self.deleted_before();
-        let (mut payloads, mut places, mut lacking) = (Vec::new(), Vec::new(), Vec::new());
+        let mut payloads = Vec::new();
+        let mut places = Vec::new();
+        let mut lacking = Vec::new();
         for (batch, entry) in listed.iter().filter_map(|batch| Some((batch, batch.wanted()?))) {
             let copy = if batch.standing == Standing::Ours { copies.next().flatten() } else { None };
             payloads.push(match copy {
@@ -245,7 +248,8 @@ impl<'a> Log<'a> {
         deleted_before: Offset,
     ) -> Result<Standing, SearchError> {
         let ledgers = &self.exchange.ledgers;
-        let (org, offset) = (&ledgers.org, entry.base_offset);
+        let org = &ledgers.org;
+        let offset = entry.base_offset;
         if entry.is_marker() || entry.file().is_some() && !entry.is_manifest() || erased.covers(entry) {
             return Ok(Standing::Empty);
         }
@@ -292,7 +296,8 @@ impl<'a> Log<'a> {
         deadline: Instant,
     ) -> Result<Vec<Payload>, SearchError> {
         let connector = self.exchange.connector.as_ref().ok_or(SearchError::Witness)?;
-        let (config, org) = (partition.config().map_err(internal)?, &self.exchange.ledgers.org);
+        let config = partition.config().map_err(internal)?;
+        let org = &self.exchange.ledgers.org;
         let permit =
             |entry: &Arc<BatchEntry>| authorise_sender(&config, org, entry).ok().filter(|_| self.may_fetch(entry));
         let asked: Vec<_> = entries.iter().map(permit).collect();

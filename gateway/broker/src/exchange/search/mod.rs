@@ -125,7 +125,8 @@ impl Search {
             session.accept_by_use(&self.topic).await.map_err(|failure| SearchError::Denied(failure.explain()))?;
             let found = session.evidence_topic(&self.topic, AclOperation::Read);
             let found = found.map_err(|failure| SearchError::Denied(failure.explain()))?;
-            let (name, topic) = (&found.name, &*found.topic);
+            let name = &found.name;
+            let topic = &*found.topic;
             if !session.trades() {
                 return Err(SearchError::Witness);
             }
@@ -268,8 +269,10 @@ impl Scan<'_> {
         payload: &Canonical,
         due: Range<Offset>,
     ) -> Result<Offset, SearchError> {
-        let (search, matched) = (self.search.clone(), log.describe(entry));
-        let (from, room) = (due.start, self.room);
+        let search = self.search.clone();
+        let matched = log.describe(entry);
+        let from = due.start;
+        let room = self.room;
         let sift = move |payload: &Canonical| matched.sift(payload, (&search.criteria, search.for_erasure), from, room);
         let sifted = with_records(payload, sift).await.map_err(|_| SearchError::Internal)?;
         let progress = &mut self.progress;

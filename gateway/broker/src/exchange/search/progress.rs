@@ -96,7 +96,8 @@ impl Progress {
 
     /// Says how far it has looked, and then each reason for which it has left something out.
     pub fn describe(&self) -> Vec<String> {
-        let (partition, partitions) = (self.partition, count(self.partitions, "partition"));
+        let partition = self.partition;
+        let partitions = count(self.partitions, "partition");
         let extent = match &self.remaining {
             _ if self.is_finished() => format!(
                 "to the end of {}",
@@ -105,7 +106,8 @@ impl Progress {
             Some(left) => format!("up to offset {} of partition {partition}, of {partitions}", left.start),
             None => format!("up to the start of partition {partition}, of {partitions}"),
         };
-        let (matches, records) = (count(self.matches, "match"), count(self.records, "record"));
+        let matches = count(self.matches, "match");
+        let records = count(self.records, "record");
         let searched = format!("{matches} in {records} ({}), searched {extent}.", size(self.bytes));
         [searched].into_iter().chain(self.omitted.iter().map(Omitted::describe)).collect()
     }

@@ -102,8 +102,9 @@ pub(super) struct GroupTask {
 impl GroupTask {
     /// A group that is coordinated in this epoch.
     pub(super) fn new(coordinator: &Coordinator, name: &str, epoch: u64) -> Self {
-        let (limits, now_ms, saved) =
-            (coordinator.limits, coordinator.clock.now_ms(), coordinator.ledger().group(name));
+        let limits = coordinator.limits;
+        let now_ms = coordinator.clock.now_ms();
+        let saved = coordinator.ledger().group(name);
         let consumers = saved.as_ref().and_then(consumer::State::from_saved);
         let sharing = saved.as_ref().and_then(Members::from_saved).map(|members| {
             let ledger = coordinator.ledger();
@@ -152,7 +153,8 @@ impl GroupTask {
     }
 
     pub(super) async fn drive(mut self, mut requests: mpsc::Receiver<Request>) {
-        let (mut coordinator_state, held) = (self.coordinator_state.clone(), CoordinatorState::Active(self.epoch));
+        let mut coordinator_state = self.coordinator_state.clone();
+        let held = CoordinatorState::Active(self.epoch);
         loop {
             if self.has_consumers() {
                 self.downgrade_if_possible();
@@ -259,7 +261,8 @@ impl GroupTask {
     /// Replaces the group by a classic one.
     fn reset_to_classic(&mut self, metadata: GroupMetadata) {
         self.group = Group::downgraded(self.limits, self.clock.now_ms(), metadata.clone());
-        (self.consumers, self.completed) = (None, metadata);
+        self.consumers = None;
+        self.completed = metadata;
         self.incarnation += 1;
     }
 
@@ -332,7 +335,9 @@ impl GroupTask {
             return;
         }
         let Some((then, command)) = self.writes.pop_front() else { return };
-        let (node, name, epoch) = (self.node.clone(), self.name.clone(), self.epoch);
+        let node = self.node.clone();
+        let name = self.name.clone();
+        let epoch = self.epoch;
         self.writing.push(Box::pin(async move { (then, save(&node, epoch, &name, &command).await) }));
     }
 

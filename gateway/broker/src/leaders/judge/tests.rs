@@ -8,14 +8,17 @@ const ROUND_MS: usize = 500;
 
 /// Second, new leader and reason of each move. `change` gets the second and a situation with equal, quick nodes.
 fn moves(policy: Policy, seconds: u64, mut change: impl FnMut(u64, &mut Situation)) -> Vec<(u64, u32, Reason)> {
-    let (mut judge, mut assignment, mut moves) = (Judge::new(policy), unassigned(NodeId(1)), Vec::new());
+    let mut judge = Judge::new(policy);
+    let mut assignment = unassigned(NodeId(1));
+    let mut moves = Vec::new();
     for elapsed_ms in (0..seconds * 1000).step_by(ROUND_MS) {
         let candidate = |id| Candidate {
             node: NodeId(id),
             signals: Some(Signals { processor_ms: 1.0, is_learner: id != 1, ..Signals::default() }),
             others_led: 0,
         };
-        let (ledger, candidates) = (LedgerId::new(TopicId([0; 16]), 1), [1, 2, 3].map(candidate).into());
+        let ledger = LedgerId::new(TopicId([0; 16]), 1);
+        let candidates = [1, 2, 3].map(candidate).into();
         let mut situation = Situation { ledger, assignment, preferred: NodeId(1), candidates, is_busy: true };
         change(elapsed_ms / 1000, &mut situation);
         let now_ms = START_MS + elapsed_ms;
@@ -60,7 +63,8 @@ fn each_signal_moves_a_busy_partition_away_and_it_returns_afterwards() {
     for fault in faults {
         let slow = |is_busy| {
             move |second, situation: &mut Situation| {
-                (situation.is_busy, situation.candidates[1].others_led) = (is_busy, 1);
+                situation.is_busy = is_busy;
+                situation.candidates[1].others_led = 1;
                 [2, 3].into_iter().for_each(|node| signals(situation, node).is_learner = false);
                 if (10..40).contains(&second) {
                     *signals(situation, 1) = fault;

@@ -10,8 +10,11 @@ use waybill_node::names::Naming;
 use waybill_protocol::text;
 
 pub(super) fn of(anomaly: &Anomaly, naming: &Naming) -> Finding {
-    let (Series { subject, topic, signal }, Excess { window, value, usual }) = (&anomaly.series, anomaly.excess);
-    let (value, usual_low, usual_high) = (value.round(), usual.low.floor(), usual.high.floor());
+    let Series { subject, topic, signal } = &anomaly.series;
+    let Excess { window, value, usual } = anomaly.excess;
+    let value = value.round();
+    let usual_low = usual.low.floor();
+    let usual_high = usual.high.floor();
     let (period, from_ms) = match window {
         Window::Hour => ("within an hour", anomaly.hour_ms),
         Window::Day => ("within 24 hours", anomaly.hour_ms.saturating_sub(23 * HOUR_MS)),

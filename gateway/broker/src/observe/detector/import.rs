@@ -43,7 +43,8 @@ pub(super) fn if_there(detection: &Detection) -> Stamp {
 }
 
 fn import(detection: &Detection, path: &Path) -> Result<(), String> {
-    let (now_ms, names) = (detection.naming.ledgers.now_ms(), detection.naming.names());
+    let now_ms = detection.naming.ledgers.now_ms();
+    let names = detection.naming.names();
     let file = File::open(path).map_err(|error| error.to_string())?;
     if file.metadata().is_ok_and(|metadata| metadata.len() > FILE_BYTES_MAX) {
         return Err(format!("it is larger than {FILE_BYTES_MAX} bytes: leave out hours without traffic"));

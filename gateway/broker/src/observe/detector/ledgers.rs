@@ -50,7 +50,8 @@ impl Tail {
                 continue;
             };
             let (from, to) = self.advance(&replica);
-            let (us, reader) = (self.node.org(), &replica.reader);
+            let us = self.node.org();
+            let reader = &replica.reader;
             let is_party = system.topic(ledger.topic).is_some_and(|topic| topic.parties().any(|party| party == us));
             if is_party || ledger == LedgerId::SYSTEM {
                 let mut reading = Reading { reader, system: &system, us, since_ms, delays: 0, amounts };
@@ -89,8 +90,8 @@ impl Reading<'_> {
             }
         }
         if self.reader.contract().is_some() {
-            let (sum, count) =
-                (to.fuel.used.saturating_sub(from.fuel.used), to.fuel.calls.saturating_sub(from.fuel.calls));
+            let sum = to.fuel.used.saturating_sub(from.fuel.used);
+            let count = to.fuel.calls.saturating_sub(from.fuel.calls);
             if count > 0 {
                 self.add(Subject::Topic, Signal::HookFuel, Tally { sum, count });
             }
@@ -202,7 +203,8 @@ fn sample(heights: Range<Height>, count: u64) -> impl Iterator<Item = (Height, u
     let all = heights.end.saturating_sub(heights.start);
     let parts = all.min(count);
     (0..parts).map(move |part| {
-        let (first, end) = (heights.start + all * part / parts, heights.start + all * (part + 1) / parts);
+        let first = heights.start + all * part / parts;
+        let end = heights.start + all * (part + 1) / parts;
         (first + (first.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) % (end - first), end - first)
     })
 }

@@ -97,7 +97,8 @@ impl Detection {
     pub fn count_pulls(self: &Arc<Self>, connector: &Connector) {
         let detection = self.clone();
         connector.observe_pulls(move |org, ledger, bytes| {
-            let (subject, topic) = (Subject::Partner(org.clone()), Some(ledger.topic));
+            let subject = Subject::Partner(org.clone());
+            let topic = Some(ledger.topic);
             detection.add(Series { subject, topic, signal: Signal::PulledBytes }, Tally::of(bytes));
         });
     }
@@ -122,7 +123,8 @@ pub fn start(detection: Arc<Detection>, tasks: &Tasks) {
     }
     metrics::counter!("waybill_detector_failures_total").increment(0);
     siblings::register(&detection.naming.ledgers.consensus, detection.clone());
-    let (stop, last) = (tasks.clone(), Rounds::new(detection.clone()));
+    let stop = tasks.clone();
+    let last = Rounds::new(detection.clone());
     tasks.restarting("detector", detection, |detection| run(Rounds::new(detection)));
     tasks.graceful_job("detector-saving", async move {
         stop.stopping().await;

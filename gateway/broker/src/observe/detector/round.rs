@@ -116,8 +116,10 @@ impl Active {
 
     /// True if it has learned something that should be stored.
     fn judge(&mut self, detection: &Detection, amounts: Vec<(Series, Tally)>, now_ms: u64) -> bool {
-        let (system, alerts) = (detection.naming.ledgers.system(), Alerts::new(detection.naming.ledgers.clone()));
-        let (hours_before, mut dropped) = (self.detector.hours_learned(), 0);
+        let system = detection.naming.ledgers.system();
+        let alerts = Alerts::new(detection.naming.ledgers.clone());
+        let hours_before = self.detector.hours_learned();
+        let mut dropped = 0;
         let has_new_marks = findings::learn_expected(&detection.naming.ledgers, &mut self.detector);
         let mut anomalies = self.detector.advance(now_ms);
         let is_new_hour = self.detector.hours_learned() != hours_before;
@@ -149,7 +151,8 @@ impl Active {
 
     /// Leaves out hours of which this node has missed a part, and partners whose access has ended.
     fn report_shortfalls(&self, Detection { naming, .. }: &Detection, now_ms: u64) {
-        let (system, us) = (naming.ledgers.system(), &naming.ledgers.org);
+        let system = naming.ledgers.system();
+        let us = &naming.ledgers.org;
         for (series, shortfall) in self.detector.shortfalls() {
             let Some(topic) = series.topic.and_then(|id| system.topic(id)) else { continue };
             let is_wanted = match &series.subject {

@@ -56,7 +56,8 @@ fn answer(detection: &Detection, request: &Bytes) -> Option<Bytes> {
 pub(super) async fn gather(node: &Node) -> (Vec<(NodeId, Stamp)>, Vec<(Series, Tally)>) {
     let there: Vec<_> = node.siblings().borrow().there.iter().copied().filter(|id| *id != node.id()).collect();
     let answers = join_all(there.iter().map(|id| call(node, *id, Call::Report, Bytes::new(), REPORT_TIMEOUT))).await;
-    let (mut stamps, mut amounts) = (Vec::new(), Vec::new());
+    let mut stamps = Vec::new();
+    let mut amounts = Vec::new();
     for (sibling, answer) in there.into_iter().zip(answers) {
         if let Some((stamp, of_sibling)) = answer.ok().and_then(|answer| Report::from_bytes(&answer).ok()) {
             stamps.push((sibling, stamp));

@@ -122,7 +122,8 @@ mod tests {
     fn a_newer_state_that_has_learned_less_replaces_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let open = |name| Store::new(dir.path().join(name), 1.0);
-        let (old, fresh) = (open("old"), open("fresh"));
+        let old = open("old");
+        let fresh = open("fresh");
         old.save(stamp(500, 1), &Detector::new(1.0, 0)).unwrap();
         fresh.save(stamp(1, 2), &Detector::new(1.0, 0)).unwrap();
         open("old").keep(&fresh.read().unwrap()).unwrap();

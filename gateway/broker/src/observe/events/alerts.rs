@@ -41,7 +41,8 @@ pub(super) fn read(ledgers: &Ledgers, names: &Names<'_>, since_ms: u64, budget_b
         }
         let view = AlertView::of(alert, &ledgers.consensus, names);
         let data = view.to_json().to_string();
-        let (topic, full_name) = (view.topic.unwrap_or_default(), view.full_name.unwrap_or_default());
+        let topic = view.topic.unwrap_or_default();
+        let full_name = view.full_name.unwrap_or_default();
         let event = Event { kind: ALERT.into(), time_ms: alert.first_ms, topic, full_name, data };
         *budget_bytes = budget_bytes.saturating_sub(event.size_bytes());
         events.push(event);

@@ -49,7 +49,8 @@ pub(super) async fn follow(events: &Arc<Events>, mut coordinator_state: watch::R
 /// The group coordinator collects, because its settings determine clients' topic names. Without any gateway, the Raft
 /// leader does.
 async fn wait_for_turn(events: &Events, coordinator_state: &mut watch::Receiver<CoordinatorState>, wanted: bool) {
-    let (ledgers, mut changes) = (&events.naming.ledgers, Changes::of(&events.naming.ledgers));
+    let ledgers = &events.naming.ledgers;
+    let mut changes = Changes::of(&events.naming.ledgers);
     loop {
         let coordinates = matches!(*coordinator_state.borrow_and_update(), CoordinatorState::Active(_));
         let leads = ledgers.consensus.organisation_status().current().leads();
@@ -65,12 +66,17 @@ async fn wait_for_turn(events: &Events, coordinator_state: &mut watch::Receiver<
 
 /// Collects until the log rejects a round.
 async fn collect(events: &Arc<Events>, started_ms: u64) -> Result<(), Refusal> {
-    let (ledgers, node) = (&events.naming.ledgers, &events.naming.ledgers.consensus);
+    let ledgers = &events.naming.ledgers;
+    let node = &events.naming.ledgers.consensus;
     ledgers.organisation_loaded().await?;
-    let (mut changes, mut watched, mut blocks) = (node.topic_events(), HashSet::new(), FuturesUnordered::new());
-    let (mut due, mut look_again_at) = (Due::default(), None);
+    let mut changes = node.topic_events();
+    let mut watched = HashSet::new();
+    let mut blocks = FuturesUnordered::new();
+    let mut due = Due::default();
+    let mut look_again_at = None;
     // Two earlier states of the system ledger. The topics that were deleted before the older one have no more blocks to come.
-    let (mut settled, mut recent) = (None::<Arc<SystemState>>, (Instant::now(), ledgers.system()));
+    let mut settled = None::<Arc<SystemState>>;
+    let mut recent = (Instant::now(), ledgers.system());
     loop {
         let mut woken = None;
         tokio::select! {
@@ -146,7 +152,8 @@ async fn next_block(
 /// Waits while slow webhooks keep the log full. Webhooks of nodes that have left the network are dropped.
 async fn wait_for_room(events: &Events) -> Result<(), Refusal> {
     let ledgers = &events.naming.ledgers;
-    let (mut changes, mut system_changes) = (Changes::of(ledgers), ledgers.consensus.system_changed());
+    let mut changes = Changes::of(ledgers);
+    let mut system_changes = ledgers.consensus.system_changed();
     // The setting may have been raised since the last round.
     while ledgers.organisation().events(|log| log.is_full() && log.size_bytes() > events.settings.retention_bytes) {
         let system = ledgers.system();
@@ -168,7 +175,8 @@ async fn wait_for_room(events: &Events) -> Result<(), Refusal> {
 
 /// Reads ledgers in turn until the budget is spent. `None` if there is nothing to append.
 fn read_round(events: &Events, started_ms: u64, due: &mut Due) -> Option<Append> {
-    let (organisation, names) = (events.naming.ledgers.organisation(), events.naming.names());
+    let organisation = events.naming.ledgers.organisation();
+    let names = events.naming.names();
     let (revision, has_caught_up) = organisation.events(|log| (log.revision(), log.has_caught_up()));
     let retention_bytes = events.settings.retention_bytes;
     // Keep rounds small, so that readers have several rounds' time before an event is evicted.

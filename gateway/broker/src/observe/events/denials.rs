@@ -22,7 +22,8 @@ pub(super) async fn follow(events: &Events, denials: &Denials) {
 }
 
 fn describe(events: &Events, Denial { topic, partition, hook, reason, time_ms, count }: Denial) -> Event {
-    let (full_name, org) = (format!("{}.{}", topic.owner, topic.name), events.naming.ledgers.org.as_str());
+    let full_name = format!("{}.{}", topic.owner, topic.name);
+    let org = events.naming.ledgers.org.as_str();
     let subject = Subject { topic: events.naming.names().last_name_of(&topic), full_name, partition: Some(partition) };
     subject.event(
         "denied",

@@ -106,7 +106,8 @@ impl<'a> Source<'a> {
         }
         let own_cut = self.reader.as_ref().map(Reader::cut).transpose()?.flatten();
         let cut_ms = own_cut.into_iter().chain(global.cut_of(self.ledger)?).map(|cut| cut.time_ms()).max();
-        let (mut low, mut high) = (0, self.height());
+        let mut low = 0;
+        let mut high = self.height();
         while low < high {
             let middle = high - (high - low) / 2;
             let header = match &self.reader {
@@ -124,7 +125,9 @@ impl<'a> Source<'a> {
 
     /// Reads events after a cursor until the ledger or the budget ends, and returns them with the new cursor.
     pub fn read(&self, names: &Names<'_>, mut cursor: Cursor, budget_bytes: &mut u64) -> Result<(Vec<Event>, Cursor)> {
-        let (subject, end, mut events) = (self.subject(names)?, self.height(), Vec::new());
+        let subject = self.subject(names)?;
+        let end = self.height();
+        let mut events = Vec::new();
         while cursor.height < end && *budget_bytes > 0 {
             if self.ledger == LedgerId::SYSTEM && self.reader.is_none() {
                 let next = self.node.global().next_system_block(cursor.height);
@@ -167,7 +170,9 @@ impl<'a> Source<'a> {
             cursor.taken = 0;
             return Ok(self.skip_gap(subject, *cursor));
         };
-        let (system, us, mut events) = (self.node.global().system(), self.node.org(), Vec::new());
+        let system = self.node.global().system();
+        let us = self.node.org();
+        let mut events = Vec::new();
         // The configuration names us until the owner changes it, also if we do not accept the topic.
         let known = self.node.global().topic_by_id(self.ledger.topic);
         let is_unaccepted = known.is_some_and(|known| system.why_unaccepted(&known.topic, us).is_some());

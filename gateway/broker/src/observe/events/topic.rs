@@ -26,9 +26,11 @@ pub fn batch(log: &EventLog, from: Offset, bytes_max: usize, first_whole: bool) 
     if !(log.start()..=log.end()).contains(&from) {
         return Err(Refusal::OffsetOutOfRange);
     }
-    let (mut builder, mut bytes) = (None, HEADER_BYTES);
+    let mut builder = None;
+    let mut bytes = HEADER_BYTES;
     for (offset, event) in log.read(from) {
-        let (value, time_ms) = (to_json(EventId::new(log, offset), event), event.time_ms as i64);
+        let value = to_json(EventId::new(log, offset), event);
+        let time_ms = event.time_ms as i64;
         bytes += RECORD_OVERHEAD_BYTES + event.topic.len() + value.len();
         if bytes > bytes_max.min(BATCH_BYTES_MAX) && !(first_whole && offset == from) {
             break;

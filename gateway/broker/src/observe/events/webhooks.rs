@@ -18,7 +18,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Never returns.
 pub(super) async fn follow(events: &Events) {
-    let (ledgers, webhooks) = (&events.naming.ledgers, &events.settings.webhooks);
+    let ledgers = &events.naming.ledgers;
+    let webhooks = &events.settings.webhooks;
     let mut system = ledgers.consensus.system_changed();
     while !ledgers.system().rules().know_events() && system.changed().await.is_ok() {}
     let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
@@ -38,7 +39,8 @@ async fn register(ledgers: &Ledgers, names: BTreeSet<String>) {
 }
 
 async fn deliver(events: &Events, webhook: &Webhook) {
-    let (ledgers, name) = (&events.naming.ledgers, &webhook.name);
+    let ledgers = &events.naming.ledgers;
+    let name = &webhook.name;
     // In this order, so that a new log keeps its first events for the webhook.
     wait_for(ledgers, |log| log.webhooks().get(name).map(drop)).await;
     while open(events).await.is_err() {
@@ -70,7 +72,8 @@ async fn deliver(events: &Events, webhook: &Webhook) {
 
 /// Waits until a webhook has a pending event, and this node is the first live one that has it configured.
 async fn next_due(ledgers: &Ledgers, name: &str) -> Offset {
-    let (mut changes, mut siblings) = (Changes::of(ledgers), ledgers.consensus.siblings());
+    let mut changes = Changes::of(ledgers);
+    let mut siblings = ledgers.consensus.siblings();
     loop {
         let there = siblings.borrow_and_update().there.clone();
         let due = ledgers.organisation().events(|log| {

@@ -126,7 +126,8 @@ pub fn of_group(ledgers: &Ledgers, ledger: LedgerId, position: &SharePosition) -
 
 /// A group's backlogs as of now, and not of the last [`Snapshot`]. They have no history. Reads from the disk.
 pub fn measure_group(naming: &Naming, group: &str) -> Result<Vec<Arc<Backlog>>, StoreError> {
-    let (ledgers, mut backlogs) = (&naming.ledgers, BTreeMap::new());
+    let ledgers = &naming.ledgers;
+    let mut backlogs = BTreeMap::new();
     for (ledger, position) in ledgers.organisation().positions(group).into_iter().filter(|(_, it)| it.next >= 0) {
         let Some(replica) = ledgers.consensus.replica(ledger) else { continue };
         let new = || Backlog::new(Reader::Group(group.to_owned()), ledger.topic);
@@ -154,7 +155,8 @@ impl Lag {
 
     /// Keeps the snapshot current until the node stops.
     pub(crate) async fn follow(self, naming: Naming) {
-        let (mut tracker, mut pause) = (Tracker::new(naming), INTERVAL);
+        let mut tracker = Tracker::new(naming);
+        let mut pause = INTERVAL;
         loop {
             waybill_tasks::tick(pause).await;
             if !tracker.collect_due() {
@@ -165,7 +167,8 @@ impl Lag {
                 (tracker.update(), started.elapsed(), tracker)
             });
             let (snapshot, took, returned) = update.await;
-            (tracker, pause) = (returned, INTERVAL.max(took * PAUSE_PER_WORK));
+            tracker = returned;
+            pause = INTERVAL.max(took * PAUSE_PER_WORK);
             if let Some(snapshot) = snapshot {
                 self.0.send_replace(Arc::new(snapshot));
             }
@@ -190,7 +193,8 @@ impl Backlog {
     pub fn trend(&self, now_ms: u64) -> Trend {
         let old = self.history.iter().rfind(|sample| sample.at_ms + TREND_MS <= now_ms);
         let Some((before, now)) = old.or(self.history.first()).zip(self.history.last()) else { return Trend::Steady };
-        let (read, age) = (now.position.saturating_sub(before.position), self.age(now_ms));
+        let read = now.position.saturating_sub(before.position);
+        let age = self.age(now_ms);
         if now.records + read / 10 < before.records {
             Trend::Shrinking
         } else if now.records > before.records + read / 10 && age >= IN_FLIGHT {
@@ -275,7 +279,8 @@ mod tests {
         let trend = |written_per_second: i64, read_per_second: i64| {
             let mut backlog = backlog();
             for second in 0..=1_800 {
-                let (next, end) = (second * read_per_second, 1_000_000 + second * written_per_second);
+                let next = second * read_per_second;
+                let end = 1_000_000 + second * written_per_second;
                 let lacking =
                     PartitionBacklog { partition: 0, next, end, records: end.abs_diff(next), oldest_ms: Some(0) };
                 backlog.set_partition(0, Some(lacking));

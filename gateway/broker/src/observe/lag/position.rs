@@ -47,8 +47,11 @@ fn first_needed(
     from: Offset,
     needs: impl Fn(&BatchEntry) -> Result<bool, StoreError>,
 ) -> Result<PartitionBacklog, StoreError> {
-    let (partition, end, erasures) = (reader.ledger().partition, reader.high_watermark(), reader.erasures());
-    let (mut next, mut passed) = (from.max(reader.log_start_offset()), 0);
+    let partition = reader.ledger().partition;
+    let end = reader.high_watermark();
+    let erasures = reader.erasures();
+    let mut next = from.max(reader.log_start_offset());
+    let mut passed = 0;
     while next < end {
         // The first batch is nearly always the one.
         let entries = reader.entries(next, if passed == 0 { 1 } else { ENTRIES_PER_LOOKUP })?;
@@ -57,12 +60,14 @@ fn first_needed(
             let is_gone =
                 entry.withheld == Some(Withheld::Rejected) || erasures.touch(entry.base_offset, entry.last_offset());
             if !entry.is_marker() && !is_gone && needs(entry)? {
-                let (next, oldest_ms) = (next.max(entry.base_offset), Some(entry.time_ms));
+                let next = next.max(entry.base_offset);
+                let oldest_ms = Some(entry.time_ms);
                 let records = end.abs_diff(next).saturating_sub(reader.skipped_from(next)?);
                 return Ok(PartitionBacklog { partition, next, end, records, oldest_ms });
             }
         }
-        (next, passed) = (last.last_offset() + 1, passed + entries.len());
+        next = last.last_offset() + 1;
+        passed = passed + entries.len();
         if passed >= PASSED_MAX {
             next = next.max(end - PASSED_MAX as Offset);
         }

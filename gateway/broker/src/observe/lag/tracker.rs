@@ -65,7 +65,8 @@ impl Tracker {
 
     /// The partitions whose committed offsets differ from those of the last update.
     fn newly_committed(&mut self) -> Vec<LedgerId> {
-        let (ledgers, index) = (&self.naming.ledgers, self.applied_index());
+        let ledgers = &self.naming.ledgers;
+        let index = self.applied_index();
         if std::mem::replace(&mut self.commits_index, index) == index {
             return Vec::new();
         }
@@ -83,7 +84,9 @@ impl Tracker {
     /// What each reader lacks of a partition. One that is deleted, or not kept here, has no readers.
     fn measure(&mut self, ledger: LedgerId) -> Result<BTreeMap<Reader, PartitionBacklog>, StoreError> {
         let ledgers = &self.naming.ledgers;
-        let (node, system, mut measured) = (&ledgers.consensus, ledgers.system(), BTreeMap::new());
+        let node = &ledgers.consensus;
+        let system = ledgers.system();
+        let mut measured = BTreeMap::new();
         let (Some(topic), Some(replica)) = (system.topic(ledger.topic), node.replica(ledger)) else {
             return Ok(measured);
         };

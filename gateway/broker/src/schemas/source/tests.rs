@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 /// Answers these paths with their queries, and notes each request with its login.
 async fn serving(answers: Vec<(&'static str, u16, Value)>) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, asked) = (format!("http://{}", listener.local_addr().unwrap()), Arc::new(Mutex::new(Vec::new())));
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let asked = Arc::new(Mutex::new(Vec::new()));
     let noted = asked.clone();
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let login = request.headers().get("authorization").map_or("", |it| it.to_str().unwrap());
@@ -29,8 +30,8 @@ async fn serving(answers: Vec<(&'static str, u16, Value)>) -> (String, Arc<Mutex
 }
 
 fn source(urls: &[&str]) -> Source {
-    let (urls, credentials) =
-        (urls.iter().map(|url| Source::url(url).unwrap()), Credentials::Basic("a".into(), "b".into()));
+    let urls = urls.iter().map(|url| Source::url(url).unwrap());
+    let credentials = Credentials::Basic("a".into(), "b".into());
     Source::new(SourceSettings { urls: urls.collect(), credentials: Some(credentials), ..Default::default() }).unwrap()
 }
 

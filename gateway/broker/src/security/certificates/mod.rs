@@ -57,7 +57,8 @@ impl Examination {
         let builder = ServerConfig::builder_with_provider(listener.crypto_provider().clone());
         let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(self.examiner.clone());
         let mut config = builder.with_cert_resolver(listener.cert_resolver.clone());
-        (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
         Ok(Arc::new(config))
     }
 
@@ -85,7 +86,8 @@ impl Examination {
 
     /// Waits until the client would no longer be let in as the same user, and says why.
     pub async fn withdrawn(mut self) -> String {
-        let (chain, name) = (self.examiner.chain.lock().clone(), self.examiner.name.lock().clone());
+        let chain = self.examiner.chain.lock().clone();
+        let name = self.examiner.name.lock().clone();
         let expiry_s = chain.first().and_then(expiry_unix_s);
         loop {
             let left_s = expiry_s.and_then(|expiry_s| expiry_s.checked_sub(UnixTime::now().as_secs()));

@@ -157,7 +157,8 @@ mod tests {
 
     impl Authority {
         fn new(name: &str, above: Option<&Authority>) -> Self {
-            let (mut parameters, key) = (parameters(name, 100), KeyPair::generate().unwrap());
+            let mut parameters = parameters(name, 100);
+            let key = KeyPair::generate().unwrap();
             parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             Authority(match above {
                 Some(above) => CertifiedIssuer::signed_by(parameters, key, &above.0).unwrap(),
@@ -170,7 +171,8 @@ mod tests {
         }
 
         fn revoke(&self, serial: u64, year: i32) -> CertificateRevocationList {
-            let (serial_number, revocation_time) = (serial.into(), date_time_ymd(year, 1, 1));
+            let serial_number = serial.into();
+            let revocation_time = date_time_ymd(year, 1, 1);
             let list = CertificateRevocationListParams {
                 this_update: revocation_time,
                 next_update: date_time_ymd(year, 2, 1),
@@ -192,7 +194,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file =
             |name, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).map(|()| dir.path().join(name)).unwrap();
-        let (authorities, revocations) = (Some(file("ca", root.0.pem().as_bytes())), lists.map(|it| file("crl", it)));
+        let authorities = Some(file("ca", root.0.pem().as_bytes()));
+        let revocations = lists.map(|it| file("crl", it));
         let rules = "RULE:^CN=(\\w*)$/$1/".parse().unwrap();
         Settings {
             on_ssl: ClientAuth::Required,
@@ -213,7 +216,8 @@ mod tests {
     fn a_certificate_is_trusted_current_and_names_a_user() {
         let root = Authority::new("root", None);
         let trust = trust(&root, None).unwrap();
-        let (mut expired, mut of_server) = (parameters("alice", 1), parameters("alice", 1));
+        let mut expired = parameters("alice", 1);
+        let mut of_server = parameters("alice", 1);
         expired.not_after = date_time_ymd(2001, 1, 1);
         of_server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         for (chain, expected) in [

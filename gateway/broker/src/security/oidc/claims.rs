@@ -41,7 +41,8 @@ impl Expected<'_> {
             require(claims.get("azp").is_none_or(is_ours), TokenError::Audience)?;
             require(claims["nonce"] == nonce, TokenError::Nonce)?;
         }
-        let (now_s, skew_s) = (now.as_secs_f64(), self.clock_skew.as_secs_f64());
+        let now_s = now.as_secs_f64();
+        let skew_s = self.clock_skew.as_secs_f64();
         let has_begun = |start: &Value| start.as_f64().is_some_and(|start_s| start_s <= now_s + skew_s);
         require(claims.get("nbf").is_none_or(has_begun), TokenError::Early)?;
         let left_s = claims["exp"].as_f64().ok_or(TokenError::Expired)? - now_s;

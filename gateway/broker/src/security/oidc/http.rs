@@ -60,7 +60,8 @@ pub struct Http {
 impl Http {
     /// Fetches a JSON document.
     pub fn get(&self, url: &Url) -> BoxFuture<'static, Result<Value, String>> {
-        let (http, url) = (self.clone(), url.clone());
+        let http = self.clone();
+        let url = url.clone();
         Box::pin(async move { answer(http.client(&url).await?.get(&url), JSON).await })
     }
 
@@ -80,7 +81,8 @@ impl Http {
         client: Option<(&str, &str)>,
         fields: &[(&str, &str)],
     ) -> BoxFuture<'static, Result<Value, String>> {
-        let (http, url) = (self.clone(), url.clone());
+        let http = self.clone();
+        let url = url.clone();
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let login = client.map(|(id, secret)| (id.to_owned(), secret.to_owned()));
         Box::pin(async move {

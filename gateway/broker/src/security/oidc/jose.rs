@@ -84,7 +84,8 @@ impl KeySet {
     }
 
     pub fn verify(&self, token: &Token<'_>) -> Result<(), TokenError> {
-        let (name, id) = (&token.header["alg"], &token.header["kid"]);
+        let name = &token.header["alg"];
+        let id = &token.header["kid"];
         let algorithm = name.as_str().and_then(Algorithm::named).ok_or(TokenError::Algorithm)?;
         let named = || self.0.iter().filter(|key| id.is_null() || key.id == *id);
         if named().any(|key| (key.algorithm.is_null() || key.algorithm == *name) && key.verifies(&algorithm, token)) {
@@ -112,7 +113,8 @@ impl Key {
     }
 
     fn verifies(&self, algorithm: &Algorithm, token: &Token<'_>) -> bool {
-        let (signed, signature) = (token.signed.as_bytes(), &token.signature);
+        let signed = token.signed.as_bytes();
+        let signature = &token.signature;
         match (&self.material, algorithm) {
             (Material::Rsa(key), Algorithm::Rsa(parameters)) => key.verify(parameters, signed, signature).is_ok(),
             (Material::Point { curve, point }, Algorithm::Curve(wanted, algorithm)) if curve == wanted => {
@@ -137,7 +139,9 @@ mod tests {
 
     #[test]
     fn only_a_key_of_the_set_signs() {
-        let (ours, other, claims) = (Signer::new(1), Signer::new(2), json!({"sub": "alice"}));
+        let ours = Signer::new(1);
+        let other = Signer::new(2);
+        let claims = json!({"sub": "alice"});
         let with = |signer: &Signer, header| verified(&ours.key(), &signer.sign_with(&header, &claims));
         assert_eq!(with(&ours, json!({"alg": "EdDSA", "kid": "1"})), Ok(()));
         assert_eq!(with(&ours, json!({"alg": "EdDSA"})), Ok(()));
@@ -154,7 +158,8 @@ mod tests {
 
     #[test]
     fn neither_no_algorithm_nor_a_shared_secret_signs() {
-        let (key, claims) = (Signer::new(1).key(), json!({"sub": "alice"}));
+        let key = Signer::new(1).key();
+        let claims = json!({"sub": "alice"});
         for algorithm in [json!("none"), json!("None"), json!(null)] {
             let token = unsigned(&json!({"alg": algorithm, "kid": "1"}), &claims) + ".";
             assert_eq!(verified(&key, &token), Err(TokenError::Algorithm));

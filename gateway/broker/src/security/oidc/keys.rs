@@ -85,7 +85,8 @@ impl Keys {
 
     /// A token with an unknown key waits for the next fetch, because many clients give up after one refusal.
     pub(super) async fn verify(&self, token: &Token<'_>) -> Result<(), TokenError> {
-        let (mut changes, arrived) = (self.known.subscribe(), Instant::now());
+        let mut changes = self.known.subscribe();
+        let arrived = Instant::now();
         let waiting = async {
             loop {
                 let (keys, asked_at) = {
@@ -110,7 +111,8 @@ impl Keys {
     /// Fetches, until the node stops.
     pub async fn follow(&self) {
         let KeySettings { refresh, retry_backoff: (first, longest), .. } = self.settings;
-        let (mut backoff, mut last) = (Backoff::new(first, longest), None);
+        let mut backoff = Backoff::new(first, longest);
+        let mut last = None;
         loop {
             let asked_at = Some(Instant::now());
             let fetched = self.fetch().await;
@@ -152,7 +154,8 @@ impl Keys {
             if is_denied { format!("{reason}: check {TOKEN_FILE}") } else { reason }
         })?;
         let keys = KeySet::parse(&document)?;
-        let (kept, copy) = (self.kept.clone(), json!({"source": mark(&url), "keys": document["keys"]}));
+        let kept = self.kept.clone();
+        let copy = json!({"source": mark(&url), "keys": document["keys"]});
         blocking(move || {
             if read(&kept).ok().as_ref() != Some(&copy)
                 && let Err(error) = files::replace(&kept, copy.to_string().as_bytes(), Readers::Owner)
@@ -198,7 +201,9 @@ mod tests {
 
     #[tokio::test]
     async fn keys_are_replaced_at_the_interval_and_outlast_a_failed_fetch() {
-        let (dir, old, new) = (tempfile::tempdir().unwrap(), Signer::new(1), Signer::new(2));
+        let dir = tempfile::tempdir().unwrap();
+        let old = Signer::new(1);
+        let new = Signer::new(2);
         old.publish(dir.path());
         let often = Duration::from_millis(5);
         let settings = KeySettings { refresh: often, retry_backoff: (often, often), ..settings(dir.path()).keys };
@@ -281,7 +286,8 @@ mod tests {
 
     #[test]
     fn kept_keys_count_only_for_their_address() {
-        let (dir, url) = (tempfile::tempdir().unwrap(), |text| Url::parse(text).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let url = |text| Url::parse(text).unwrap();
         let kept = json!({"source": mark(&url("https://a.example")), "keys": [Signer::new(1).key()]});
         std::fs::write(dir.path().join(KEPT_FILE), kept.to_string()).unwrap();
         for (address, count) in [("https://a.example", 1), ("https://b.example", 0)] {

@@ -48,7 +48,8 @@ pub fn unsigned(header: &Value, claims: &Value) -> String {
 
 /// With the keys in a file of this directory.
 pub fn settings(dir: &Path) -> Settings {
-    let (source, hour) = (KeySource::File(dir.join("jwks.json")), Duration::from_secs(3600));
+    let source = KeySource::File(dir.join("jwks.json"));
+    let hour = Duration::from_secs(3600);
     Settings {
         keys: KeySettings {
             source,

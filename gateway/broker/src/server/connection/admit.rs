@@ -76,9 +76,12 @@ async fn serve_tls(
     let Some(shaken) = within(deadline, stop.clone(), TlsAcceptor::from(config).accept(stream)).await else {
         return Ok(());
     };
-    let (subject, mechanism) = (examination.subject(), Some(Mechanism::Certificate));
+    let subject = examination.subject();
+    let mechanism = Some(Mechanism::Certificate);
     let conclude = |outcome: Result<&_, &str>| {
-        let (client, listener, claimed) = (caller.address, &*caller.listener, subject.as_deref());
+        let client = caller.address;
+        let listener = &*caller.listener;
+        let claimed = subject.as_deref();
         broker.logins.conclude(&Attempt { client, listener, mechanism, claimed, is_repeated: false, outcome });
     };
     let stream = match shaken? {
@@ -160,7 +163,8 @@ where
             }
         }
     }
-    let (times, muted_until) = (Times::default(), None);
+    let times = Times::default();
+    let muted_until = None;
     let decoding = broker.decoding.share_of(caller.host());
     let mut connection = Connection { broker, incoming, decoding, writer, caller, dialogue, stop, times, muted_until };
     let served = connection.serve().await;

@@ -65,7 +65,8 @@ pub(super) fn generate(exchange: &mut Exchange, topics: &[Topic], random: &mut R
             }
             Kind::StolenCredential => (random.between(1.0, 3.0), steal(exchange, topic, topics, random)),
             Kind::SlowExfiltration => {
-                let (pulls, more) = (topic.pulls[random.below(2)], random.between(0.3, 1.5));
+                let pulls = topic.pulls[random.below(2)];
+                let more = random.between(0.3, 1.5);
                 let even = Change::AddPerHour(more * exchange.hourly_mean(pulls));
                 (96.0, vec![(pulls, if random.chance(0.5) { even } else { Change::Scale(1.0 + more) })])
             }

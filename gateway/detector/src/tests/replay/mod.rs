@@ -47,7 +47,8 @@ impl Exchange {
     /// A series' amounts in an hour, each with the minute by which it has come. They come minute by minute during an incident, and else
     /// at the hour's end.
     pub fn amounts(&self, series: usize, hour: usize) -> Vec<(usize, Tally)> {
-        let (mut whole, minutes) = (self.harmless[series][hour], hour * 60..(hour + 1) * 60);
+        let mut whole = self.harmless[series][hour];
+        let minutes = hour * 60..(hour + 1) * 60;
         let overlaps = |effect: &&Effect| effect.minutes.start < minutes.end && minutes.start < effect.minutes.end;
         let Some(effect) = self.effects[series].iter().find(overlaps) else { return vec![(minutes.end, whole)] };
         match effect.change {
@@ -57,7 +58,8 @@ impl Exchange {
                 vec![(minutes.end, whole)]
             }
             Change::AddPerHour(amount) => {
-                let (mut sum, mut given) = (0.0, 0);
+                let mut sum = 0.0;
+                let mut given = 0;
                 let step = |minute| {
                     sum += (whole.sum as f64 + if effect.minutes.contains(&minute) { amount } else { 0.0 }) / 60.0;
                     let new = sum as u64 - given;
@@ -71,7 +73,8 @@ impl Exchange {
 
     /// What the [`Detector`] reports. Nobody marks anything as expected.
     pub fn detect(&self) -> Vec<Alarm> {
-        let (mut detector, mut alarms) = (Detector::new(THRESHOLD, 0), Vec::new());
+        let mut detector = Detector::new(THRESHOLD, 0);
+        let mut alarms = Vec::new();
         for hour in 0..HOURS {
             for (index, series) in self.series.iter().enumerate() {
                 for (minute, tally) in self.amounts(index, hour).into_iter().filter(|(_, tally)| tally.sum > 0) {

@@ -45,7 +45,8 @@ impl Calendar {
 
     /// How busy the office is, around 1 at its peak.
     fn office(&self, hour: usize) -> f64 {
-        let (day, time) = (self.local(hour) / DAY, self.local(hour) % DAY);
+        let day = self.local(hour) / DAY;
+        let time = self.local(hour) % DAY;
         let of_day = match time {
             _ if day % 7 >= 5 || day == self.holiday => return 0.01,
             9..=11 | 14..=16 => 1.0,
@@ -58,13 +59,18 @@ impl Calendar {
 
     /// Bytes produced in each hour.
     fn produce(&self, rhythm: Rhythm, random: &mut Random) -> Vec<f64> {
-        let (peak, sigma) = (random.between(5e6, 2e9), random.between(0.1, 0.35));
-        let (job_time, month_end) = (1 + random.below(3), random.below(30));
-        let (mut of_day, mut is_late) = (1.0, false);
+        let peak = random.between(5e6, 2e9);
+        let sigma = random.between(0.1, 0.35);
+        let job_time = 1 + random.below(3);
+        let month_end = random.below(30);
+        let mut of_day = 1.0;
+        let mut is_late = false;
         let of_hour = |hour| {
-            let (day, time) = (self.local(hour) / DAY, self.local(hour) % DAY);
+            let day = self.local(hour) / DAY;
+            let time = self.local(hour) % DAY;
             if time == 0 {
-                (of_day, is_late) = (random.noise(0.12), random.chance(0.15));
+                of_day = random.noise(0.12);
+                is_late = random.chance(0.15);
             }
             let share = match rhythm {
                 Rhythm::Office => self.office(hour),
@@ -103,9 +109,11 @@ pub(super) fn generate(exchange: &mut Exchange, random: &mut Random) -> Vec<Topi
 }
 
 fn topic(exchange: &mut Exchange, calendar: &Calendar, number: u8, rhythm: Rhythm, random: &mut Random) -> Topic {
-    let (id, produced) = (TopicId([number; 16]), calendar.produce(rhythm, random));
+    let id = TopicId([number; 16]);
+    let produced = calendar.produce(rhythm, random);
     let user = |role: &str| Subject::User(format!("{role}-{number}").into());
-    let (consumer, topic) = (user("consumer"), Some(id));
+    let consumer = user("consumer");
+    let topic = Some(id);
     let written = sums(exchange, (&user("producer"), topic, Signal::WrittenBytes), produced.iter().copied());
     let read = follow(&produced, 1.0, random);
     let polls = read.iter().map(|bytes| (7200.0 + bytes / 50e3) * random.noise(0.03));
@@ -128,7 +136,8 @@ fn topic(exchange: &mut Exchange, calendar: &Calendar, number: u8, rhythm: Rhyth
             means(exchange, (&subject, topic, Signal::ReceiveDelay), &produced, delay);
         }
     }
-    let (size, sigma) = (random.between(100.0, 2000.0), random.between(0.02, 0.1));
+    let size = random.between(100.0, 2000.0);
+    let sigma = random.between(0.02, 0.1);
     let record_bytes =
         means(exchange, (&Subject::Topic, topic, Signal::RecordBytes), &produced, |_| size * random.noise(sigma));
     let contract = matches!(rhythm, Rhythm::Office | Rhythm::RoundTheClock).then(|| {
@@ -143,7 +152,8 @@ fn topic(exchange: &mut Exchange, calendar: &Calendar, number: u8, rhythm: Rhyth
 
 /// What a reader reads of what is produced. About once in ten weeks it is down for some hours, and then catches up.
 fn follow(produced: &[f64], weekly_growth: f64, random: &mut Random) -> Vec<f64> {
-    let (mut backlog, mut down_until) = (0.0, 0);
+    let mut backlog = 0.0;
+    let mut down_until = 0;
     let read = |(hour, bytes): (usize, &f64)| {
         backlog += bytes * weekly_growth.powf(hour as f64 / WEEK as f64);
         if random.chance(1.0 / HOURS as f64) {

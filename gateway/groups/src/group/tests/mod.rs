@@ -111,7 +111,8 @@ impl Story {
             .filter_map(|pair| pair.split_once('='))
             .map(|(member, work)| (self.id_or(member), Bytes::copy_from_slice(work.as_bytes())))
             .collect();
-        let (token, identity) = (self.token(name), self.identity(name));
+        let token = self.token(name);
+        let identity = self.identity(name);
         let mut sync = SyncRequest { token, identity, protocol_type: None, protocol: None, assignments };
         change(&mut sync);
         self.happens(&format!("{name} syncs"), Input::Sync(sync));
@@ -122,7 +123,8 @@ impl Story {
     }
 
     pub(super) fn heartbeat_with(&mut self, name: &str, change: impl FnOnce(&mut Identity)) {
-        let (token, mut identity) = (self.token(name), self.identity(name));
+        let token = self.token(name);
+        let mut identity = self.identity(name);
         change(&mut identity);
         self.happens(&format!("{name} heartbeats"), Input::Heartbeat(Heartbeat { token, identity }));
     }
@@ -134,7 +136,8 @@ impl Story {
     }
 
     pub(super) fn commit_with(&mut self, name: &str, change: impl FnOnce(&mut Identity)) {
-        let (token, mut identity) = (self.token(name), self.identity(name));
+        let token = self.token(name);
+        let mut identity = self.identity(name);
         change(&mut identity);
         self.happens(&format!("{name} commits"), Input::Commit(Commit { token, identity }));
     }

@@ -76,7 +76,8 @@ fn joining() {
     });
     let again = "generation 3 range, leader of [a b]";
     join("the leader, unchanged", "a", [UNKNOWN, "waits", again, "waits", GONE], |_| {});
-    let (current, new) = ("generation 2 range, follower []", "generation 3 range, follower []");
+    let current = "generation 2 range, follower []";
+    let new = "generation 3 range, follower []";
     join("a follower, unchanged", "b", [UNKNOWN, "waits", new, current, GONE], |_| {});
     join("a follower, changed", "b", [UNKNOWN, "waits", "waits", "waits", GONE], |join| {
         join.protocols = vec![protocol("range", "more")];

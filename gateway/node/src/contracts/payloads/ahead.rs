@@ -48,7 +48,9 @@ struct Follower {
 
 impl Follower {
     async fn run(mut self) {
-        let (mut progress, mut next, mut retried) = (self.replica.progress(), None, Instant::now());
+        let mut progress = self.replica.progress();
+        let mut next = None;
+        let mut retried = Instant::now();
         while !progress.borrow_and_update().halted {
             let end = self.replica.reader.high_watermark();
             sleep(PAUSE).await;
@@ -105,11 +107,14 @@ impl Follower {
     }
 
     async fn check(&mut self, entries: Vec<Arc<BatchEntry>>) {
-        let (reader, org) = (&self.replica.reader, self.node.org());
+        let reader = &self.replica.reader;
+        let org = self.node.org();
         let (Some(config), erasures) = (reader.config(), reader.erasures()) else { return };
-        let (mut wanted, mut permits) = (Vec::new(), Vec::new());
+        let mut wanted = Vec::new();
+        let mut permits = Vec::new();
         for entry in entries {
-            let (first, last) = (entry.base_offset, entry.last_offset());
+            let first = entry.base_offset;
+            let last = entry.last_offset();
             let is_kept = last >= reader.log_start_offset() && !erasures.touch(first, last);
             let Some(permit) = authorise(&config, org, &entry).ok().filter(|_| is_kept) else { continue };
             let fits = self.connector.tally().room(&entry.sender) > 0

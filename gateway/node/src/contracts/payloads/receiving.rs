@@ -59,7 +59,9 @@ impl Checker {
         let passes = match known {
             Some(passes) => passes,
             None => {
-                let (this, entry, batch) = (self.clone(), entry.clone(), batch.clone());
+                let this = self.clone();
+                let entry = entry.clone();
+                let batch = batch.clone();
                 in_turn(self.share(&entry), move || this.judge(&module, &entry, payload, &batch)).await?
             }
         };

@@ -60,7 +60,8 @@ pub async fn prepare(
         refused(Refusal::ContractRejected, violation.to_string())
     })?;
     count(series(Signal::RecordFuel), fuel);
-    let (size, limit) = (output.facts().size_bytes, partition.config()?.batch_bytes_limit);
+    let size = output.facts().size_bytes;
+    let limit = partition.config()?.batch_bytes_limit;
     if size > limit {
         let reason = format!("a batch of {size} bytes after the contract's transform, max.message.bytes is {limit}");
         return Err(refused(Refusal::BatchTooLarge, reason));

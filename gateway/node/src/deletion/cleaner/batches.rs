@@ -171,7 +171,8 @@ impl<Wanted: Fn(&BatchEntry) -> bool> Batches<'_, Wanted> {
     }
 
     async fn open(&mut self, entries: Vec<Arc<BatchEntry>>) -> Vec<Opened> {
-        let (mut places, mut permits) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut permits = Vec::new();
         let pulls_ahead = holds::pulls_ahead(self.log.node, self.log.replica);
         for (place, entry) in entries.iter().enumerate() {
             if !self.away.contains(&entry.send.connector)

@@ -116,7 +116,8 @@ impl Check {
                 continue;
             }
             let before = self.open.get(&key).map(|last| last.surviving).or_else(|| self.closed.remove(&key));
-            let (offset, surviving) = (offset_of(entry, &record), before.unwrap_or(0) - 1);
+            let offset = offset_of(entry, &record);
+            let surviving = before.unwrap_or(0) - 1;
             self.open.insert(key, Removed { offset, is_tombstone: !record.has_value, surviving, erased_through });
         }
         Some(())
@@ -196,7 +197,8 @@ mod tests {
     /// A letter is a record with that key, a capital is its tombstone, `_` has no key, and `?` is a batch that cannot be read.
     fn opened(base_offset: Offset, records: &str) -> Opened {
         let builder = records.bytes().fold(Builder::new(0), |builder, letter| {
-            let (key, value) = ([letter.to_ascii_lowercase()], (!letter.is_ascii_uppercase()).then_some(&b"value"[..]));
+            let key = [letter.to_ascii_lowercase()];
+            let value = (!letter.is_ascii_uppercase()).then_some(&b"value"[..]);
             builder.record(0, (letter != b'_').then_some(&key[..]), value)
         });
         let send = SendEntry {

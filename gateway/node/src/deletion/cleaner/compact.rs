@@ -124,8 +124,11 @@ impl Log<'_> {
     /// Leaves out tombstones that a reader of earlier batches has not received. That reader needs them to check the
     /// rewrites of those batches.
     async fn received_by_all(self, tombstones: Offsets) -> Result<Offsets, CleanError> {
-        let (reader, ledger, global) = (&self.replica.reader, self.replica.ledger, self.node.global().clone());
-        let (config, log_start) = (reader.config(), reader.log_start_offset());
+        let reader = &self.replica.reader;
+        let ledger = self.replica.ledger;
+        let global = self.node.global().clone();
+        let config = reader.config();
+        let log_start = reader.log_start_offset();
         let readers = config.iter().flat_map(|config| config.readers.iter().chain([&config.owner]));
         let readers: Vec<_> = readers.filter(|org| *org != self.node.org()).cloned().collect();
         let received = spawn_blocking("cleaner", move || {

@@ -185,7 +185,8 @@ impl Log<'_> {
             compacted.begin_anew();
             self.rewrite_outdated(outdated).await?;
         }
-        let (reader, began) = (&self.replica.reader, Instant::now());
+        let reader = &self.replica.reader;
+        let began = Instant::now();
         let newest = self.erasures()?.newest();
         if newest != state.erased_through || state.erasing.is_due() {
             state.erasing.note(self.rewrite_erased().await?, began, ERASING_RETRY_MAX);

@@ -82,7 +82,8 @@ impl Log<'_> {
         keeps_erased: bool,
         archived: Option<Mark>,
     ) -> Result<bool, CleanError> {
-        let (reader, notes) = (&self.replica.reader, &self.connector.progress().replaced);
+        let reader = &self.replica.reader;
+        let notes = &self.connector.progress().replaced;
         let mut cursor = match &state.cursor {
             Some(cursor) if cursor.next_leaf >= reader.rewritten_below() && !state.retry.is_due() => {
                 return Ok(cursor.waiting.is_empty());
@@ -91,12 +92,14 @@ impl Log<'_> {
             None if !reader.is_rewritten() => return Ok(true),
             None => notes.read(self.replica.ledger)?.unwrap_or_default(),
         };
-        let (_turn, began) = (turns.acquire().await, Instant::now());
+        let _turn = turns.acquire().await;
+        let began = Instant::now();
         let (named, next_leaf) = reader.rewritten_since(cursor.next_leaf)?;
         // A pull of an earlier payload may be about to store it.
         self.connector.settle().await?;
         let offsets: BTreeSet<_> = named.keys().chain(cursor.waiting.keys()).copied().collect();
-        let (mut waiting, offsets) = (BTreeMap::new(), Vec::from_iter(offsets));
+        let mut waiting = BTreeMap::new();
+        let offsets = Vec::from_iter(offsets);
         for offsets in offsets.chunks(ENTRIES_AT_ONCE) {
             for (entry, holding) in self.held(offsets).await? {
                 let new = named.get(&entry.base_offset).copied().unwrap_or(0);
@@ -111,7 +114,8 @@ impl Log<'_> {
             }
         }
         cursor.next_leaf = next_leaf;
-        let (check, offsets) = (self.check(&cursor), Vec::from_iter(waiting.keys().copied()));
+        let check = self.check(&cursor);
+        let offsets = Vec::from_iter(waiting.keys().copied());
         let mut replacing = Replacing {
             log: self,
             cursor: &cursor,
@@ -184,7 +188,10 @@ impl Log<'_> {
 impl Replacing<'_> {
     async fn take(&mut self, held: Vec<Held>) -> Result<(), CleanError> {
         let log = self.log;
-        let (mut own, mut missing, mut unreadable, mut partners) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut missing = Vec::new();
+        let mut unreadable = Vec::new();
+        let mut partners = Vec::new();
         let pulls_ahead = holds::pulls_ahead(log.node, log.replica);
         let is_lazy = holds::pulls_lazily(log.node, log.replica.ledger);
         let erasures = log.erasures()?;
@@ -233,7 +240,8 @@ impl Replacing<'_> {
     async fn compare(&mut self, batches: Vec<(ReadPermit, usize)>) -> Result<(), CleanError> {
         let Log { connector, replica, .. } = self.log;
         let (permits, places): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
-        let (mut pairs, replacements) = (Vec::new(), connector.replacements(&permits, Instant::now() + TIMEOUT).await);
+        let mut pairs = Vec::new();
+        let replacements = connector.replacements(&permits, Instant::now() + TIMEOUT).await;
         for ((permit, place), replacement) in permits.iter().zip(places).zip(replacements) {
             let entry = permit.entry();
             match replacement {
@@ -262,7 +270,8 @@ impl Replacing<'_> {
         }
         let mut check = std::mem::take(&mut self.check);
         // Read after the entries: it has every erasure that their rewrites follow.
-        (check.erasures, check.log_start) = (replica.reader.erasures(), replica.reader.log_start_offset());
+        check.erasures = replica.reader.erasures();
+        check.log_start = replica.reader.log_start_offset();
         let comparing = spawn_blocking("cleaner", move || {
             for (entry, place, pair) in pairs {
                 check.compare(entry, place, canonical(&pair.former).ok().zip(canonical(&pair.current).ok()));

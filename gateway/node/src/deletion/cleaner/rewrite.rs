@@ -19,7 +19,8 @@ impl Log<'_> {
     /// Rewrites our batches that still have erased records. False while any is left, also if another of our nodes should do it: that
     /// one may be dismissed first.
     pub(super) async fn rewrite_erased(self) -> Result<bool, CleanError> {
-        let (erasures, is_complete) = (self.erasures()?, AtomicBool::new(true));
+        let erasures = self.erasures()?;
+        let is_complete = AtomicBool::new(true);
         let stands_in = self.node.looks_after(self.replica.ledger);
         for erasure in erasures.by(Some(self.node.org())) {
             let is_due = |entry: &BatchEntry| {
@@ -41,7 +42,8 @@ impl Log<'_> {
         let (Some(first), Some(last), reader) = (batches.first(), batches.last(), &self.replica.reader) else {
             return Ok(());
         };
-        let (is_compacted, erasures) = (reader.config().is_some_and(|config| config.compacted), self.erasures()?);
+        let is_compacted = reader.config().is_some_and(|config| config.compacted);
+        let erasures = self.erasures()?;
         let is_due = |entry: &BatchEntry| {
             batches.contains(&entry.base_offset) && (is_compacted || erasures.newest_in(entry) > 0)
         };
@@ -59,7 +61,8 @@ impl Log<'_> {
     ) -> Result<S, CleanError> {
         while let Some(opened) = batches.next().await? {
             let erasures = self.erasures()?;
-            let (erased_through, log_start) = (erasures.newest(), self.replica.reader.log_start_offset());
+            let erased_through = erasures.newest();
+            let log_start = self.replica.reader.log_start_offset();
             if batches.erased_through.is_some_and(|seen| seen < erased_through) {
                 return Err(CleanError::Erased);
             }

@@ -81,7 +81,9 @@ impl Compacted {
 
     /// Records a finished pass.
     pub fn note(&mut self, pass: Pass, done: Done, delete_retention_ms: u64, now_ms: u64) {
-        (self.end, self.redo_from, self.tombstones_before) = (done.end, done.redo_from, pass.tombstones_before);
+        self.end = done.end;
+        self.redo_from = done.redo_from;
+        self.tombstones_before = pass.tombstones_before;
         self.passes.retain(|(end, _)| *end >= pass.tombstones_before);
         match self.passes[..] {
             [.., (end, _)] if end >= done.end => return,
@@ -135,7 +137,8 @@ mod tests {
         const KEPT_MS: u64 = 80_000;
         let mut compacted = Compacted::default();
         for second in 1..=1003 {
-            let (now_ms, end) = (second as u64 * 1000, second * 10);
+            let now_ms = second as u64 * 1000;
+            let end = second * 10;
             let tombstones_before = compacted.compacted_by(now_ms.saturating_sub(KEPT_MS));
             let exact = (second - 80).max(0) * 10;
             assert!((exact - 100..=exact).contains(&tombstones_before), "{tombstones_before} for {exact}");

@@ -35,7 +35,9 @@ impl Unserved {
         entries: &[Arc<BatchEntry>],
         payloads: &[Result<Verified, DeliverError>],
     ) {
-        let (node, replica, now_ms) = (&ledgers.consensus, &partition.replica, ledgers.now_ms());
+        let node = &ledgers.consensus;
+        let replica = &partition.replica;
+        let now_ms = ledgers.now_ms();
         let Some(deadline_ms) = replica.reader.config().and_then(|config| config.conditions.delivery_deadline_ms)
         else {
             return;
@@ -83,7 +85,8 @@ pub(super) struct Settled(Mutex<BTreeMap<(Offset, u64), Offset>>);
 impl Watch {
     /// Pulls or claims what is left of our overdue demands.
     pub(super) async fn await_demanded(&self, now_ms: u64) -> Result<Next, WatchError> {
-        let (reader, mut then) = (&self.replica.reader, Next::AfterABlock);
+        let reader = &self.replica.reader;
+        let mut then = Next::AfterABlock;
         let demands = reader.demands();
         let demands = demands.of(self.node.org());
         self.settled.0.lock().retain(|key, _| demands.iter().any(|demand| (demand.first, demand.demanded_ms) == *key));
@@ -125,7 +128,8 @@ mod tests {
 
     #[test]
     fn a_position_is_demanded_only_after_it_has_kept_failing() {
-        let (unserved, start) = (Unserved::default(), Instant::now());
+        let unserved = Unserved::default();
+        let start = Instant::now();
         let fails =
             |offset, second| unserved.has_waited((LedgerId::SYSTEM, offset), start + Duration::from_secs(second));
         assert_eq!([0, 2, 3, 4, 6, 100].map(|second| fails(0, second)), [false, false, true, false, true, false]);

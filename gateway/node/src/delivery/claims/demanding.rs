@@ -29,7 +29,9 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Watch {
     pub(super) async fn await_batches(&self) -> Result<Next, WatchError> {
-        let (ledger, reader, org) = (self.replica.ledger, &self.replica.reader, self.node.org());
+        let ledger = self.replica.ledger;
+        let reader = &self.replica.reader;
+        let org = self.node.org();
         let config =
             reader.config().filter(|config| may_read(config, org) && !config.is_held(org, PartnerOperation::Read));
         let Some(deadline_ms) = config.and_then(|config| config.conditions.delivery_deadline_ms) else {
@@ -93,11 +95,15 @@ impl Watch {
     /// The first batches that are owed to us and neither received nor claimed, and the offset at which the search
     /// ended.
     fn owed(&self, offsets: Range<Offset>, now_ms: u64) -> Result<(Vec<ReadPermit>, Offset), ReadError> {
-        let (reader, org, system) = (&self.replica.reader, self.node.org(), self.node.global().system());
+        let reader = &self.replica.reader;
+        let org = self.node.org();
+        let system = self.node.global().system();
         let mut entries = reader.entries(offsets.start, ENTRIES_AT_ONCE)?;
         entries.retain(|entry| entry.base_offset < offsets.end && entry.time_ms + AGE_MIN_MS <= now_ms);
         entries.truncate(at_once(&entries));
-        let (permissions, mut owed, mut next) = (OwnLedgers::new(self.node.clone()), Vec::new(), offsets.start);
+        let permissions = OwnLedgers::new(self.node.clone());
+        let mut owed = Vec::new();
+        let mut next = offsets.start;
         for entry in entries {
             // A sender does not owe us what we have no room for.
             let is_owed = || !has_left(&system, &entry.sender) && self.connector.tally().room(&entry.sender) > 0;
@@ -121,7 +127,9 @@ impl Watch {
 
     /// The last offset of our receipt or claim that covers a batch. Looking each batch up would cost far more.
     fn settled_through(&self, entry: &BatchEntry) -> Result<Option<Offset>, ReadError> {
-        let (reader, org, offset) = (&self.replica.reader, self.node.org(), entry.last_offset());
+        let reader = &self.replica.reader;
+        let org = self.node.org();
+        let offset = entry.last_offset();
         let mut index = if is_served_once_received(entry) { reader.receives(offset)?.remove(org) } else { None };
         if index.is_none() {
             index = reader.claims(offset)?.remove(org);
@@ -153,7 +161,9 @@ impl Watch {
         let outcomes = join_all(claims.iter().map(|claim| order(&self.replica, LedgerEntry::NotServed(*claim)))).await;
         let mut recorded = false;
         for (NotServed { first, last, .. }, outcome) in claims.into_iter().zip(outcomes) {
-            let (outcome, ledger, reader) = (outcome?, self.replica.ledger, &self.replica.reader);
+            let outcome = outcome?;
+            let ledger = self.replica.ledger;
+            let reader = &self.replica.reader;
             // Once a topic is no longer `key-on-receipt`, a receipt bars the claim for a missing key. Repeating it would fill the ledger.
             if outcome == Outcome::Rejected(Rejection::AlreadyReceived)
                 && first == self.connector.progress().awaited.read::<Offset>(ledger)?.unwrap_or(0)

@@ -25,13 +25,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 impl Watch {
     /// Checks the receipts and claims in the next unchecked blocks, and saves the progress.
     pub(super) async fn check_receipts(&self) -> Result<Next, WatchError> {
-        let (ledger, reader) = (self.replica.ledger, &self.replica.reader);
-        let (checked, executed) = (
-            self.connector.progress().checked.read::<u64>(ledger)?.unwrap_or(0).max(reader.skipped_height()),
-            reader.executed_height(),
-        );
+        let ledger = self.replica.ledger;
+        let reader = &self.replica.reader;
+        let checked = self.connector.progress().checked.read::<u64>(ledger)?.unwrap_or(0).max(reader.skipped_height());
+        let executed = reader.executed_height();
         let Some(config) = reader.config().filter(|_| checked < executed) else { return Ok(Next::AfterABlock) };
-        let (terms, submitters, last) = (reader.terms(), reader.submitters(), executed.min(checked + BLOCKS_AT_ONCE));
+        let terms = reader.terms();
+        let submitters = reader.submitters();
+        let last = executed.min(checked + BLOCKS_AT_ONCE);
         for height in (checked + 1..=last).filter(|height| terms.rules_at(*height, config.rules).evidence_is_checked())
         {
             let leaves = reader.leaves(height)?.unwrap_or_default();
@@ -83,7 +84,8 @@ impl Watch {
 
     /// Whether a receipt has the right offsets and salts. `None` if that can no longer be determined.
     async fn is_true(&self, receiver: &OrgId, receive: &Receive, entries: &[Arc<BatchEntry>]) -> Option<bool> {
-        let (reader, org) = (&self.replica.reader, self.node.org());
+        let reader = &self.replica.reader;
+        let org = self.node.org();
         // Checked after reading the entries, since they may have been deleted meanwhile.
         if receive.first < reader.log_start_offset() || reader.erasures().touch(receive.first, receive.last) {
             return None;
@@ -107,7 +109,8 @@ impl Watch {
 
     /// The entries in a range, up to as many as a receipt can cover, if this node holds the first of our batches among them.
     fn ours_among(&self, first: Offset, last: Offset) -> Result<Option<Vec<Arc<BatchEntry>>>, ReadError> {
-        let (mut entries, mut next) = (Vec::new(), first);
+        let mut entries = Vec::new();
+        let mut next = first;
         while next <= last && entries.len() < BATCHES_PER_RECEIVE_MAX {
             let found = self.replica.reader.entries(next, ENTRIES_PER_LOOKUP.min(last - next + 1) as usize)?;
             let Some(end) = found.last() else { return Ok(None) };

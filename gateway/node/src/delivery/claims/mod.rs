@@ -61,8 +61,9 @@ pub(crate) async fn watch(node: Node, connector: Arc<Connector>, replica: Replic
 
 impl Watch {
     async fn repeat<Look: Future<Output = Result<Next, WatchError>>>(&self, look: impl Fn() -> Look) {
-        let (reader, mut progress, mut siblings) =
-            (&self.replica.reader, self.replica.upkeep.progress(), self.node.siblings());
+        let reader = &self.replica.reader;
+        let mut progress = self.replica.upkeep.progress();
+        let mut siblings = self.node.siblings();
         while progress.has_changed().is_ok() && !progress.borrow_and_update().halted {
             let applies = !reader.is_empty() && reader.rules().is_some_and(Rules::evidence_is_checked);
             // Boxed, since a node has thousands of idle partitions.

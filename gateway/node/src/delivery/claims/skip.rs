@@ -31,7 +31,9 @@ pub async fn choose(ledgers: &Ledgers, topic: TopicId, skip: bool) -> Result<(),
 /// Whether consumers skip a batch that has just failed with this error.
 pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Arc<BatchEntry>, error: &DeliverError) -> bool {
     const NOT_SKIPPED: &str = "consumers wait at a batch that they might skip";
-    let (org, offset, system) = (&ledgers.org, entry.last_offset(), ledgers.system());
+    let org = &ledgers.org;
+    let offset = entry.last_offset();
+    let system = ledgers.system();
     let is_unserved = || {
         !is_served_once_received(entry)
             || reader.receives(offset).or_log(NOT_SKIPPED).is_some_and(|orgs| !orgs.contains_key(org))

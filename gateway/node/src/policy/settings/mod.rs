@@ -206,7 +206,8 @@ fn check_together(settings: &[(String, String)]) -> Result<(), String> {
         return Err("a topic of files cannot be compacted: replaced versions are deleted automatically".into());
     }
     let lag = |name: &str| value(name).parse::<i64>().ok();
-    let (min, max) = (lag("min.compaction.lag.ms"), lag("max.compaction.lag.ms"));
+    let min = lag("min.compaction.lag.ms");
+    let max = lag("max.compaction.lag.ms");
     if min > max { Err("min.compaction.lag.ms is above max.compaction.lag.ms".into()) } else { Ok(()) }
 }
 
@@ -296,7 +297,8 @@ pub fn compression(settings: &[(String, String)]) -> Option<Compression> {
 /// The rules for each record produced at this time. With LogAppendTime, the records' own timestamps are not checked.
 pub fn record_rules(given: &[(String, String)], log_append_time: bool, now_ms: i64) -> RecordRules {
     let mut rules = RecordRules::default();
-    let (mut before_ms, mut after_ms) = (None, Some(TIMESTAMP_AFTER_MAX_MS as i64));
+    let mut before_ms = None;
+    let mut after_ms = Some(TIMESTAMP_AFTER_MAX_MS as i64);
     for (name, value) in given {
         let milliseconds = || value.parse::<i64>().ok().filter(|time| *time < i64::MAX);
         match name.as_str() {
@@ -428,7 +430,8 @@ mod tests {
         assert_eq!(rules(&[("retention.ms", "5"), ("cleanup.policy", "delete")], true), RecordRules::default());
         assert_eq!(rules(&[], false).timestamps_ms, Some(i64::MIN..=4_600_000));
         assert!(rules(&[("cleanup.policy", "delete, compact")], true).keyed);
-        let (before, after) = (("message.timestamp.before.max.ms", "300"), ("message.timestamp.after.max.ms", "20"));
+        let before = ("message.timestamp.before.max.ms", "300");
+        let after = ("message.timestamp.after.max.ms", "20");
         assert_eq!(rules(&[before, after], false).timestamps_ms, Some(999_700..=1_000_020));
         assert_eq!(rules(&[before], false).timestamps_ms, Some(999_700..=4_600_000));
         assert_eq!(rules(&[after], false).timestamps_ms, Some(i64::MIN..=1_000_020));
@@ -508,7 +511,8 @@ mod tests {
     #[test]
     fn min_insync_replicas_counts_only_if_it_was_set_while_it_had_an_effect() {
         let set = |value: &str| vec![(MIN_INSYNC.to_owned(), value.to_owned())];
-        let (old, meant) = (stored(&[], set("3"), false), stored(&set("3"), set("3"), true));
+        let old = stored(&[], set("3"), false);
+        let meant = stored(&set("3"), set("3"), true);
         assert_eq!((min_insync(&old), min_insync(&meant)), (1, 3));
         assert!(no_effect(&old, MIN_INSYNC).is_some() && no_effect(&meant, MIN_INSYNC).is_none());
         assert_eq!(visible(&meant), set("3"));

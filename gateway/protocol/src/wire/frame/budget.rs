@@ -192,7 +192,8 @@ mod tests {
     async fn nothing_is_kept_of_hosts_that_have_left() {
         let budget = Budget::new(1 << 20);
         let host = IpAddr::from([10, 0, 0, 1]);
-        let (one, other) = (budget.share_of(host), budget.share_of(host));
+        let one = budget.share_of(host);
+        let other = budget.share_of(host);
         let place = one.room_for(1 << 19).await;
         drop(one);
         assert_eq!(budget.hosts.lock().len(), 1);

@@ -96,7 +96,8 @@ impl<R: AsyncRead + Unpin> Copy<R> {
 
     async fn tags(&mut self) -> io::Result<()> {
         for _ in 0..if self.is_flexible { self.varint().await? } else { 0 } {
-            let (_tag, count) = (self.varint().await?, self.varint().await?);
+            let _tag = self.varint().await?;
+            let count = self.varint().await?;
             self.bytes(count).await?;
         }
         Ok(())

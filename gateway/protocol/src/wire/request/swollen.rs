@@ -72,7 +72,8 @@ impl Writer<'_> {
             self.length(count);
             return (0..count).for_each(|_| element(self, None));
         }
-        let (start, step) = (self.out.len(), usize::from(self.filling.are_distinct));
+        let start = self.out.len();
+        let step = usize::from(self.filling.are_distinct);
         element(self, Some(self.filling.elements * step));
         let count = self.filling.elements.min(self.filling.bytes_max / (self.out.len() - start));
         // What is written so far includes every name that the array stands under. A tenth is left for the other arrays.

@@ -186,7 +186,8 @@ fn true_claims_have_a_limit_too() {
     let refusal = Request::decode(&header(3, 1), body.freeze()).expect_err("refused");
     assert!(matches!(refusal, DecodeError::Malformed { reason: ShapeError::TooManyElements, .. }));
     // ListOffsets 1: one topic of the longest name, with partitions of twelve bytes.
-    let (mut body, count) = (BytesMut::from(&[0, 0, 0, 0, 0, 0, 0, 1, 0x7f, 0xff][..]), 3_000);
+    let mut body = BytesMut::from(&[0, 0, 0, 0, 0, 0, 0, 1, 0x7f, 0xff][..]);
+    let count = 3_000;
     body.put_bytes(b't', TEXT_BYTES_MAX);
     body.put_i32(count as i32);
     body.put_bytes(0, count * 12);

@@ -17,7 +17,8 @@ fn what_is_appended_is_read_and_is_there_after_reopening() {
         let stream = StreamId([index as u8; 16]);
         let payload = payload(index, length);
         let (send, receive) = mpsc::channel();
-        let (left, right) = (payload.slice(..length / 3), payload.slice(length / 3..));
+        let left = payload.slice(..length / 3);
+        let right = payload.slice(length / 3..);
         journal.append(stream, vec![left, right], move |position| send.send(position).unwrap()).unwrap();
         let position = receive.recv().unwrap();
         assert_eq!(journal.read(position).unwrap(), payload);
@@ -177,7 +178,9 @@ fn batches_of_concurrent_appenders_are_contiguous_and_each_keeps_its_order() {
     let (send, receive) = mpsc::channel();
     thread::scope(|scope| {
         for thread in 0..THREADS {
-            let (journal, start, send) = (&journal, &start, send.clone());
+            let journal = &journal;
+            let start = &start;
+            let send = send.clone();
             scope.spawn(move || {
                 start.wait();
                 for batch in 0..BATCHES {
@@ -282,7 +285,8 @@ fn a_lazy_append_is_told_when_written_and_synced_by_the_next() {
         journal.append_lazily(STREAM, vec![payload(index, 20)], move |at| send.send(at).unwrap()).unwrap();
         receive.recv().unwrap()
     };
-    let (first, second) = (lazily(1), lazily(2));
+    let first = lazily(1);
+    let second = lazily(2);
     assert_eq!(journal.read(second).unwrap(), payload(2, 20));
     let third = append(&journal, payload(3, 20));
     let fourth = append(&journal, payload(4, 20));

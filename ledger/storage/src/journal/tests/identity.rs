@@ -4,7 +4,8 @@ use super::*;
 
 #[test]
 fn a_journal_keeps_its_id_over_restarts_and_another_has_another() {
-    let (ours, theirs) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let ours = TempDir::new().unwrap();
+    let theirs = TempDir::new().unwrap();
     let made = open(ours.path()).unwrap().0.id();
     assert_eq!(open(ours.path()).unwrap().0.id(), made);
     assert_eq!(Journal::id_in(ours.path()).unwrap(), Some(made));

@@ -83,7 +83,8 @@ impl GroupTask {
         if !self.writing.is_empty() {
             return Err(Refusal::CoordinatorLoading);
         }
-        let (now, mut classic) = (self.group.describe(), self.completed.clone());
+        let now = self.group.describe();
+        let mut classic = self.completed.clone();
         let present: HashSet<_> = now.members.iter().map(|member| &member.member_id).collect();
         classic.members.retain(|member| present.contains(&member.member_id));
         let upgraded =
@@ -93,7 +94,8 @@ impl GroupTask {
 
     pub(super) fn downgrade_if_possible(&mut self) {
         if let Some(group) = self.consumers.take_if(|group| group.can_downgrade()) {
-            let (classic, replies) = (group.state().as_classic(), std::mem::take(&mut self.replies));
+            let classic = group.state().as_classic();
+            let replies = std::mem::take(&mut self.replies);
             self.save(Then::Replies(replies), classic.encode());
             self.reset_to_classic(classic);
         }

@@ -66,7 +66,8 @@ impl GroupTask {
             Request::Commit(_, to) => _ = to.send(Err(GroupError::IsShareGroup)),
             Request::Cover(.., to) => _ = to.send(true),
             Request::Describe(to) => {
-                let (state, protocol_type) = (group.members().state(), SHARE.into());
+                let state = group.members().state();
+                let protocol_type = SHARE.into();
                 drop(to.send(Description { state, protocol_type, protocol: String::new(), members: Vec::new() }));
             }
         }

@@ -85,7 +85,8 @@ impl Revocations {
         let store: Vec<_> = store.iter().map(Certificate::parse).collect::<Result<_, _>>().map_err(|_| UNREADABLE)?;
         let is_root = |ca: &Certificate| ca.names_issuer(ca) || !store.iter().any(|other| ca.names_issuer(other));
         let kinds: Vec<_> = store.iter().map(is_root).collect();
-        let (mut roots, mut intermediates) = (Vec::new(), Vec::new());
+        let mut roots = Vec::new();
+        let mut intermediates = Vec::new();
         for (authority, is_root) in store.into_iter().zip(kinds) {
             if is_root {
                 roots.push(authority);
@@ -247,7 +248,8 @@ impl Revocations {
             _ => Ok(()),
         };
         let end = EndEntityCert::try_from(own).map_err(Objection::Chain)?;
-        let (algorithms, usage) = (tls_provider().signature_verification_algorithms.all, KeyUsage::client_auth());
+        let algorithms = tls_provider().signature_verification_algorithms.all;
+        let usage = KeyUsage::client_auth();
         let path = end.verify_for_usage(algorithms, anchors, &candidates, now, usage, None, Some(&has_current_root));
         let path = path.map_err(|error| match error {
             webpki::Error::InvalidCertValidity

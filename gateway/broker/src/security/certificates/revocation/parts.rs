@@ -351,7 +351,8 @@ fn first(value: AnyRef<'_>) -> der::Result<AnyRef<'_>> {
 }
 
 fn fields(value: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
-    let (mut reader, mut fields) = (SliceReader::new(value.value())?, Vec::new());
+    let mut reader = SliceReader::new(value.value())?;
+    let mut fields = Vec::new();
     while !reader.is_finished() {
         fields.push(reader.decode()?);
     }

@@ -291,8 +291,8 @@ impl Pki {
     }
 
     fn trust(&self, store: &str, lists: &str, tolerates_gaps: bool) -> Result<Trust, String> {
-        let (authorities, revocations) =
-            (Some(self.join("store", store, "crt")), Some(self.join("lists", lists, "crl")));
+        let authorities = Some(self.join("store", store, "crt"));
+        let revocations = Some(self.join("lists", lists, "crl"));
         let settings =
             Settings { on_ssl: ClientAuth::Required, authorities, revocations, tolerates_gaps, ..Settings::default() };
         settings.load().map_err(|(_, reason)| reason)
@@ -306,7 +306,8 @@ impl Pki {
 
 #[test]
 fn the_verdict_is_that_of_openssl() {
-    let (pki, mut wrong) = (Pki::new(|_| true), Vec::new());
+    let pki = Pki::new(|_| true);
+    let mut wrong = Vec::new();
     for (store, lists, sent, expected) in CASES {
         let ours = pki.verdict(&pki.trust(store, lists, false).unwrap(), sent);
         let theirs = pki.openssl(&format!(
@@ -340,7 +341,8 @@ fn gaps_are_announced_and_can_be_tolerated() {
         ("root old", "root", true, "no list from CN=Issuing", ""),
     ] {
         let trust = pki.trust(store, lists, tolerates_gaps).unwrap();
-        let (found, warnings) = (pki.verdict(&trust, "of-old"), trust.warnings.join("\n"));
+        let found = pki.verdict(&trust, "of-old");
+        let warnings = trust.warnings.join("\n");
         assert!(found.contains(verdict), "{store} | {lists}: {found}");
         assert!(
             warnings.contains(warning) && warnings.is_empty() == warning.is_empty(),
