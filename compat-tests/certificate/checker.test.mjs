@@ -5,12 +5,12 @@ import { createHash, generateKeyPairSync, sign } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { check } from "../../gateway/admin/src/certificate/assets/check.js";
-import { unpack } from "../../gateway/admin/src/certificate/assets/codecs.js";
-import { blocksOfFile, readContext, readFrames, readHead } from "../../gateway/admin/src/certificate/assets/receipt.js";
-import { Keyring } from "../../gateway/admin/src/certificate/assets/roots.js";
-import { hashFile } from "../../gateway/admin/src/certificate/assets/sha256.js";
-import { Invalid, Unchecked, bigEndian, hex, joined, tagged, utf8 } from "../../gateway/admin/src/certificate/assets/wire.js";
+import { check } from "../../gateway/web/src/certificate/assets/check.js";
+import { unpack } from "../../gateway/web/src/certificate/assets/codecs.js";
+import { blocksOfFile, readContext, readFrames, readHead } from "../../gateway/web/src/certificate/assets/receipt.js";
+import { Keyring } from "../../gateway/web/src/certificate/assets/roots.js";
+import { hashFile } from "../../gateway/web/src/certificate/assets/sha256.js";
+import { Invalid, Unchecked, bigEndian, hex, joined, tagged, utf8 } from "../../gateway/web/src/certificate/assets/wire.js";
 
 const genuine = await blocksOfFile(new Blob([readFileSync(process.env.CERTIFICATE ?? "")]));
 

@@ -24,6 +24,7 @@
 // `codec_struct!` names it.
 extern crate alloc;
 
+#[path = "../../web/src/certificate/mod.rs"]
 pub mod certificate;
 pub mod commands;
 mod content;
@@ -40,5 +41,6 @@ mod server;
 pub mod status;
 pub mod telemetry;
 mod topics;
+#[path = "../../web/src/lib.rs"]
 pub mod web;
 mod wire;

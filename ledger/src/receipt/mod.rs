@@ -2,7 +2,7 @@
 //!
 //! `docs/reference/receipt-format.md` specifies all formats, and `compat-tests/receipt/verify.py` is an independent
 //! implementation. Any change to what is accepted must be made in all three. The browser's checker, in
-//! `gateway/admin/src/certificate/assets`, parses formats 2 and 3 too.
+//! `gateway/web/src/certificate/assets`, parses formats 2 and 3 too.
 //!
 //! | format | holds | written by | read by |
 //! |---|---|---|---|
