@@ -19,8 +19,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_admin::web::WebListener;
-use waybill_admin::{http, remote, web};
+use waybill_admin::{http, remote};
 use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
 use waybill_broker::security::certificates::Trust;
 use waybill_broker::security::tls::Keystore;
@@ -32,6 +31,7 @@ use waybill_s3::S3Listener;
 use waybill_schemas::SchemaListener;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, TcpListener};
+use waybill_web::WebListener;
 
 pub use crate::renewal::Renewal;
 pub use waybill_consensus::node::Stop;
@@ -126,10 +126,11 @@ impl Node {
             }
             // Serve health checks before the node has joined. `/readyz` reports that it has not.
             for socket in http {
-                http::serve(broker.clone(), metrics.clone(), socket, http_access.clone(), &serving);
+                let page = waybill_web::local_page(broker.clone());
+                http::serve(broker.clone(), metrics.clone(), page, socket, http_access.clone(), &serving);
             }
             if let Some(listener) = web {
-                web::serve(broker.clone(), listener, &serving);
+                waybill_web::serve(broker.clone(), listener, &serving);
             }
             Ok(Node { broker, clients, configured: None, serving })
         })

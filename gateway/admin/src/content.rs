@@ -46,7 +46,7 @@ pub struct FileReceipt {
     /// The file's manifest.
     pub entry: Arc<BatchEntry>,
     /// What it may lack.
-    pub(crate) missing: MissingEvidence,
+    pub missing: MissingEvidence,
 }
 
 /// Exports the receipt of a file that the organisation may read, has sent or has signed for. The user needs `Read`, or `Write` for the
@@ -235,6 +235,7 @@ pub fn unread_in(broker: &Broker, ledger: LedgerId, failure: impl Into<Failure>)
     unread(failure)
 }
 
+/// Turns a failed export of a receipt into a file's error. `Unavailable` means that a later attempt may succeed.
 pub fn unexported(error: ExportError) -> FileError {
     use ExportError::{Empty, NotCertified, Source, UnknownOffset, UnknownTopic};
     match &error {

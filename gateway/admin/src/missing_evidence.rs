@@ -13,9 +13,10 @@ pub const MISSING_EVIDENCE_HEADER: &str = "waybill-missing-evidence";
 /// The warnings for one reader. There are none if the evidence is complete.
 #[must_use = "the reader must be told of missing evidence"]
 #[derive(Debug, Default)]
-pub(crate) struct MissingEvidence(pub Vec<String>);
+pub struct MissingEvidence(pub Vec<String>);
 
 impl MissingEvidence {
+    /// Words a warning for each piece of evidence that was still outstanding when a wait ended.
     pub fn of(node: &Node, outstanding: &Outstanding) -> Self {
         MissingEvidence(hurrying::warnings(node, outstanding))
     }

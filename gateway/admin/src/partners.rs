@@ -52,7 +52,7 @@ impl Partner {
     pub const PATH: &str = "/v1/partners";
 
     /// The other organisations, by name. A removed one is listed while it takes something. Reads only memory.
-    pub(crate) fn all(broker: &Broker) -> Vec<Self> {
+    pub fn all(broker: &Broker) -> Vec<Self> {
         let mut all = Self::matching(broker, |_| true);
         all.retain(|partner| !partner.removed || partner.bytes > Some(0) || partner.replicas > 0);
         all
@@ -108,7 +108,7 @@ impl Partner {
 }
 
 /// By the owners' names.
-pub(crate) fn unanswered(ledgers: &Ledgers) -> Vec<Unanswered> {
+pub fn unanswered(ledgers: &Ledgers) -> Vec<Unanswered> {
     let system = ledgers.system();
     let mut by_owner = BTreeMap::<String, Vec<String>>::new();
     for topic in system.unanswered(&ledgers.org, ledgers.now_ms()).filter(|it| described_by(&it.name).is_none()) {

@@ -119,7 +119,7 @@ impl Profile {
     }
 
     /// `None` unless the network has or had this other organisation. It may read the disk.
-    pub(crate) fn of(
+    pub fn of(
         broker: &Broker,
         name: &str,
         is_visible: &dyn Fn(TopicId) -> bool,

@@ -17,13 +17,15 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) type Reply = Result<Response, Refused>;
 
 /// An error status, and the reason, which is sent as text.
-pub(crate) struct Refused(pub StatusCode, pub String);
+pub struct Refused(pub StatusCode, pub String);
 
 impl Refused {
+    /// Status 400: the request is malformed.
     pub fn bad_request(reason: impl ToString) -> Self {
         Refused(StatusCode::BAD_REQUEST, reason.to_string())
     }
 
+    /// Status 403: the caller may not ask this.
     pub fn forbidden(reason: impl ToString) -> Self {
         Refused(StatusCode::FORBIDDEN, reason.to_string())
     }
@@ -33,6 +35,7 @@ impl Refused {
         Refused::forbidden(failure.explain())
     }
 
+    /// Status 404: the route, or the thing that the request names, does not exist.
     pub fn not_found(reason: impl ToString) -> Self {
         Refused(StatusCode::NOT_FOUND, reason.to_string())
     }
@@ -42,6 +45,7 @@ impl Refused {
         Refused(StatusCode::CONFLICT, reason.to_string())
     }
 
+    /// Status 500: the node has failed, and the caller is not to blame.
     pub fn internal(reason: impl ToString) -> Self {
         Refused(StatusCode::INTERNAL_SERVER_ERROR, reason.to_string())
     }

@@ -9,10 +9,10 @@ use tower_service::Service;
 use waybill_http::Handler;
 
 /// For a request's head, and between two requests.
-pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
+pub const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Hands requests to a router. Each has its [`Connection`](waybill_http::Connection) as an extension.
-pub(crate) fn handler(router: Router) -> Handler<Body> {
+pub fn handler(router: Router) -> Handler<Body> {
     Arc::new(move |connection, mut request| {
         request.extensions_mut().insert(connection.clone());
         // A router is always ready.

@@ -255,7 +255,8 @@ impl Status {
     }
 }
 
-pub(crate) fn approvals(broker: &Broker) -> Vec<Approval> {
+/// Lists the proposed changes to the network that still wait for an organisation's approval.
+pub fn approvals(broker: &Broker) -> Vec<Approval> {
     let approval = |Pending { filed, what, sponsor, waits_for, needs_us }| Approval {
         organisation: filed.proposal.subject().to_string(),
         change: what,
@@ -268,7 +269,8 @@ pub(crate) fn approvals(broker: &Broker) -> Vec<Approval> {
     broker.proposals.pending().into_iter().map(approval).collect()
 }
 
-pub(crate) fn invitations(broker: &Broker) -> Vec<Invited> {
+/// Lists this organisation's open invitations, and those that were used or have expired recently.
+pub fn invitations(broker: &Broker) -> Vec<Invited> {
     let now_ms = broker.ledgers.now_ms();
     let invited = |issued: Issued| {
         let (state, time_ms) = match issued.usage {

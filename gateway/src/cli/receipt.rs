@@ -138,7 +138,7 @@ pub(super) fn run(command: &ReceiptCommand, out: &Output) -> Result<(), CliError
             };
             // A page is compared with its receipt only once that has proved valid.
             let of_page = page.iter().filter_map(|page| {
-                let compared = waybill_admin::certificate::compare(page, &genesis, read_for_receipt);
+                let compared = waybill_web::certificate::compare(page, &genesis, read_for_receipt);
                 compared.map(|found| wording = Some(found)).err().map(Err)
             });
             print(&mut std::iter::from_fn(compared).chain(of_page), &mut stdout)

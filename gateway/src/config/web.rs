@@ -4,11 +4,11 @@ use super::logins::{ISSUER, KEYS_URL, PAGE_NAME_CLAIM};
 use super::values::{Values, address, list};
 use rustls::pki_types::ServerName;
 use std::path::Path;
-use waybill_admin::web::ProviderClient;
 use waybill_broker::security::LoginSettings;
 use waybill_broker::security::oidc::http;
 use waybill_identity::key_file;
 use waybill_node::listener::Address;
+use waybill_web::ProviderClient;
 
 const CLIENT_ID: &str = "web.oidc.client.id";
 

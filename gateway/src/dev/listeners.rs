@@ -7,10 +7,10 @@ use super::ports::with_ipv6;
 use super::{DevError, file_error};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use waybill_admin::web::WebListener;
 use waybill_broker::server::BoundListener;
 use waybill_node::listener::{Address, Listener, SecurityProtocol};
 use waybill_transport::TcpListener;
+use waybill_web::WebListener;
 
 /// The bound listeners of one node.
 pub(super) struct KafkaListeners {

@@ -10,7 +10,7 @@ use waybill_types::{Height, Leaf, LedgerEntry, LedgerId, NodeId, OrgId, Outcome,
 
 /// An entry of the system ledger.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Decision {
+pub(crate) struct Decision {
     pub node: NodeId,
     pub time_ms: u64,
     pub height: Height,
@@ -20,7 +20,7 @@ pub(super) struct Decision {
 
 /// One entry for each grant and topic of the organisation that exists now.
 #[derive(Default)]
-pub(super) struct Decisions {
+pub(crate) struct Decisions {
     read_to: Height,
     grants: HashMap<Grant, Decision>,
     topics: HashMap<TopicId, Decision>,

@@ -12,10 +12,10 @@ use waybill_protocol::batch::read_for_page;
 use waybill_tasks::blocking;
 
 /// The query parameter that turns the link to a receipt into that to its certificate.
-pub(super) const AS_CERTIFICATE: (&str, &str) = ("html", "yes");
+pub(crate) const AS_CERTIFICATE: (&str, &str) = ("html", "yes");
 
 /// A receipt that was just exported.
-pub(super) struct Download {
+pub(crate) struct Download {
     pub receipt: Vec<u8>,
     /// The file's name without its extension. It must be safe in a header, as a topic's name and numbers are.
     pub stem: String,

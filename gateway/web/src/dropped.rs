@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use waybill_http::read_body;
 use waybill_tasks::spawn_blocking;
 
-pub(super) const PATH: &str = "/ui/receipt/verify";
-pub(super) const BYTES_MAX: usize = 32 << 20;
+pub(crate) const PATH: &str = "/ui/receipt/verify";
+pub(crate) const BYTES_MAX: usize = 32 << 20;
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Another site cannot send this type of content without a preflight request, which neither door answers.
@@ -24,7 +24,7 @@ pub(crate) fn is_upload(head: &Parts) -> bool {
     head.method == Method::POST && head.uri.path() == PATH && is_binary
 }
 
-pub(super) async fn verify(site: &Arc<Site>, body: Body) -> Response {
+pub(crate) async fn verify(site: &Arc<Site>, body: Body) -> Response {
     match read_and_verify(site.clone(), body).await {
         Ok(verdict) => response::html(StatusCode::OK, verdict),
         Err((status, reason)) => response::html(status, html! { p.bad { "Not checked: " (reason) "." } }),

@@ -11,7 +11,7 @@ use maud::{DOCTYPE, Markup, html};
 use waybill_types::plural::count;
 
 /// The script refreshes the elements `menu` and `content`, and after a change `notice` too.
-pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Markup {
+pub(crate) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Markup {
     let ledgers = visit.ledgers();
     let unwritable: usize = visit.unwritable().iter().map(|(_, stalled)| stalled.partitions.len()).sum();
     let body = html! {
@@ -96,7 +96,7 @@ fn menu(visit: &Visit) -> Markup {
 }
 
 /// Strangers see this page, so it says nothing about the node.
-pub(super) fn sign_in(fields: &Fields, refusal: Option<&str>, takes_passwords: bool, has_provider: bool) -> Markup {
+pub(crate) fn sign_in(fields: &Fields, refusal: Option<&str>, takes_passwords: bool, has_provider: bool) -> Markup {
     let body = html! {
         main.sign-in {
             form.card method="post" action=(SIGN_IN) {
@@ -125,7 +125,7 @@ pub(super) fn sign_in(fields: &Fields, refusal: Option<&str>, takes_passwords: b
 }
 
 /// Leads the browser on to one of our pages, in a navigation that begins here.
-pub(super) fn onward(next: &str) -> Markup {
+pub(crate) fn onward(next: &str) -> Markup {
     let body = html! {
         meta http-equiv="refresh" content={ "0; url=" (next) };
         main.sign-in { a href=(next) { "Continue" } }

@@ -22,19 +22,26 @@
 //! | [`viewer`] | what they may see and change |
 //! | [`pages`], [`actions`] | what is shown, and what buttons do |
 //! | [`layout`], [`widgets`], [`lists`] | markup that pages share |
+//! | [`certificate`] | a receipt as one HTML page, and the checker that runs in a browser |
 //! | [`decisions`] | who signed each grant |
 //! | [`transfers`] | uploads and downloads of files |
 //! | [`download`] | downloads of receipts and certificates |
 //! | [`dropped`] | verifies receipts that are dropped on the page |
 //! | [`request`], [`response`] | cookies and forms; security headers and static files |
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
+
+// `codec_struct!` names it.
+extern crate alloc;
 
 mod actions;
+pub mod certificate;
 mod decisions;
 mod download;
-pub(crate) mod dropped;
+mod dropped;
 mod layout;
 mod lists;
-pub(crate) mod loopback;
+mod loopback;
 mod pages;
 mod provider;
 mod request;
@@ -46,10 +53,9 @@ mod transfers;
 mod viewer;
 mod widgets;
 
+pub use loopback::local_page;
 pub use provider::ProviderClient;
 
-use crate::missing_evidence::MissingEvidence;
-use crate::server;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use decisions::Decisions;
@@ -61,6 +67,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use viewer::Viewer;
+use waybill_admin::missing_evidence::MissingEvidence;
+use waybill_admin::server;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
 use waybill_consensus::node::Awaited;
@@ -163,7 +171,7 @@ impl Site {
         };
         let loaded = match uri.path() {
             "/ui/topic" => Loaded::Files(Box::pin(files::load(&self.broker, &viewer, &query)).await),
-            "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(crate::groups::states(&self.broker)).await),
+            "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(waybill_admin::groups::states(&self.broker)).await),
             records::PATH => Loaded::Records(Box::pin(records::load(self, &viewer, &query)).await),
             find::PATH => Loaded::Found(Box::pin(find::load(self, &viewer, &query)).await),
             file_log::PATH => Loaded::FileLog(Box::pin(file_log::load(&self.broker, &viewer, &query)).await),

@@ -16,10 +16,10 @@ const ROWS_ALONE: usize = 25;
 const ROWS_AMONG_OTHERS: usize = 10;
 
 /// A row's key and its cells. The script matches rows by key, so focus and typed text stay with their row when others come and go.
-pub(super) type Row<const N: usize> = (String, [Markup; N]);
+pub(crate) type Row<const N: usize> = (String, [Markup; N]);
 
 /// Items in their default order, and what they can be found and sorted by. Only those on the page are rendered.
-pub(super) struct List<'a, T> {
+pub(crate) struct List<'a, T> {
     visit: &'a Visit<'a>,
     name: &'a str,
     items: Vec<&'a T>,
@@ -178,13 +178,13 @@ impl<'a, T> List<'a, T> {
 }
 
 /// One search for all the lists that are rendered after it. Without it, each long list has its own.
-pub(super) fn search(visit: &Visit, label: &str) -> Markup {
+pub(crate) fn search(visit: &Visit, label: &str) -> Markup {
     visit.has_search.set(true);
     let orders: Vec<_> = visit.query.pairs().filter(|(name, _)| name.ends_with("-sort")).collect();
     search_form(visit.uri.path(), &orders, ("q", visit.query.text("q")), label)
 }
 
-pub(super) fn search_form(action: &str, kept: &[(&str, &str)], (field, typed): (&str, &str), label: &str) -> Markup {
+pub(crate) fn search_form(action: &str, kept: &[(&str, &str)], (field, typed): (&str, &str), label: &str) -> Markup {
     // A field hides its form's property of the same name, so a link must not be able to choose one such as `childNodes`.
     let is_ours = |name: &str| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
     html! {
@@ -197,7 +197,7 @@ pub(super) fn search_form(action: &str, kept: &[(&str, &str)], (field, typed): (
 }
 
 /// For rows that are few, or already one page of many.
-pub(super) fn table<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = Row<N>>, empty: &str) -> Markup {
+pub(crate) fn table<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = Row<N>>, empty: &str) -> Markup {
     let rows = Vec::from_iter(rows);
     let heads = columns.map(|column| html! { th scope="col" { (column) } });
     if rows.is_empty() {
@@ -225,6 +225,6 @@ fn table_with<const N: usize>(columns: [&str; N], heads: [Markup; N], rows: Vec<
     }
 }
 
-pub(super) fn cards(cards: impl Iterator<Item = (String, Markup)>) -> Markup {
+pub(crate) fn cards(cards: impl Iterator<Item = (String, Markup)>) -> Markup {
     html! { @for (key, card) in cards { article.card data-key=(key) { (card) } } }
 }

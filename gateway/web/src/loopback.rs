@@ -7,14 +7,32 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use std::net::IpAddr;
 use std::sync::Arc;
+use waybill_admin::http::LocalPage;
+use waybill_broker::broker::Broker;
+use waybill_tasks::BoxFuture;
 
-/// Whether a path of the HTTP port belongs to the page.
-pub(crate) fn serves(path: &str) -> bool {
-    path == "/" || path.starts_with("/ui/")
+/// Creates the read-only page for one socket of the HTTP port.
+pub fn local_page(broker: Arc<Broker>) -> Box<dyn LocalPage> {
+    Box::new(ReadOnlyPage(Site::new(broker)))
 }
 
-/// Answers a GET, or the upload of a receipt, that came from a loopback address.
-pub(crate) async fn answer(site: &Arc<Site>, head: Parts, body: Body) -> Response {
+struct ReadOnlyPage(Arc<Site>);
+
+impl LocalPage for ReadOnlyPage {
+    fn serves(&self, path: &str) -> bool {
+        path == "/" || path.starts_with("/ui/")
+    }
+
+    fn is_upload(&self, head: &Parts) -> bool {
+        dropped::is_upload(head)
+    }
+
+    fn answer(&self, head: Parts, body: Body) -> BoxFuture<'_, Response> {
+        Box::pin(answer(&self.0, head, body))
+    }
+}
+
+async fn answer(site: &Arc<Site>, head: Parts, body: Body) -> Response {
     // Any site can point its own name at 127.0.0.1 (DNS rebinding), and would then share an origin with the page.
     if !waybill_http::host(&head.headers).is_some_and(|host| is_loopback(&host.name)) {
         return response::unknown_host("Open this page as localhost or 127.0.0.1. For other names, set web.listener.");

@@ -17,7 +17,7 @@ use waybill_broker::security::oidc::http::{self, Url, form_encoded};
 use waybill_broker::security::oidc::{Checked, Provider, SignIn};
 
 /// How long a person may take at the provider.
-pub(super) const TICKET_LIFETIME: Duration = Duration::from_secs(10 * 60);
+pub(crate) const TICKET_LIFETIME: Duration = Duration::from_secs(10 * 60);
 /// A cookie has 4 KiB at most. A longer address is replaced by the overview's.
 const NEXT_BYTES_MAX: usize = 2000;
 const DESCRIPTION_LIFETIME: Duration = Duration::from_secs(60 * 60);
@@ -43,7 +43,7 @@ impl std::fmt::Debug for ProviderClient {
     }
 }
 
-pub(super) struct Flow {
+pub(crate) struct Flow {
     client: ProviderClient,
     key: hmac::Key,
     /// Tickets count their age from here.

@@ -5,7 +5,7 @@ use axum::http::header::COOKIE;
 use std::str::FromStr;
 use waybill_http::FIELDS_MAX;
 
-pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     // Split as bytes: other applications on this host may have cookies that are not ASCII.
     let mut pairs = headers.get_all(COOKIE).iter().flat_map(|header| header.as_bytes().split(|byte| *byte == b';'));
     pairs.find_map(|pair| str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
@@ -13,12 +13,12 @@ pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 
 /// The fields of a query or a form.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Fields(Vec<(String, String)>);
+pub(crate) struct Fields(Vec<(String, String)>);
 
 /// The named field is not a whole number.
 #[derive(Debug, thiserror::Error)]
 #[error("The {0} must be a whole number, 0 or more.")]
-pub(super) struct NotANumber(String);
+pub(crate) struct NotANumber(String);
 
 /// A page shows it in the place of its content.
 impl From<NotANumber> for String {
@@ -63,7 +63,7 @@ impl Fields {
     }
 }
 
-pub(super) fn link(path: &str, query: &[(&str, &str)]) -> String {
+pub(crate) fn link(path: &str, query: &[(&str, &str)]) -> String {
     format!("{path}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish())
 }
 

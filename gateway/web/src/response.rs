@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use maud::Markup;
 
 /// The separate checker of certificates.
-pub(super) const CHECKER: &str = "/ui/checker.html";
+pub(crate) const CHECKER: &str = "/ui/checker.html";
 
 const HEADERS: [(&str, &str); 6] = [
     (
@@ -24,36 +24,36 @@ const HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
 ];
 
-pub(super) fn new(status: StatusCode, content_type: &'static str, body: Body) -> Response {
+pub(crate) fn new(status: StatusCode, content_type: &'static str, body: Body) -> Response {
     (status, HEADERS, [(CONTENT_TYPE, content_type)], body).into_response()
 }
 
 /// Adds a header, unless the value has control characters.
-pub(super) fn with(mut response: Response, name: HeaderName, value: &str) -> Response {
+pub(crate) fn with(mut response: Response, name: HeaderName, value: &str) -> Response {
     if let Ok(value) = HeaderValue::from_str(value) {
         response.headers_mut().append(name, value);
     }
     response
 }
 
-pub(super) fn html(status: StatusCode, page: Markup) -> Response {
+pub(crate) fn html(status: StatusCode, page: Markup) -> Response {
     new(status, "text/html; charset=utf-8", page.into_string().into())
 }
 
-pub(super) fn text(status: StatusCode, sentence: &str) -> Response {
+pub(crate) fn text(status: StatusCode, sentence: &str) -> Response {
     new(status, "text/plain; charset=utf-8", format!("{sentence}\n").into())
 }
 
-pub(super) fn redirect(to: &str) -> Response {
+pub(crate) fn redirect(to: &str) -> Response {
     with(text(StatusCode::SEE_OTHER, "See other."), LOCATION, to)
 }
 
-pub(super) fn unknown_host(advice: &str) -> Response {
+pub(crate) fn unknown_host(advice: &str) -> Response {
     text(StatusCode::MISDIRECTED_REQUEST, &format!("Unknown host name. {advice}"))
 }
 
 /// The page's static files. They are compiled in, and say nothing about the node.
-pub(super) fn asset(path: &str) -> Option<Response> {
+pub(crate) fn asset(path: &str) -> Option<Response> {
     let (content_type, body) = match path {
         "/ui/page.css" => ("text/css; charset=utf-8", include_str!("assets/page.css")),
         "/ui/page.js" => ("text/javascript; charset=utf-8", include_str!("assets/page.js")),

@@ -23,16 +23,16 @@ use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
 use waybill_http::{Connection, Host, read_body};
 
-pub(super) const SIGN_IN: &str = "/ui/sign-in";
-pub(super) const SIGN_OUT: &str = "/ui/sign-out";
+pub(crate) const SIGN_IN: &str = "/ui/sign-in";
+pub(crate) const SIGN_OUT: &str = "/ui/sign-out";
 /// The script sends this header when it refreshes a page. Such a request leaves the session's notice to the tab that caused it.
 const REFRESH: &str = "waybill-refresh";
 /// Room for the longest password or reason, percent-encoded.
 const FORM_BYTES_MAX: usize = 64 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
-pub(super) const COOKIE_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
+pub(crate) const COOKIE_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
-pub(super) struct SecureDoor {
+pub(crate) struct SecureDoor {
     pub site: Arc<Site>,
     keystore: Keystore,
     hosts: Vec<String>,
@@ -45,10 +45,10 @@ pub(super) struct SecureDoor {
     pub loaded: OnceCell<()>,
 }
 
-pub(super) type Door = State<Arc<SecureDoor>>;
+pub(crate) type Door = State<Arc<SecureDoor>>;
 
 /// Any other path is a page or an action, so only those who are signed in learn whether it exists.
-pub(super) fn router(
+pub(crate) fn router(
     broker: Arc<Broker>,
     keystore: Keystore,
     hosts: Vec<String>,
@@ -216,7 +216,7 @@ impl SecureDoor {
 }
 
 /// A POST whose form has arrived.
-pub(super) struct Posted {
+pub(crate) struct Posted {
     pub head: Parts,
     pub form: Fields,
 }

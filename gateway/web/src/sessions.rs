@@ -19,7 +19,7 @@ const SESSIONS_PER_USER_MAX: usize = 16;
 
 /// What the ledger holds of a user's passwords. A new password has a new salt, even if it is the old one again.
 #[derive(PartialEq, Eq)]
-pub(super) struct Credentials([Option<ScramCredential>; 2]);
+pub(crate) struct Credentials([Option<ScramCredential>; 2]);
 
 impl Credentials {
     pub fn of(organisation: &Organisation, user: &str) -> Self {
@@ -28,13 +28,13 @@ impl Credentials {
 }
 
 /// The result of a change, shown once on the next page.
-pub(super) enum Notice {
+pub(crate) enum Notice {
     /// With a secret for the user, which no log may have.
     Done(String, Option<String>),
     Refused(String),
 }
 
-pub(super) struct SignedIn {
+pub(crate) struct SignedIn {
     pub user: Authenticated,
     /// Every form carries it. Another site cannot read it.
     pub token: String,
@@ -51,7 +51,7 @@ impl SignedIn {
     }
 }
 
-pub(super) struct Sessions {
+pub(crate) struct Sessions {
     organisation: Arc<Organisation>,
     /// By the hash of their ids, so the time of a look-up reveals nothing about an id.
     open: Mutex<HashMap<Digest, Arc<SignedIn>>>,
@@ -102,7 +102,7 @@ fn key(id: &str) -> Digest {
     Hasher::digest(b"waybill-web-session", id.as_bytes())
 }
 
-pub(super) fn random() -> Result<String, NoRandomness> {
+pub(crate) fn random() -> Result<String, NoRandomness> {
     let bytes: [u8; 32] = ring::rand::generate(&SystemRandom::new()).map_err(|_| NoRandomness)?.expose();
     Ok(URL_SAFE_NO_PAD.encode(bytes))
 }

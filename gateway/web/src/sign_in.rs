@@ -21,8 +21,8 @@ use waybill_broker::security::{Authenticated, FAILURE_DELAY, Mechanism, host_of}
 use waybill_http::Connection;
 use waybill_ledger::organisation::USER_NAME_BYTES_MAX;
 
-pub(super) const TO_PROVIDER: &str = "/ui/sign-in/provider";
-pub(super) const FROM_PROVIDER: &str = "/ui/sign-in/callback";
+pub(crate) const TO_PROVIDER: &str = "/ui/sign-in/provider";
+pub(crate) const FROM_PROVIDER: &str = "/ui/sign-in/callback";
 /// The browser comes back from another site, and would keep a `Strict` cookie to itself.
 const TICKET_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
 const LOADING: &str = "The node is still loading its users. Try again.";
@@ -39,7 +39,7 @@ struct Attempt<'a> {
     outcome: Result<&'a Authenticated, &'a str>,
 }
 
-pub(super) async fn form(State(door): Door, head: Parts) -> Response {
+pub(crate) async fn form(State(door): Door, head: Parts) -> Response {
     let query = query(&head);
     match door.session(&head) {
         Some(_) => response::redirect(query.next()),
@@ -47,7 +47,7 @@ pub(super) async fn form(State(door): Door, head: Parts) -> Response {
     }
 }
 
-pub(super) async fn with_password(
+pub(crate) async fn with_password(
     State(door): Door,
     Extension(Connection { address, .. }): Extension<Connection>,
     Posted { head, form }: Posted,
@@ -82,7 +82,7 @@ pub(super) async fn with_password(
 }
 
 /// A link leads here, and not a form: the content security policy would stop a form's redirect to another origin.
-pub(super) async fn to_provider(State(door): Door, head: Parts) -> Response {
+pub(crate) async fn to_provider(State(door): Door, head: Parts) -> Response {
     let query = query(&head);
     let callback = callback(&head);
     let Some((flow, provider)) = door.provider() else { return no_provider() };
@@ -104,7 +104,7 @@ pub(super) async fn to_provider(State(door): Door, head: Parts) -> Response {
     }
 }
 
-pub(super) async fn from_provider(
+pub(crate) async fn from_provider(
     State(door): Door,
     Extension(Connection { address, .. }): Extension<Connection>,
     head: Parts,

@@ -3,7 +3,6 @@
 use super::request::Fields;
 use super::viewer::Viewer;
 use super::{Site, response};
-use crate::reply::Refused;
 use axum::body::{Body, BodyDataStream};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY};
@@ -13,22 +12,23 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
+use waybill_admin::reply::Refused;
 use waybill_broker::files::{Commit, Description, FileError, FileTopic};
 use waybill_protocol::text::plain;
 
-pub(super) const DOWNLOAD: &str = "/ui/file/download";
-pub(super) const UPLOAD: &str = "/ui/file/upload";
+pub(crate) const DOWNLOAD: &str = "/ui/file/download";
+pub(crate) const UPLOAD: &str = "/ui/file/upload";
 /// The body of an upload is the file, so its form is in this header.
-pub(super) const FORM_HEADER: &str = "waybill-form";
+pub(crate) const FORM_HEADER: &str = "waybill-form";
 /// Each transfer has a few chunks in memory.
-pub(super) const TRANSFERS_MAX: usize = 16;
+pub(crate) const TRANSFERS_MAX: usize = 16;
 /// How long a browser may send or take nothing.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// A browser reads no response until it has sent its request, so a refused upload is discarded for this long.
 const DISCARD_FOR: Duration = Duration::from_secs(10);
 
 /// One version, as an attachment. A later error breaks the connection, and the browser sees that bytes are missing.
-pub(super) async fn download(site: &Site, viewer: &Viewer, form: &Fields) -> Result<Response, FileError> {
+pub(crate) async fn download(site: &Site, viewer: &Viewer, form: &Fields) -> Result<Response, FileError> {
     let offset = form.number("offset").map_err(|error| FileError::Invalid(error.to_string()))?;
     let (topic, permit) = open(site, viewer, form).await?;
     let file = topic.version(offset).await?;
@@ -46,7 +46,7 @@ pub(super) async fn download(site: &Site, viewer: &Viewer, form: &Fields) -> Res
 }
 
 /// Makes a file of a whole body. The response is 201, 202 for a quarantined file, or an error with its reason.
-pub(super) async fn upload(site: &Site, viewer: &Viewer, form: &Fields, body: Body) -> Response {
+pub(crate) async fn upload(site: &Site, viewer: &Viewer, form: &Fields, body: Body) -> Response {
     let mut body = body.into_data_stream();
     let error = match receive(site, viewer, form, &mut body).await {
         Ok(response) => return response,

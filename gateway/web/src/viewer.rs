@@ -3,9 +3,9 @@
 //! Pages ask at every refresh what to leave out, so they use the checks that do not count as denials.
 
 use super::sessions::SignedIn;
-use crate::commands::alerts;
 use axum::http::request::Parts;
 use std::net::SocketAddr;
+use waybill_admin::commands::alerts;
 use waybill_broker::access::{Acls, CLUSTER, EvidenceTopic, Session};
 use waybill_broker::audit::Door;
 use waybill_broker::broker::Broker;
@@ -17,7 +17,7 @@ use waybill_node::lookup;
 use waybill_node::names::{NamedTopic, Naming};
 use waybill_types::TopicId;
 
-pub(super) struct Viewer {
+pub(crate) struct Viewer {
     naming: Naming,
     /// None at the read-only door: an operator on the node's machine sees everything but records and files, and changes nothing.
     user: Option<User>,

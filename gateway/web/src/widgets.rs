@@ -5,14 +5,14 @@ use super::request::link;
 use maud::{Markup, html};
 use std::fmt::Display;
 use waybill_ledger::receipt::utc;
-pub(super) use waybill_protocol::text::size;
+pub(crate) use waybill_protocol::text::size;
 use waybill_protocol::text::{grouped, plain};
 
-pub(super) use waybill_types::plural::count;
+pub(crate) use waybill_types::plural::count;
 
 /// The colour of a badge. Its text always says the same in words.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tone {
+pub(crate) enum Tone {
     Good,
     Warning,
     Bad,
@@ -30,58 +30,58 @@ impl Tone {
     }
 }
 
-pub(super) fn badge(tone: Tone, label: &str) -> Markup {
+pub(crate) fn badge(tone: Tone, label: &str) -> Markup {
     html! { span class={ "badge " (tone.class()) } { (label) } }
 }
 
 /// Other people's text. Besides being escaped, it cannot change the direction of the text around it.
-pub(super) fn text(value: impl Display) -> Markup {
+pub(crate) fn text(value: impl Display) -> Markup {
     html! { bdi { (plain(&value.to_string())) } }
 }
 
 /// The same, with its line breaks.
-pub(super) fn lines(value: &str) -> Markup {
+pub(crate) fn lines(value: &str) -> Markup {
     html! { pre { (Vec::from_iter(value.lines().map(plain)).join("\n")) } }
 }
 
-pub(super) fn topic_link(name: &str) -> Markup {
+pub(crate) fn topic_link(name: &str) -> Markup {
     html! { a href=(link("/ui/topic", &[("name", name)])) { (text(name)) } }
 }
 
-pub(super) fn group_link(name: &str) -> Markup {
+pub(crate) fn group_link(name: &str) -> Markup {
     html! { a href=(link("/ui/group", &[("name", name)])) { (text(name)) } }
 }
 
-pub(super) fn receipt_link(topic: &str, partition: u32, offset: i64) -> Markup {
+pub(crate) fn receipt_link(topic: &str, partition: u32, offset: i64) -> Markup {
     let partition = partition.to_string();
     let offset = offset.to_string();
     html! { a href=(link("/ui/receipt", &[("topic", topic), ("partition", &partition), ("offset", &offset)])) { "Show receipt" } }
 }
 
 /// Lines of one cell. More than a few are folded behind a summary.
-pub(super) fn folded(lines: Vec<Markup>, summary: impl Display) -> Markup {
+pub(crate) fn folded(lines: Vec<Markup>, summary: impl Display) -> Markup {
     let all = html! { @for line in &lines { div { (line) } } };
     html! { @if lines.len() <= 3 { (all) } @else { details { summary { (summary) } (all) } } }
 }
 
 /// A form that stays out of the way until its label is pressed.
-pub(super) fn panel(label: &str, body: Markup) -> Markup {
+pub(crate) fn panel(label: &str, body: Markup) -> Markup {
     html! { details.panel data-key=(label) { summary { (label) } div.card { (body) } } }
 }
 
 /// A change that takes a second click.
-pub(super) fn confirmed(visit: &Visit, label: &str, action: &str, hidden: &[(&str, &str)]) -> Markup {
+pub(crate) fn confirmed(visit: &Visit, label: &str, action: &str, hidden: &[(&str, &str)]) -> Markup {
     let button = html! { button.danger { "Yes, " (label.to_lowercase()) } };
     html! { details { summary { (label) } (form(visit, action, hidden, button)) } }
 }
 
 /// A field with a few values, each with its label. The first is the default.
-pub(super) fn choice(label: &str, name: &str, options: &[(&str, &str)]) -> Markup {
+pub(crate) fn choice(label: &str, name: &str, options: &[(&str, &str)]) -> Markup {
     html! { label { (label) select name=(name) { @for (value, label) in options { option value=(value) { (label) } } } } }
 }
 
 /// The optional end of a grant.
-pub(super) fn end_date(now_ms: u64) -> Markup {
+pub(crate) fn end_date(now_ms: u64) -> Markup {
     let tomorrow = utc(now_ms + 24 * 60 * 60 * 1000);
     html! {
         label {
@@ -91,17 +91,17 @@ pub(super) fn end_date(now_ms: u64) -> Markup {
     }
 }
 
-pub(super) fn section(title: &str, body: Markup) -> Markup {
+pub(crate) fn section(title: &str, body: Markup) -> Markup {
     html! { section data-key=(title) { h2 { (title) } (body) } }
 }
 
 /// Names with their values.
-pub(super) fn facts<'a>(all: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
+pub(crate) fn facts<'a>(all: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
     html! { dl.facts { @for (name, value) in all { div { dt { (text(name)) } dd { (value) } } } } }
 }
 
 /// A form that makes a change and returns to this page.
-pub(super) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], controls: Markup) -> Markup {
+pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], controls: Markup) -> Markup {
     html! {
         form method="post" action=(action) data-change data-key=(action) {
             input type="hidden" name="token" value=(visit.viewer.token());
@@ -113,25 +113,25 @@ pub(super) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], control
 }
 
 /// Enter in a field presses a form's first button. In a form with two opposite choices, this makes it press neither.
-pub(super) fn no_default_button() -> Markup {
+pub(crate) fn no_default_button() -> Markup {
     html! { button disabled hidden {} }
 }
 
 /// `2027-01-31 14:05 UTC`.
-pub(super) fn date(time_ms: u64) -> Markup {
+pub(crate) fn date(time_ms: u64) -> Markup {
     let exact = utc(time_ms);
     let minutes = exact.rsplit_once(':').map_or(&*exact, |(minutes, _)| minutes);
     html! { time datetime=(exact) title=(exact) { (minutes.replace('T', " ")) " UTC" } }
 }
 
 /// `3 min ago`.
-pub(super) fn ago(time_ms: u64, now_ms: u64) -> Markup {
+pub(crate) fn ago(time_ms: u64, now_ms: u64) -> Markup {
     let exact = utc(time_ms);
     html! { time datetime=(exact) title=(exact) { (span(now_ms.saturating_sub(time_ms))) " ago" } }
 }
 
 /// A length of time, in its two largest units.
-pub(super) fn span(ms: u64) -> String {
+pub(crate) fn span(ms: u64) -> String {
     let seconds = ms / 1000;
     let minutes = ms / 60_000;
     let hours = ms / 3_600_000;
@@ -145,11 +145,11 @@ pub(super) fn span(ms: u64) -> String {
 }
 
 /// `1,234,567`.
-pub(super) fn number(value: impl TryInto<u64>) -> String {
+pub(crate) fn number(value: impl TryInto<u64>) -> String {
     grouped(value.try_into().unwrap_or(0))
 }
 
-pub(super) fn offsets(first: i64, last: i64) -> String {
+pub(crate) fn offsets(first: i64, last: i64) -> String {
     if first == last { first.to_string() } else { format!("{first}–{last}") }
 }
 

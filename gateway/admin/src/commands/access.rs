@@ -221,7 +221,7 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
 }
 
 /// What a partner asks to do, as operators write it.
-pub(crate) fn verb(operation: PartnerOperation) -> &'static str {
+pub fn verb(operation: PartnerOperation) -> &'static str {
     match operation {
         PartnerOperation::Read => "read",
         PartnerOperation::Write => "write",
@@ -391,7 +391,7 @@ fn revoke(
 }
 
 /// A rule in words, such as `globex may read lab-*`.
-pub(crate) fn describe(rule: &Grant) -> String {
+pub fn describe(rule: &Grant) -> String {
     let partner = rule.partner.as_ref().map_or("every partner", OrgId::as_str);
     let until = rule.until_ms.map(|until_ms| format!(" until {}", utc(until_ms))).unwrap_or_default();
     format!("{partner} {} {} {}{until}", if rule.allow { "may" } else { "must not" }, verb(rule.operation), rule.topics)

@@ -60,11 +60,11 @@ impl AdminCommand for Expecting {
 }
 
 /// An alert outlives its topic, and our access to it. Then ACLs apply to the name that it had last.
-pub(crate) fn is_visible(session: &Session, alert: &Alert) -> bool {
+pub fn is_visible(session: &Session, alert: &Alert) -> bool {
     session.may_see(ResourceKind::Cluster, CLUSTER) && alert.finding.topic.is_none_or(|id| session.may_see_known(id))
 }
 
 /// The detector learns from a mark, so a stolen password must not be enough to silence the alerts about its use.
-pub(crate) fn is_about(session: &Session, alert: &Alert) -> bool {
+pub fn is_about(session: &Session, alert: &Alert) -> bool {
     matches!(&alert.finding.subject, Subject::User(name) if name == session.context.principal.user())
 }

@@ -37,7 +37,8 @@ pub struct Draft {
 }
 
 impl Inviter {
-    pub(crate) fn of(broker: &Broker) -> Result<Self, InvitationError> {
+    /// Describes this node as the one that invites. Fails if the node or its organisation has left the network.
+    pub fn of(broker: &Broker) -> Result<Self, InvitationError> {
         let node = &broker.ledgers.consensus;
         if node.roster().is_alone() {
             return Err(InvitationError::Removed(node.org().clone()));

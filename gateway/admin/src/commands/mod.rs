@@ -3,7 +3,7 @@
 //! Nothing here knows HTTP. This module has the commands that the web page takes too, and `http` has the others.
 
 mod access;
-pub(crate) mod alerts;
+pub mod alerts;
 mod batches;
 mod error;
 mod holds;
@@ -12,7 +12,7 @@ mod names;
 mod partners;
 
 pub use access::AccessChange;
-pub(crate) use access::{describe, verb};
+pub use access::{describe, verb};
 pub use alerts::{Expecting, ExpectingError};
 pub use batches::{Deciding, DecidingError};
 pub use error::AccessError;

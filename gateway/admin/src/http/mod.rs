@@ -21,6 +21,7 @@ mod events;
 mod health;
 mod hiding;
 mod hub;
+mod local_page;
 mod losses;
 mod member_limits;
 mod metrics;
@@ -45,6 +46,7 @@ pub use contracts::{ContractError, Installing, Unbinding};
 pub use delivery::{DeliveryCommand, DeliveryError};
 pub use erasures::{Erasing, ErasingError};
 pub use hiding::{Hiding, HidingError};
+pub use local_page::LocalPage;
 pub use losses::{GivingUp, GivingUpError};
 pub use member_limits::{Limiting, LimitingError};
 pub use network::NetworkError;
@@ -58,7 +60,6 @@ pub use unpulled::UNPULLED_PATH;
 use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply};
 use crate::server;
-use crate::web::{self, Site};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::ORIGIN;
@@ -96,15 +97,29 @@ struct Port {
     broker: Arc<Broker>,
     /// `None` for [`UserRoutes`].
     metrics: Option<PrometheusHandle>,
-    site: Arc<Site>,
+    /// The read-only web page. `None` for [`UserRoutes`].
+    page: Option<Box<dyn LocalPage>>,
     access: Access,
     /// A permit for each stream of events.
     streams: Arc<Semaphore>,
     tasks: Tasks,
 }
 
+impl Port {
+    fn is_upload(&self, head: &Parts) -> bool {
+        self.page.as_ref().is_some_and(|page| page.is_upload(head))
+    }
+}
+
 /// Starts serving. When `tasks` stops, the socket and all its connections are closed at once.
-pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListener, access: Access, tasks: &Tasks) {
+pub fn serve(
+    broker: Arc<Broker>,
+    metrics: PrometheusHandle,
+    page: Box<dyn LocalPage>,
+    listener: TcpListener,
+    access: Access,
+    tasks: &Tasks,
+) {
     tasks.essential("metrics-upkeep", self::metrics::aggregate(metrics.clone()));
     let server = Server {
         name: "http",
@@ -126,7 +141,7 @@ pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListen
         tcp_user_timeout: None,
         linger: None,
     };
-    let router = router(broker, Some(metrics), access, tasks.clone());
+    let router = router(broker, Some(metrics), Some(page), access, tasks.clone());
     server.start(vec![listener], server::handler(router), tasks);
 }
 
@@ -137,7 +152,7 @@ pub(crate) struct UserRoutes(Router);
 impl UserRoutes {
     pub fn new(broker: Arc<Broker>) -> Self {
         let tasks = broker.tasks();
-        UserRoutes(router(broker, None, Access::default(), tasks))
+        UserRoutes(router(broker, None, None, Access::default(), tasks))
     }
 
     /// The largest body that any route takes from this user.
@@ -154,10 +169,15 @@ impl UserRoutes {
     }
 }
 
-fn router(broker: Arc<Broker>, metrics: Option<PrometheusHandle>, access: Access, tasks: Tasks) -> Router {
-    let site = Site::new(broker.clone());
+fn router(
+    broker: Arc<Broker>,
+    metrics: Option<PrometheusHandle>,
+    page: Option<Box<dyn LocalPage>>,
+    access: Access,
+    tasks: Tasks,
+) -> Router {
     let streams = Arc::new(Semaphore::new(events::STREAMS_MAX));
-    let port = Arc::new(Port { broker, metrics, site, access, streams, tasks });
+    let port = Arc::new(Port { broker, metrics, page, access, streams, tasks });
     let handler = |route: Option<Arc<Route>>| {
         let port = port.clone();
         move |Extension(connection): Extension<Connection>, request: Request| async move {
@@ -214,13 +234,13 @@ async fn answer(
             };
             Ok(missing.attach(call.answer(&*route.handler).await?))
         }
-        None if head.method != Method::GET && !web::dropped::is_upload(&head) => {
+        None if head.method != Method::GET && !port.is_upload(&head) => {
             Err(Refused(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here".into()))
         }
-        None if connection.is_local() && web::loopback::serves(head.uri.path()) => {
-            Ok(web::loopback::answer(&port.site, head, body).await)
-        }
-        None => Err(Refused::not_found(routes::HINT)),
+        None => match &port.page {
+            Some(page) if connection.is_local() && page.serves(head.uri.path()) => Ok(page.answer(head, body).await),
+            _ => Err(Refused::not_found(routes::HINT)),
+        },
     }
 }
 
@@ -240,7 +260,7 @@ fn admit(port: &Port, route: Option<&Route>, connection: &Connection, head: &Par
         ));
     }
     // Browsers send `Origin`, and no web page may act as an operator.
-    if is_post && head.headers.contains_key(ORIGIN) && !web::dropped::is_upload(head) {
+    if is_post && head.headers.contains_key(ORIGIN) && !port.is_upload(head) {
         return Err(Refused::forbidden("this is not for web pages: use the command line"));
     }
     if route.map_or(is_post, |route| route.trusts_loopback) && !connection.is_local() {

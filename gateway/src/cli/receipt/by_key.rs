@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::ops::RangeInclusive;
 use std::path::Path;
-use waybill_admin::certificate::Mark;
 use waybill_admin::remote::receipts::Listed;
 use waybill_admin::remote::search::{Data, Matched};
 use waybill_ledger::genesis::Genesis;
@@ -17,6 +16,7 @@ use waybill_ledger::receipt::{self, Arrived, Content, VerifyError};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_types::Offset;
 use waybill_types::plural::{agreeing, count};
+use waybill_web::certificate::Mark;
 
 const UNDONE: &str = "no receipt is written";
 const MATCHES_LISTED: usize = 20;

@@ -11,11 +11,11 @@ use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
-use waybill_admin::certificate::{self, Mark, RECEIPT_BYTES_MAX};
 use waybill_admin::remote::receipts::SignedGenesis;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::receipt::Arrived;
 use waybill_protocol::batch::read_for_receipt;
+use waybill_web::certificate::{self, Mark, RECEIPT_BYTES_MAX};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct CertificateArguments {

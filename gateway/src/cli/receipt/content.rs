@@ -12,12 +12,12 @@ use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tempfile::NamedTempFile;
-use waybill_admin::certificate::{CertificateError, Mark, RECEIPT_BYTES_MAX};
 use waybill_admin::remote::receipts::{Ending, OfFile, OfRecords, OwnCopy};
 use waybill_ledger::receipt::Exported;
 use waybill_protocol::text::plain;
 use waybill_types::plural::{agreeing, count};
 use waybill_types::{Offset, OrgId};
+use waybill_web::certificate::{CertificateError, Mark, RECEIPT_BYTES_MAX};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct FileArguments {

@@ -1,8 +1,8 @@
 //! Why a button had no effect.
 
-use crate::commands::InvitationError;
-use crate::web::request::NotANumber;
+use crate::request::NotANumber;
 use std::error::Error;
+use waybill_admin::commands::InvitationError;
 use waybill_broker::api::direct::{ChangeError, InvalidPosition};
 use waybill_broker::files::FileError;
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
@@ -10,7 +10,7 @@ use waybill_types::{DecodeError, OrgId};
 
 /// Its text is for the user.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::web) enum ActionError {
+pub(crate) enum ActionError {
     // The user has typed something wrong.
     #[error(transparent)]
     NotANumber(#[from] NotANumber),
@@ -50,7 +50,7 @@ pub(in crate::web) enum ActionError {
     Change(#[from] ChangeError),
     #[error("Not confirmed: {0}.")]
     File(#[from] FileError),
-    /// The [`CommandError`](crate::commands::CommandError) of any command.
+    /// The [`CommandError`](waybill_admin::commands::CommandError) of any command.
     #[error("{0}")]
     Command(Box<dyn Error + Send>),
 }

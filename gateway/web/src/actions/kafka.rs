@@ -4,8 +4,8 @@ use super::{
     ADD_PARTITIONS, ActionError, CONFIGURE_TOPIC, CREATE_ACL, CREATE_TOPIC, DELETE_ACL, DELETE_GROUP, DELETE_TOPIC,
     DELETE_USER, Done, RESET_OFFSETS, SET_PASSWORD,
 };
-use crate::web::request::{Fields, link};
-use crate::web::viewer::Viewer;
+use crate::request::{Fields, link};
+use crate::viewer::Viewer;
 use std::fmt::Debug;
 use waybill_broker::access::CLUSTER;
 use waybill_broker::api::direct::{AdminChange, apply};

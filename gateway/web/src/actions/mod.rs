@@ -6,39 +6,39 @@ mod partners;
 
 use super::request::Fields;
 use super::viewer::Viewer;
-use crate::commands::{self, AdminCommand, Deciding, Expecting};
 use error::ActionError;
 use std::sync::Arc;
+use waybill_admin::commands::{self, AdminCommand, Deciding, Expecting};
 use waybill_broker::broker::Broker;
 
-pub(super) const APPROVE: &str = "/ui/access/approve";
-pub(super) const DECLINE: &str = "/ui/access/decline";
-pub(super) const EXPECT: &str = "/ui/alerts/expect";
-pub(super) const HOLD: &str = "/ui/holds/place";
-pub(super) const RELEASE: &str = "/ui/holds/release";
-pub(super) const REVOKE: &str = "/ui/holds/revoke";
-pub(super) const RELEASE_BATCH: &str = "/ui/batches/release";
-pub(super) const REJECT_BATCH: &str = "/ui/batches/reject";
-pub(super) const REWRITE_FILE: &str = "/ui/file/rewrite";
-pub(super) const SHARE: &str = "/ui/access/grant";
-pub(super) const UNSHARE: &str = "/ui/access/revoke";
-pub(super) const ACCEPT_PARTNER: &str = "/ui/partners/accept";
-pub(super) const DECLINE_PARTNER: &str = "/ui/partners/decline";
-pub(super) const INVITE: &str = "/ui/network/invite";
-pub(super) const UNINVITE: &str = "/ui/network/withdraw";
-pub(super) const CREATE_TOPIC: &str = "/ui/topics/create";
-pub(super) const CONFIGURE_TOPIC: &str = "/ui/topics/configure";
-pub(super) const ADD_PARTITIONS: &str = "/ui/topics/partitions";
-pub(super) const DELETE_TOPIC: &str = "/ui/topics/delete";
-pub(super) const RESET_OFFSETS: &str = "/ui/groups/reset";
-pub(super) const DELETE_GROUP: &str = "/ui/groups/delete";
-pub(super) const SET_PASSWORD: &str = "/ui/users/password";
-pub(super) const DELETE_USER: &str = "/ui/users/delete";
-pub(super) const CREATE_ACL: &str = "/ui/acls/create";
-pub(super) const DELETE_ACL: &str = "/ui/acls/delete";
+pub(crate) const APPROVE: &str = "/ui/access/approve";
+pub(crate) const DECLINE: &str = "/ui/access/decline";
+pub(crate) const EXPECT: &str = "/ui/alerts/expect";
+pub(crate) const HOLD: &str = "/ui/holds/place";
+pub(crate) const RELEASE: &str = "/ui/holds/release";
+pub(crate) const REVOKE: &str = "/ui/holds/revoke";
+pub(crate) const RELEASE_BATCH: &str = "/ui/batches/release";
+pub(crate) const REJECT_BATCH: &str = "/ui/batches/reject";
+pub(crate) const REWRITE_FILE: &str = "/ui/file/rewrite";
+pub(crate) const SHARE: &str = "/ui/access/grant";
+pub(crate) const UNSHARE: &str = "/ui/access/revoke";
+pub(crate) const ACCEPT_PARTNER: &str = "/ui/partners/accept";
+pub(crate) const DECLINE_PARTNER: &str = "/ui/partners/decline";
+pub(crate) const INVITE: &str = "/ui/network/invite";
+pub(crate) const UNINVITE: &str = "/ui/network/withdraw";
+pub(crate) const CREATE_TOPIC: &str = "/ui/topics/create";
+pub(crate) const CONFIGURE_TOPIC: &str = "/ui/topics/configure";
+pub(crate) const ADD_PARTITIONS: &str = "/ui/topics/partitions";
+pub(crate) const DELETE_TOPIC: &str = "/ui/topics/delete";
+pub(crate) const RESET_OFFSETS: &str = "/ui/groups/reset";
+pub(crate) const DELETE_GROUP: &str = "/ui/groups/delete";
+pub(crate) const SET_PASSWORD: &str = "/ui/users/password";
+pub(crate) const DELETE_USER: &str = "/ui/users/delete";
+pub(crate) const CREATE_ACL: &str = "/ui/acls/create";
+pub(crate) const DELETE_ACL: &str = "/ui/acls/delete";
 
 /// A change that was made.
-pub(super) struct Done {
+pub(crate) struct Done {
     /// For the user and the node's log.
     pub sentence: String,
     /// For the user alone.
@@ -53,7 +53,7 @@ impl From<String> for Done {
     }
 }
 
-pub(super) async fn perform(
+pub(crate) async fn perform(
     broker: &Arc<Broker>,
     viewer: &Viewer,
     path: &str,

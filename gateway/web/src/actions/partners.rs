@@ -1,11 +1,11 @@
 //! What super users decide about partners: access, acceptance, holds and invitations.
 
 use super::{APPROVE, ActionError, Done, HOLD, RELEASE, SHARE, UNSHARE, execute};
-use crate::commands::{AccessChange, Draft, HoldCommand, InvitationCommand, Inviter, PartnerCommand};
-use crate::web::request::Fields;
-use crate::web::viewer::Viewer;
-use crate::wire::Hex;
+use crate::request::Fields;
+use crate::viewer::Viewer;
 use std::sync::Arc;
+use waybill_admin::commands::{AccessChange, Draft, HoldCommand, InvitationCommand, Inviter, PartnerCommand};
+use waybill_admin::wire::Hex;
 use waybill_broker::broker::Broker;
 use waybill_identity::invitation::VALID_MS_MAX;
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;

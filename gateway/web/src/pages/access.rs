@@ -3,10 +3,10 @@
 use super::grants::{self, end};
 use super::users::permission;
 use super::{Page, Unavailable, Visit, partners, requests};
-use crate::commands::verb;
-use crate::web::lists::{List, search};
-use crate::web::widgets::{Tone, badge, date, section, text, topic_link};
+use crate::lists::{List, search};
+use crate::widgets::{Tone, badge, date, section, text, topic_link};
 use maud::{Markup, html};
+use waybill_admin::commands::verb;
 use waybill_node::registry::forwarding;
 use waybill_types::access::PartnerOperation;
 

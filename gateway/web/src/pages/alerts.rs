@@ -1,9 +1,9 @@
 //! Alerts, with their evidence.
 
 use super::{Page, Unavailable, Visit, holds};
-use crate::web::actions::EXPECT;
-use crate::web::lists::{List, cards, search};
-use crate::web::widgets::{Tone, ago, badge, date, facts, form, number, section, text, topic_link};
+use crate::actions::EXPECT;
+use crate::lists::{List, cards, search};
+use crate::widgets::{Tone, ago, badge, date, facts, form, number, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_broker::observe::alerts::{AlertView, rounded};
 use waybill_ledger::findings::Subject;

@@ -1,9 +1,9 @@
 //! Batches that a topic's contract has quarantined.
 
 use super::Visit;
-use crate::web::actions::{REJECT_BATCH, RELEASE_BATCH};
-use crate::web::lists::List;
-use crate::web::widgets::{date, form, no_default_button, offsets, section, text, topic_link};
+use crate::actions::{REJECT_BATCH, RELEASE_BATCH};
+use crate::lists::List;
+use crate::widgets::{date, form, no_default_button, offsets, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_ledger::state_machine::{Quarantine, QuarantinedBatch};
 use waybill_node::names::NamedTopic;

@@ -2,19 +2,19 @@
 
 use super::{Visit, files};
 use crate::certificate::Mark;
-use crate::content::export_own_batch;
-use crate::web::download::{AS_CERTIFICATE, Download};
-use crate::web::lists::table;
-use crate::web::request::{Fields, link};
-use crate::web::viewer::Viewer;
-use crate::web::widgets::{date, section, text};
+use crate::download::{AS_CERTIFICATE, Download};
+use crate::lists::table;
+use crate::request::{Fields, link};
+use crate::viewer::Viewer;
+use crate::widgets::{date, section, text};
 use axum::response::Response;
 use maud::{Markup, html};
+use waybill_admin::content::export_own_batch;
 use waybill_broker::access::EvidenceTopic;
 use waybill_broker::broker::Broker;
 use waybill_types::Offset;
 
-pub(in crate::web) const CONTENT: &str = "/ui/receipt/content";
+pub(crate) const CONTENT: &str = "/ui/receipt/content";
 const TOPICS_SHOWN: usize = 200;
 
 /// The topics that are deleted or no longer shared. Finding them reads all that there ever were, so it takes a click.
@@ -65,7 +65,7 @@ pub(super) fn with_content(visit: &Visit) -> Markup {
 }
 
 /// The receipt of one batch with its records, as a download.
-pub(in crate::web) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Response, String> {
+pub(crate) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Response, String> {
     let topic = query.text("topic").trim();
     let named = viewer.evidence_topic(topic)?;
     let session =

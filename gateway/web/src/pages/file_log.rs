@@ -2,11 +2,11 @@
 
 use super::files::{download_button, receipt_link, unavailable};
 use super::{Page, Unavailable, Visit};
-use crate::web::actions::REWRITE_FILE;
-use crate::web::lists::{Row, search_form, table};
-use crate::web::request::Fields;
-use crate::web::viewer::Viewer;
-use crate::web::widgets::{Tone, badge, confirmed, count, date, section, text, topic_link};
+use crate::actions::REWRITE_FILE;
+use crate::lists::{Row, search_form, table};
+use crate::request::Fields;
+use crate::viewer::Viewer;
+use crate::widgets::{Tone, badge, confirmed, count, date, section, text, topic_link};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use waybill_broker::files::{Activity, File, Search, Stage, Step};
 use waybill_node::names::NamedTopic;
 use waybill_types::Offset;
 
-pub(in crate::web) const PATH: &str = "/ui/file/log";
+pub(crate) const PATH: &str = "/ui/file/log";
 const FILES_PER_PAGE: usize = 50;
 const LOAD_WITHIN: Duration = Duration::from_secs(10);
 
-pub(in crate::web) struct FileLog {
+pub(crate) struct FileLog {
     unsent: Activity<String>,
     sent: Activity<Offset>,
 }
 
-pub(in crate::web) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<FileLog, String> {
+pub(crate) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<FileLog, String> {
     let named = viewer.topic(query.text("topic"))?;
     let session = viewer.may_see_file_log(&named)?;
     let prefix = query.text("prefix");

@@ -1,33 +1,33 @@
 //! A topic's files. Their names are content, so only a signed-in user with `Read` sees them.
 
 use super::{Visit, file_log};
-use crate::content::{FileReceipt, WhichFile, export_file};
-use crate::web::download::{AS_CERTIFICATE, Download};
-use crate::web::lists::{Row, search_form, table};
-use crate::web::request::{Fields, link};
-use crate::web::transfers;
-use crate::web::viewer::Viewer;
-use crate::web::widgets::{Tone, badge, date, folded, number, panel, section, text};
+use crate::download::{AS_CERTIFICATE, Download};
+use crate::lists::{Row, search_form, table};
+use crate::request::{Fields, link};
+use crate::transfers;
+use crate::viewer::Viewer;
+use crate::widgets::{Tone, badge, date, folded, number, panel, section, text};
 use axum::response::Response;
 use maud::{Markup, html};
 use std::time::Duration;
 use tokio::time::timeout;
+use waybill_admin::content::{FileReceipt, WhichFile, export_file};
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Delivery, FileError, FileTopic, Listed, Listing, Page};
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::names::NamedTopic;
 use waybill_types::OrgId;
 
-pub(in crate::web) const RECEIPT: &str = "/ui/file/receipt";
+pub(crate) const RECEIPT: &str = "/ui/file/receipt";
 const ROWS_PER_PAGE: usize = 50;
 /// After this the rest of the topic's page is shown without its files.
 const LIST_WITHIN: Duration = Duration::from_secs(4);
 
 /// A page of files, or why there is none. It may wait for other nodes, so it is fetched before the page is rendered.
-pub(in crate::web) type Files = Result<(FileTopic, Page), String>;
+pub(crate) type Files = Result<(FileTopic, Page), String>;
 
 /// None for a topic of records.
-pub(in crate::web) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Option<Files> {
+pub(crate) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Option<Files> {
     let named = viewer.topic(query.text("name")).ok().filter(|named| named.topic.has_files())?;
     let listing =
         Listing { prefix: query.text("prefix"), delimiter: "/", after: query.text("after"), limit: ROWS_PER_PAGE };
@@ -104,7 +104,7 @@ pub(super) fn receipt_link(topic: &str, offset: &str) -> Markup {
 }
 
 /// The receipt of one version, or of the last file with a name, as a download.
-pub(in crate::web) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Response, String> {
+pub(crate) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Response, String> {
     let topic = query.text("topic").trim();
     let named = viewer.evidence_topic(topic)?;
     let session =

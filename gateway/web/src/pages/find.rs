@@ -1,11 +1,11 @@
 //! A search in all partitions of a topic, for signed-in users with `Read`. Each page is one step of it.
 
 use super::{Page, Unavailable, Visit, records};
-use crate::web::Site;
-use crate::web::lists::table;
-use crate::web::request::{Fields, link};
-use crate::web::viewer::Viewer;
-use crate::web::widgets::{Tone, badge, date, receipt_link, text};
+use crate::Site;
+use crate::lists::table;
+use crate::request::{Fields, link};
+use crate::viewer::Viewer;
+use crate::widgets::{Tone, badge, date, receipt_link, text};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use maud::{Markup, html};
@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 use waybill_broker::exchange::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
 use waybill_types::hex;
 
-pub(in crate::web) const PATH: &str = "/ui/find";
+pub(crate) const PATH: &str = "/ui/find";
 const MATCHES_SHOWN: u64 = 50;
 /// The fields of the form that say what is searched.
 const FIELDS: [&str; 7] = ["topic", "key", "key-is", "header", "text", "since", "until"];
 
-pub(in crate::web) struct Searched {
+pub(crate) struct Searched {
     step: Step,
     /// How many matches were on earlier pages.
     earlier: u64,
@@ -38,7 +38,7 @@ struct State {
 }
 
 /// None until the form says what to look for.
-pub(in crate::web) async fn load(
+pub(crate) async fn load(
     Site { broker, browsing, .. }: &Site,
     viewer: &Viewer,
     query: &Fields,

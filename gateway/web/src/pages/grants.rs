@@ -2,13 +2,13 @@
 
 use super::Visit;
 use super::users::{permission, removal};
-use crate::commands::verb;
-use crate::web::actions::{SHARE, UNSHARE};
-use crate::web::decisions::Decision;
-use crate::web::lists::List;
-use crate::web::widgets::{choice, confirmed, date, end_date, form, panel, section, text};
+use crate::actions::{SHARE, UNSHARE};
+use crate::decisions::Decision;
+use crate::lists::List;
+use crate::widgets::{choice, confirmed, date, end_date, form, panel, section, text};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
+use waybill_admin::commands::verb;
 use waybill_broker::access::rules::Rule;
 use waybill_types::access::{Grant, TopicPattern};
 

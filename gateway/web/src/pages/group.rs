@@ -2,11 +2,11 @@
 
 use super::groups::{kind, state};
 use super::{Page, Unavailable, Visit, backlogs};
-use crate::groups::{Group, States};
-use crate::web::actions::{DELETE_GROUP, RESET_OFFSETS};
-use crate::web::lists::List;
-use crate::web::widgets::{count, facts, folded, form, number, panel, section, span, text, topic_link};
+use crate::actions::{DELETE_GROUP, RESET_OFFSETS};
+use crate::lists::List;
+use crate::widgets::{count, facts, folded, form, number, panel, section, span, text, topic_link};
 use maud::{Markup, html};
+use waybill_admin::groups::{Group, States};
 use waybill_broker::groups::coordinator::SavedMember;
 use waybill_broker::observe::lag::Reader;
 use waybill_ledger::organisation::AclOperation;

@@ -1,10 +1,10 @@
 //! The list of consumer groups and share groups.
 
 use super::{Page, Visit, backlogs};
-use crate::groups::{self, Group, States};
-use crate::web::lists::{List, search};
-use crate::web::widgets::{Tone, badge, count, folded, group_link, number, span, text, topic_link};
+use crate::lists::{List, search};
+use crate::widgets::{Tone, badge, count, folded, group_link, number, span, text, topic_link};
 use maud::{Markup, html};
+use waybill_admin::groups::{self, Group, States};
 use waybill_broker::observe::lag::Reader;
 
 pub(super) fn page(visit: &Visit, states: &States) -> Page {

@@ -1,9 +1,9 @@
 //! Holds on partners. The page also lists the batches that contracts have quarantined.
 
 use super::{Page, Visit, batches, topics};
-use crate::web::actions::{HOLD, RELEASE, REVOKE};
-use crate::web::lists::{List, search};
-use crate::web::widgets::{Tone, ago, badge, form, no_default_button, section, text, topic_link};
+use crate::actions::{HOLD, RELEASE, REVOKE};
+use crate::lists::{List, search};
+use crate::widgets::{Tone, ago, badge, form, no_default_button, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_node::holds::{self, Held, HoldScope};
 use waybill_node::names::NamedTopic;

@@ -3,11 +3,11 @@
 //! No button approves: that takes the organisation's root, which a login to the page must not stand for.
 
 use super::Visit;
-use crate::status::{Approval, approvals, invitations};
-use crate::web::actions::{INVITE, UNINVITE};
-use crate::web::lists::List;
-use crate::web::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
+use crate::actions::{INVITE, UNINVITE};
+use crate::lists::List;
+use crate::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
 use maud::{Markup, html};
+use waybill_admin::status::{Approval, approvals, invitations};
 
 /// Nothing if there are none, or with `only_ours` none that waits for our organisation.
 pub(super) fn pending(visit: &Visit, only_ours: bool) -> Markup {

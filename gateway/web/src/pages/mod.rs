@@ -5,22 +5,22 @@ mod alerts;
 mod backlogs;
 mod batches;
 mod deliveries;
-pub(super) mod evidence;
-pub(super) mod file_log;
-pub(super) mod files;
-pub(super) mod find;
+pub(crate) mod evidence;
+pub(crate) mod file_log;
+pub(crate) mod files;
+pub(crate) mod find;
 mod grants;
 mod group;
-pub(super) mod groups;
+pub(crate) mod groups;
 mod holds;
 mod joining;
 mod network;
 mod overview;
 mod partitions;
-pub(super) mod partner;
+pub(crate) mod partner;
 mod partners;
-pub(super) mod receipt;
-pub(super) mod records;
+pub(crate) mod receipt;
+pub(crate) mod records;
 mod requests;
 mod settings;
 mod topic;
@@ -33,18 +33,18 @@ use super::sessions::Notice;
 use super::viewer::Viewer;
 use super::widgets::text;
 use super::{Site, layout, response};
-use crate::missing_evidence::MissingEvidence;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use maud::{Markup, html};
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
+use waybill_admin::missing_evidence::MissingEvidence;
 use waybill_ledger::state_machine::SystemState;
 use waybill_node::health::Unwritable;
 use waybill_node::ledgers::Ledgers;
 
 /// One request for a page.
-pub(super) struct Visit<'a> {
+pub(crate) struct Visit<'a> {
     site: &'a Site,
     pub viewer: &'a Viewer,
     pub uri: &'a Uri,
@@ -61,7 +61,7 @@ pub(super) struct Visit<'a> {
 
 /// How many things wait for a decision, of those that the viewer may see.
 #[derive(Clone, Copy)]
-pub(super) struct Waiting {
+pub(crate) struct Waiting {
     pub alerts: usize,
     pub requests: usize,
     pub holds: usize,
@@ -108,7 +108,7 @@ impl<'a> Visit<'a> {
     }
 }
 
-pub(super) struct Page {
+pub(crate) struct Page {
     pub title: String,
     pub body: Markup,
 }
@@ -126,16 +126,16 @@ enum Unavailable {
 }
 
 /// What a page needs from other tasks or nodes. It is awaited before the page is rendered.
-pub(super) enum Loaded {
+pub(crate) enum Loaded {
     Nothing,
     Files(Option<files::Files>),
     FileLog(Result<file_log::FileLog, String>),
     Found(Result<Option<find::Searched>, String>),
-    Groups(crate::groups::States),
+    Groups(waybill_admin::groups::States),
     Records(Result<records::Browsed, String>),
 }
 
-pub(super) fn answer(visit: &Visit, loaded: Loaded, notice: Option<Notice>) -> Response {
+pub(crate) fn answer(visit: &Visit, loaded: Loaded, notice: Option<Notice>) -> Response {
     let page = match (visit.uri.path(), loaded) {
         ("/", _) => Ok(overview::page(visit)),
         ("/ui/topics", _) => Ok(topics::page(visit)),

@@ -1,9 +1,9 @@
 //! Organisations and their nodes.
 
 use super::{Page, Unavailable, Visit, joining};
-use crate::web::lists::{List, search};
-use crate::web::request::link;
-use crate::web::widgets::{Tone, badge, count, date, facts, section, text};
+use crate::lists::{List, search};
+use crate::request::link;
+use crate::widgets::{Tone, badge, count, date, facts, section, text};
 use maud::{Markup, html};
 use waybill_node::health;
 use waybill_node::names::NamedTopic;

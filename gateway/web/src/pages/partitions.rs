@@ -1,12 +1,12 @@
 //! A topic's partitions: their size, their throughput, and whether they can be written.
 
 use super::Visit;
-use crate::topics::{RECENT_SECONDS, Usage, Writability};
-use crate::web::lists::List;
-use crate::web::request::link;
-use crate::web::widgets::{Tone, badge, number, size, text};
+use crate::lists::List;
+use crate::request::link;
+use crate::widgets::{Tone, badge, number, size, text};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
+use waybill_admin::topics::{RECENT_SECONDS, Usage, Writability};
 use waybill_node::names::NamedTopic;
 
 pub(super) fn throughput(usage: &Usage) -> String {

@@ -1,14 +1,14 @@
 //! One partner.
 
 use super::{Page, Unavailable, Visit};
-use crate::feeds::Feed;
-use crate::profile::Profile;
-use crate::web::lists::List;
-use crate::web::request::link;
-use crate::web::widgets::{Tone, badge, facts, section, text, topic_link};
+use crate::lists::List;
+use crate::request::link;
+use crate::widgets::{Tone, badge, facts, section, text, topic_link};
 use maud::{Markup, html};
+use waybill_admin::feeds::Feed;
+use waybill_admin::profile::Profile;
 
-pub(in crate::web) const PATH: &str = "/ui/partner";
+pub(crate) const PATH: &str = "/ui/partner";
 
 pub(super) fn link_to(name: &str) -> Markup {
     html! { a href=(link(PATH, &[("name", name)])) { (text(name)) } }

@@ -1,11 +1,11 @@
 //! Whose grants we accept, and how much of its budget each partner uses.
 
 use super::Visit;
-use crate::partners::{self, Partner};
-use crate::web::actions::{ACCEPT_PARTNER, DECLINE_PARTNER};
-use crate::web::lists::List;
-use crate::web::widgets::{choice, form, section, text};
+use crate::actions::{ACCEPT_PARTNER, DECLINE_PARTNER};
+use crate::lists::List;
+use crate::widgets::{choice, form, section, text};
 use maud::{Markup, html};
+use waybill_admin::partners::{self, Partner};
 
 /// The grants that wait for our answer, if there are any.
 pub(super) fn unanswered(visit: &Visit) -> Markup {

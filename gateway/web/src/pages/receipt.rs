@@ -2,9 +2,9 @@
 
 use super::{Page, Visit, evidence};
 use crate::certificate;
-use crate::web::download::{AS_CERTIFICATE, Download};
-use crate::web::response;
-use crate::web::widgets::{Tone, badge, lines, number, text};
+use crate::download::{AS_CERTIFICATE, Download};
+use crate::response;
+use crate::widgets::{Tone, badge, lines, number, text};
 use axum::response::Response;
 use maud::{Markup, html};
 use waybill_ledger::receipt::{self, Arrived, Content, Record, Selection, Story, Summary, VerifyError};
@@ -12,7 +12,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_protocol::batch::{TOO_LARGE_FOR_PAGE, read_for_page};
 use waybill_types::{LedgerId, Offset, Rules};
 
-pub(in crate::web) const FILE: &str = "/ui/receipt/file";
+pub(crate) const FILE: &str = "/ui/receipt/file";
 const STORIES_SHOWN: usize = 10;
 const CONTENT_BYTES_SHOWN: usize = 64 << 10;
 
@@ -98,7 +98,7 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
 }
 
 /// The check of `waybill receipt verify`. Nothing of a receipt is shown unless all of it verifies.
-pub(in crate::web) fn verdict(ledgers: &Ledgers, bytes: &[u8]) -> Markup {
+pub(crate) fn verdict(ledgers: &Ledgers, bytes: &[u8]) -> Markup {
     verify(ledgers, bytes).unwrap_or_else(|error| match error {
         VerifyError::Content { reason, .. } if reason == TOO_LARGE_FOR_PAGE => {
             html! { p.bad { "Not checked: " (reason) "." } }

@@ -1,11 +1,11 @@
 //! A partition's records, for signed-in users with `Read`.
 
 use super::{Page, Unavailable, Visit};
-use crate::web::Site;
-use crate::web::lists::table;
-use crate::web::request::{Fields, link};
-use crate::web::viewer::Viewer;
-use crate::web::widgets::{count, folded, lines, offsets, receipt_link, size, text, topic_link};
+use crate::Site;
+use crate::lists::table;
+use crate::request::{Fields, link};
+use crate::viewer::Viewer;
+use crate::widgets::{count, folded, lines, offsets, receipt_link, size, text, topic_link};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use maud::{Markup, html};
@@ -18,7 +18,7 @@ use waybill_ledger::receipt::{Record, parse_utc, utc};
 use waybill_protocol::error::Failure;
 use waybill_types::Offset;
 
-pub(in crate::web) const PATH: &str = "/ui/records";
+pub(crate) const PATH: &str = "/ui/records";
 const VALUE_BYTES_SHOWN: usize = 16 << 10;
 /// For a record key, and for each name and value of a header.
 const FIELD_BYTES_SHOWN: usize = 1 << 10;
@@ -26,7 +26,7 @@ const HEADERS_SHOWN: usize = 32;
 /// Longer text is folded.
 const PREVIEW_CHARACTERS: usize = 160;
 
-pub(in crate::web) struct Browsed {
+pub(crate) struct Browsed {
     partition: u32,
     log: Range<Offset>,
     offsets: Range<Offset>,
@@ -40,7 +40,7 @@ enum Found {
     Unpulled(usize, String),
 }
 
-pub(in crate::web) async fn load(
+pub(crate) async fn load(
     Site { broker, browsing, .. }: &Site,
     viewer: &Viewer,
     query: &Fields,

@@ -1,11 +1,11 @@
 //! Requests for access, and offers.
 
 use super::Visit;
-use crate::commands::verb;
-use crate::web::actions::{APPROVE, DECLINE};
-use crate::web::lists::List;
-use crate::web::widgets::{Tone, ago, badge, end_date, form, section, text};
+use crate::actions::{APPROVE, DECLINE};
+use crate::lists::List;
+use crate::widgets::{Tone, ago, badge, end_date, form, section, text};
 use maud::{Markup, html};
+use waybill_admin::commands::verb;
 use waybill_ledger::state_machine::{Offer, Request};
 use waybill_types::OrgId;
 use waybill_types::access::AccessRequest;

@@ -1,9 +1,9 @@
 //! A topic's settings, and the forms that change or delete it.
 
 use super::Visit;
-use crate::web::actions::{ADD_PARTITIONS, CONFIGURE_TOPIC, DELETE_TOPIC};
-use crate::web::lists::table;
-use crate::web::widgets::{Tone, badge, form, panel, section, text};
+use crate::actions::{ADD_PARTITIONS, CONFIGURE_TOPIC, DELETE_TOPIC};
+use crate::lists::table;
+use crate::widgets::{Tone, badge, form, panel, section, text};
 use maud::{Markup, html};
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::state_machine::conditions;

@@ -3,10 +3,10 @@
 use super::files::{self, Files};
 use super::partitions;
 use super::{Page, Unavailable, Visit, backlogs, batches, deliveries, find, grants, holds, records, settings, topics};
-use crate::topics::{Usage, ordering};
-use crate::web::request::link;
-use crate::web::widgets::{date, facts, section, text};
+use crate::request::link;
+use crate::widgets::{date, facts, section, text};
 use maud::html;
+use waybill_admin::topics::{Usage, ordering};
 use waybill_types::access::PartnerOperation;
 
 pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavailable> {

@@ -2,11 +2,11 @@
 
 use super::partitions::rate;
 use super::{Page, Visit};
-use crate::topics::{self, Usage};
-use crate::web::actions::CREATE_TOPIC;
-use crate::web::lists::{List, search};
-use crate::web::widgets::{Tone, badge, choice, count, folded, form, number, panel, text, topic_link};
+use crate::actions::CREATE_TOPIC;
+use crate::lists::{List, search};
+use crate::widgets::{Tone, badge, choice, count, folded, form, number, panel, text, topic_link};
 use maud::{Markup, html};
+use waybill_admin::topics::{self, Usage};
 use waybill_ledger::state_machine::{Topic, Unaccepted};
 use waybill_node::names::NamedTopic;
 use waybill_types::OrgId;

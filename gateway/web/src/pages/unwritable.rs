@@ -1,8 +1,8 @@
 //! The partitions that cannot be written, of the topics that the viewer may see.
 
 use super::Visit;
-use crate::web::lists::List;
-use crate::web::widgets::{text, topic_link};
+use crate::lists::List;
+use crate::widgets::{text, topic_link};
 use maud::{Markup, html};
 use waybill_node::health::Unwritable;
 

@@ -1,9 +1,9 @@
 //! The organisation's users with passwords, and its ACLs.
 
 use super::{Page, Unavailable, Visit};
-use crate::web::actions::{CREATE_ACL, DELETE_ACL, DELETE_USER, SET_PASSWORD};
-use crate::web::lists::{List, search};
-use crate::web::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
+use crate::actions::{CREATE_ACL, DELETE_ACL, DELETE_USER, SET_PASSWORD};
+use crate::lists::{List, search};
+use crate::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
 use maud::{Markup, html};
 use waybill_ledger::organisation::{Acl, PatternKind};
 
