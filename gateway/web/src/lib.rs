@@ -38,8 +38,11 @@ mod actions;
 pub mod certificate;
 mod decisions;
 mod download;
+#[path = "pages/dropped.rs"]
 mod dropped;
+#[path = "pages/layout.rs"]
 mod layout;
+#[path = "pages/lists.rs"]
 mod lists;
 mod loopback;
 mod pages;
@@ -48,9 +51,11 @@ mod request;
 mod response;
 mod secure;
 mod sessions;
+#[path = "secure/sign_in.rs"]
 mod sign_in;
 mod transfers;
 mod viewer;
+#[path = "pages/widgets.rs"]
 mod widgets;
 
 pub use loopback::local_page;
