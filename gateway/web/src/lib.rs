@@ -17,16 +17,14 @@
 //! | module | holds |
 //! |---|---|
 //! | [`loopback`], [`secure`] | the two doors |
-//! | [`sign_in`], [`provider`] | the ways to a session |
+//! | [`provider`], [`paths`] | the sign-in through a provider; the paths of all sign-ins |
 //! | [`sessions`] | who is signed in |
 //! | [`viewer`] | what they may see and change |
 //! | [`pages`], [`actions`] | what is shown, and what buttons do |
-//! | [`layout`], [`widgets`], [`lists`] | markup that pages share |
 //! | [`certificate`] | a receipt as one HTML page, and the checker that runs in a browser |
 //! | [`decisions`] | who signed each grant |
 //! | [`transfers`] | uploads and downloads of files |
 //! | [`download`] | downloads of receipts and certificates |
-//! | [`dropped`] | verifies receipts that are dropped on the page |
 //! | [`request`], [`response`] | cookies and forms; security headers and static files |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
@@ -38,25 +36,16 @@ mod actions;
 pub mod certificate;
 mod decisions;
 mod download;
-#[path = "pages/dropped.rs"]
-mod dropped;
-#[path = "pages/layout.rs"]
-mod layout;
-#[path = "pages/lists.rs"]
-mod lists;
 mod loopback;
 mod pages;
+mod paths;
 mod provider;
 mod request;
 mod response;
 mod secure;
 mod sessions;
-#[path = "secure/sign_in.rs"]
-mod sign_in;
 mod transfers;
 mod viewer;
-#[path = "pages/widgets.rs"]
-mod widgets;
 
 pub use loopback::local_page;
 pub use provider::ProviderClient;

@@ -1,7 +1,8 @@
 //! The read-only door: the page on the node's HTTP port, for browsers on the same machine.
 
 use super::viewer::Viewer;
-use super::{Site, dropped, response};
+use super::{Site, response};
+use crate::pages::dropped;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;

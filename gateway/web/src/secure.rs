@@ -1,10 +1,14 @@
 //! The door with a sign-in: the requests that come to `web.listener`.
 
+mod sign_in;
+
+use super::paths::{FROM_PROVIDER, SIGN_IN, SIGN_OUT, TO_PROVIDER};
 use super::provider::{Flow, ProviderClient};
 use super::request::{self, Fields};
 use super::sessions::{Notice, Sessions, SignedIn};
 use super::viewer::Viewer;
-use super::{Site, actions, dropped, response, sign_in, transfers};
+use super::{Site, actions, response, transfers};
+use crate::pages::dropped;
 use axum::body::Body;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header::{ALLOW, SET_COOKIE};
@@ -23,8 +27,6 @@ use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
 use waybill_http::{Connection, Host, read_body};
 
-pub(crate) const SIGN_IN: &str = "/ui/sign-in";
-pub(crate) const SIGN_OUT: &str = "/ui/sign-out";
 /// The script sends this header when it refreshes a page. Such a request leaves the session's notice to the tab that caused it.
 const REFRESH: &str = "waybill-refresh";
 /// Room for the longest password or reason, percent-encoded.
@@ -63,8 +65,8 @@ pub(crate) fn router(
     let door = Arc::new(SecureDoor { site, keystore, hosts, sessions, flow, cookie, loaded });
     Router::new()
         .route(SIGN_IN, any(wrong_method).get(sign_in::form).post(sign_in::with_password))
-        .route(sign_in::TO_PROVIDER, any(wrong_method).get(sign_in::to_provider))
-        .route(sign_in::FROM_PROVIDER, any(wrong_method).get(sign_in::from_provider))
+        .route(TO_PROVIDER, any(wrong_method).get(sign_in::to_provider))
+        .route(FROM_PROVIDER, any(wrong_method).get(sign_in::from_provider))
         .route(SIGN_OUT, any(wrong_method).get(show).post(sign_out))
         .route(dropped::PATH, any(wrong_method).get(show).post(verify))
         .route(transfers::UPLOAD, any(wrong_method).get(show).post(upload))

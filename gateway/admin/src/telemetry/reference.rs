@@ -53,26 +53,18 @@ mod tests {
         }
     }
 
+    /// The folders of all crates, so that the metrics of a new crate are found too.
+    fn workspace_members() -> impl Iterator<Item = &'static str> {
+        let (_, members) = include_str!("../../../../Cargo.toml").split_once("\nmembers = [").unwrap();
+        members.split_once(']').unwrap().0.split('"').skip(1).step_by(2)
+    }
+
     #[test]
     fn the_manual_lists_exactly_the_metrics_in_the_sources() {
         let mut found = Vec::new();
-        for name in [
-            "gateway",
-            "gateway/admin",
-            "gateway/broker",
-            "gateway/folders",
-            "gateway/http",
-            "gateway/node",
-            "gateway/s3",
-            "gateway/schemas",
-            "consensus",
-            "ledger",
-            "ledger/identity",
-            "ledger/storage",
-            "connector",
-            "tasks",
-        ] {
-            collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(name).join("src"), &mut found);
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        for member in workspace_members().filter(|it| !it.starts_with("compat-tests") && *it != "gateway/sim") {
+            collect(&root.join(member).join("src"), &mut found);
         }
         let used: BTreeSet<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
         let listed: BTreeSet<&str> = rows().map(|(name, _)| name).collect();

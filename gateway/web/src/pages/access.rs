@@ -3,8 +3,8 @@
 use super::grants::{self, end};
 use super::users::permission;
 use super::{Page, Unavailable, Visit, partners, requests};
-use crate::lists::{List, search};
-use crate::widgets::{Tone, badge, date, section, text, topic_link};
+use crate::pages::lists::{List, search};
+use crate::pages::widgets::{Tone, badge, date, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_admin::commands::verb;
 use waybill_node::registry::forwarding;

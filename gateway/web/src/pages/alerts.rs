@@ -2,8 +2,8 @@
 
 use super::{Page, Unavailable, Visit, holds};
 use crate::actions::EXPECT;
-use crate::lists::{List, cards, search};
-use crate::widgets::{Tone, ago, badge, date, facts, form, number, section, text, topic_link};
+use crate::pages::lists::{List, cards, search};
+use crate::pages::widgets::{Tone, ago, badge, date, facts, form, number, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_broker::observe::alerts::{AlertView, rounded};
 use waybill_ledger::findings::Subject;

@@ -1,8 +1,8 @@
 //! What each partner has not fetched yet, and what each consumer group has not read yet.
 
 use super::{Page, Visit};
-use crate::lists::{List, search};
-use crate::widgets::{Tone, badge, count, group_link, section, span, text, topic_link};
+use crate::pages::lists::{List, search};
+use crate::pages::widgets::{Tone, badge, count, group_link, section, span, text, topic_link};
 use maud::{Markup, html};
 use std::cmp::Reverse;
 use std::sync::Arc;

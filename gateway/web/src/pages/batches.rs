@@ -2,8 +2,8 @@
 
 use super::Visit;
 use crate::actions::{REJECT_BATCH, RELEASE_BATCH};
-use crate::lists::List;
-use crate::widgets::{date, form, no_default_button, offsets, section, text, topic_link};
+use crate::pages::lists::List;
+use crate::pages::widgets::{date, form, no_default_button, offsets, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_ledger::state_machine::{Quarantine, QuarantinedBatch};
 use waybill_node::names::NamedTopic;

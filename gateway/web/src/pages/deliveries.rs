@@ -1,9 +1,9 @@
 //! A partition's newest batches, and how far each has come at each organisation.
 
 use super::Visit;
-use crate::lists::table;
+use crate::pages::lists::table;
+use crate::pages::widgets::{Tone, ago, badge, count, folded, offsets, receipt_link, text};
 use crate::request::link;
-use crate::widgets::{Tone, ago, badge, count, folded, offsets, receipt_link, text};
 use maud::{Markup, html};
 use std::error::Error;
 use waybill_ledger::audit::{self, Delivery, Query, Row};

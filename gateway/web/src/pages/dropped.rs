@@ -1,7 +1,7 @@
 //! Receipts that are dropped on the page. The script posts the file as it is, and shows the answer. Nothing is stored.
 
-use super::pages::receipt::verdict;
-use super::{Site, response};
+use super::receipt::verdict;
+use crate::{Site, response};
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;

@@ -3,10 +3,10 @@
 use super::{Visit, files};
 use crate::certificate::Mark;
 use crate::download::{AS_CERTIFICATE, Download};
-use crate::lists::table;
+use crate::pages::lists::table;
+use crate::pages::widgets::{date, section, text};
 use crate::request::{Fields, link};
 use crate::viewer::Viewer;
-use crate::widgets::{date, section, text};
 use axum::response::Response;
 use maud::{Markup, html};
 use waybill_admin::content::export_own_batch;

@@ -3,10 +3,10 @@
 use super::files::{download_button, receipt_link, unavailable};
 use super::{Page, Unavailable, Visit};
 use crate::actions::REWRITE_FILE;
-use crate::lists::{Row, search_form, table};
+use crate::pages::lists::{Row, search_form, table};
+use crate::pages::widgets::{Tone, badge, confirmed, count, date, section, text, topic_link};
 use crate::request::Fields;
 use crate::viewer::Viewer;
-use crate::widgets::{Tone, badge, confirmed, count, date, section, text, topic_link};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 use std::time::Duration;

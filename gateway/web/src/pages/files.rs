@@ -2,11 +2,11 @@
 
 use super::{Visit, file_log};
 use crate::download::{AS_CERTIFICATE, Download};
-use crate::lists::{Row, search_form, table};
+use crate::pages::lists::{Row, search_form, table};
+use crate::pages::widgets::{Tone, badge, date, folded, number, panel, section, text};
 use crate::request::{Fields, link};
 use crate::transfers;
 use crate::viewer::Viewer;
-use crate::widgets::{Tone, badge, date, folded, number, panel, section, text};
 use axum::response::Response;
 use maud::{Markup, html};
 use std::time::Duration;

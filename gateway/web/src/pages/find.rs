@@ -2,10 +2,10 @@
 
 use super::{Page, Unavailable, Visit, records};
 use crate::Site;
-use crate::lists::table;
+use crate::pages::lists::table;
+use crate::pages::widgets::{Tone, badge, date, receipt_link, text};
 use crate::request::{Fields, link};
 use crate::viewer::Viewer;
-use crate::widgets::{Tone, badge, date, receipt_link, text};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use maud::{Markup, html};

@@ -3,8 +3,8 @@
 use super::groups::{kind, state};
 use super::{Page, Unavailable, Visit, backlogs};
 use crate::actions::{DELETE_GROUP, RESET_OFFSETS};
-use crate::lists::List;
-use crate::widgets::{count, facts, folded, form, number, panel, section, span, text, topic_link};
+use crate::pages::lists::List;
+use crate::pages::widgets::{count, facts, folded, form, number, panel, section, span, text, topic_link};
 use maud::{Markup, html};
 use waybill_admin::groups::{Group, States};
 use waybill_broker::groups::coordinator::SavedMember;

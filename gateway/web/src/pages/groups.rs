@@ -1,8 +1,8 @@
 //! The list of consumer groups and share groups.
 
 use super::{Page, Visit, backlogs};
-use crate::lists::{List, search};
-use crate::widgets::{Tone, badge, count, folded, group_link, number, span, text, topic_link};
+use crate::pages::lists::{List, search};
+use crate::pages::widgets::{Tone, badge, count, folded, group_link, number, span, text, topic_link};
 use maud::{Markup, html};
 use waybill_admin::groups::{self, Group, States};
 use waybill_broker::observe::lag::Reader;

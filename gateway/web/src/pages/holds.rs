@@ -2,8 +2,8 @@
 
 use super::{Page, Visit, batches, topics};
 use crate::actions::{HOLD, RELEASE, REVOKE};
-use crate::lists::{List, search};
-use crate::widgets::{Tone, ago, badge, form, no_default_button, section, text, topic_link};
+use crate::pages::lists::{List, search};
+use crate::pages::widgets::{Tone, ago, badge, form, no_default_button, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_node::holds::{self, Held, HoldScope};
 use waybill_node::names::NamedTopic;

@@ -4,8 +4,8 @@
 
 use super::Visit;
 use crate::actions::{INVITE, UNINVITE};
-use crate::lists::List;
-use crate::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
+use crate::pages::lists::List;
+use crate::pages::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
 use maud::{Markup, html};
 use waybill_admin::status::{Approval, approvals, invitations};
 

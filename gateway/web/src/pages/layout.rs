@@ -1,12 +1,11 @@
 //! What surrounds a page's content, and the sign-in form.
 
 use super::dropped;
-use super::pages::{Page, Visit, Waiting, file_log, find, records};
-use super::request::{Fields, link};
-use super::secure::{SIGN_IN, SIGN_OUT};
-use super::sessions::Notice;
-use super::sign_in::TO_PROVIDER;
 use super::widgets::{Tone, badge, number, text};
+use super::{Page, Visit, Waiting, file_log, find, records};
+use crate::paths::{SIGN_IN, SIGN_OUT, TO_PROVIDER};
+use crate::request::{Fields, link};
+use crate::sessions::Notice;
 use maud::{DOCTYPE, Markup, html};
 use waybill_types::plural::count;
 
@@ -80,7 +79,7 @@ fn menu(visit: &Visit) -> Markup {
     let here = match visit.uri.path() {
         "/ui/topic" | records::PATH | file_log::PATH => "/ui/topics",
         "/ui/group" => "/ui/groups",
-        super::pages::partner::PATH => "/ui/network",
+        super::partner::PATH => "/ui/network",
         path => path,
     };
     html! {

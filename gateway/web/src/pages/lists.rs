@@ -7,7 +7,7 @@
 //! | `NAME-q` | words to search for in that list |
 //! | `NAME-sort` | the label of a sort key, with `-` in front for descending order |
 
-use super::pages::Visit;
+use super::Visit;
 use super::widgets::number;
 use maud::{Markup, html};
 

@@ -5,6 +5,7 @@ mod alerts;
 mod backlogs;
 mod batches;
 mod deliveries;
+pub(crate) mod dropped;
 pub(crate) mod evidence;
 pub(crate) mod file_log;
 pub(crate) mod files;
@@ -14,6 +15,8 @@ mod group;
 pub(crate) mod groups;
 mod holds;
 mod joining;
+pub(crate) mod layout;
+pub(crate) mod lists;
 mod network;
 mod overview;
 mod partitions;
@@ -27,12 +30,12 @@ mod topic;
 mod topics;
 mod unwritable;
 mod users;
+pub(crate) mod widgets;
 
 use super::request::Fields;
 use super::sessions::Notice;
 use super::viewer::Viewer;
-use super::widgets::text;
-use super::{Site, layout, response};
+use super::{Site, response};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use maud::{Markup, html};
@@ -42,6 +45,7 @@ use waybill_admin::missing_evidence::MissingEvidence;
 use waybill_ledger::state_machine::SystemState;
 use waybill_node::health::Unwritable;
 use waybill_node::ledgers::Ledgers;
+use widgets::text;
 
 /// One request for a page.
 pub(crate) struct Visit<'a> {

@@ -1,9 +1,9 @@
 //! Organisations and their nodes.
 
 use super::{Page, Unavailable, Visit, joining};
-use crate::lists::{List, search};
+use crate::pages::lists::{List, search};
+use crate::pages::widgets::{Tone, badge, count, date, facts, section, text};
 use crate::request::link;
-use crate::widgets::{Tone, badge, count, date, facts, section, text};
 use maud::{Markup, html};
 use waybill_node::health;
 use waybill_node::names::NamedTopic;

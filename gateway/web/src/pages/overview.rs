@@ -1,7 +1,7 @@
 //! The first page: what needs attention, and with whom we exchange what.
 
 use super::{Page, Visit, Waiting, alerts, backlogs, joining, network, partners, unwritable};
-use crate::widgets::{Tone, number, section, text};
+use crate::pages::widgets::{Tone, number, section, text};
 use maud::{Markup, html};
 use waybill_node::health::Kind;
 

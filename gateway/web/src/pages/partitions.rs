@@ -1,9 +1,9 @@
 //! A topic's partitions: their size, their throughput, and whether they can be written.
 
 use super::Visit;
-use crate::lists::List;
+use crate::pages::lists::List;
+use crate::pages::widgets::{Tone, badge, number, size, text};
 use crate::request::link;
-use crate::widgets::{Tone, badge, number, size, text};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 use waybill_admin::topics::{RECENT_SECONDS, Usage, Writability};

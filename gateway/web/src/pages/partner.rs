@@ -1,9 +1,9 @@
 //! One partner.
 
 use super::{Page, Unavailable, Visit};
-use crate::lists::List;
+use crate::pages::lists::List;
+use crate::pages::widgets::{Tone, badge, facts, section, text, topic_link};
 use crate::request::link;
-use crate::widgets::{Tone, badge, facts, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_admin::feeds::Feed;
 use waybill_admin::profile::Profile;

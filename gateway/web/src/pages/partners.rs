@@ -2,8 +2,8 @@
 
 use super::Visit;
 use crate::actions::{ACCEPT_PARTNER, DECLINE_PARTNER};
-use crate::lists::List;
-use crate::widgets::{choice, form, section, text};
+use crate::pages::lists::List;
+use crate::pages::widgets::{choice, form, section, text};
 use maud::{Markup, html};
 use waybill_admin::partners::{self, Partner};
 

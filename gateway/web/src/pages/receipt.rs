@@ -3,8 +3,8 @@
 use super::{Page, Visit, evidence};
 use crate::certificate;
 use crate::download::{AS_CERTIFICATE, Download};
+use crate::pages::widgets::{Tone, badge, lines, number, text};
 use crate::response;
-use crate::widgets::{Tone, badge, lines, number, text};
 use axum::response::Response;
 use maud::{Markup, html};
 use waybill_ledger::receipt::{self, Arrived, Content, Record, Selection, Story, Summary, VerifyError};

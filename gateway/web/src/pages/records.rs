@@ -2,10 +2,10 @@
 
 use super::{Page, Unavailable, Visit};
 use crate::Site;
-use crate::lists::table;
+use crate::pages::lists::table;
+use crate::pages::widgets::{count, folded, lines, offsets, receipt_link, size, text, topic_link};
 use crate::request::{Fields, link};
 use crate::viewer::Viewer;
-use crate::widgets::{count, folded, lines, offsets, receipt_link, size, text, topic_link};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use maud::{Markup, html};

@@ -2,8 +2,8 @@
 
 use super::Visit;
 use crate::actions::{APPROVE, DECLINE};
-use crate::lists::List;
-use crate::widgets::{Tone, ago, badge, end_date, form, section, text};
+use crate::pages::lists::List;
+use crate::pages::widgets::{Tone, ago, badge, end_date, form, section, text};
 use maud::{Markup, html};
 use waybill_admin::commands::verb;
 use waybill_ledger::state_machine::{Offer, Request};

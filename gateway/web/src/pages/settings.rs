@@ -2,8 +2,8 @@
 
 use super::Visit;
 use crate::actions::{ADD_PARTITIONS, CONFIGURE_TOPIC, DELETE_TOPIC};
-use crate::lists::table;
-use crate::widgets::{Tone, badge, form, panel, section, text};
+use crate::pages::lists::table;
+use crate::pages::widgets::{Tone, badge, form, panel, section, text};
 use maud::{Markup, html};
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::state_machine::conditions;

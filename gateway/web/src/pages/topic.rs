@@ -3,8 +3,8 @@
 use super::files::{self, Files};
 use super::partitions;
 use super::{Page, Unavailable, Visit, backlogs, batches, deliveries, find, grants, holds, records, settings, topics};
+use crate::pages::widgets::{date, facts, section, text};
 use crate::request::link;
-use crate::widgets::{date, facts, section, text};
 use maud::html;
 use waybill_admin::topics::{Usage, ordering};
 use waybill_types::access::PartnerOperation;

@@ -3,8 +3,8 @@
 use super::partitions::rate;
 use super::{Page, Visit};
 use crate::actions::CREATE_TOPIC;
-use crate::lists::{List, search};
-use crate::widgets::{Tone, badge, choice, count, folded, form, number, panel, text, topic_link};
+use crate::pages::lists::{List, search};
+use crate::pages::widgets::{Tone, badge, choice, count, folded, form, number, panel, text, topic_link};
 use maud::{Markup, html};
 use waybill_admin::topics::{self, Usage};
 use waybill_ledger::state_machine::{Topic, Unaccepted};

@@ -1,8 +1,8 @@
 //! The partitions that cannot be written, of the topics that the viewer may see.
 
 use super::Visit;
-use crate::lists::List;
-use crate::widgets::{text, topic_link};
+use crate::pages::lists::List;
+use crate::pages::widgets::{text, topic_link};
 use maud::{Markup, html};
 use waybill_node::health::Unwritable;
 

@@ -2,8 +2,8 @@
 
 use super::{Page, Unavailable, Visit};
 use crate::actions::{CREATE_ACL, DELETE_ACL, DELETE_USER, SET_PASSWORD};
-use crate::lists::{List, search};
-use crate::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
+use crate::pages::lists::{List, search};
+use crate::pages::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
 use maud::{Markup, html};
 use waybill_ledger::organisation::{Acl, PatternKind};
 

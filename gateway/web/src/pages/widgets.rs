@@ -1,7 +1,7 @@
 //! Small pieces of markup.
 
-use super::pages::Visit;
-use super::request::link;
+use super::Visit;
+use crate::request::link;
 use maud::{Markup, html};
 use std::fmt::Display;
 use waybill_ledger::receipt::utc;

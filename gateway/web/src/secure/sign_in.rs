@@ -1,10 +1,13 @@
 //! The two ways to a session: a password, and the provider.
 
-use super::provider::{Flow, TICKET_LIFETIME};
-use super::request::{self, Fields};
-use super::secure::{COOKIE_ATTRIBUTES, Door, Posted, SecureDoor};
-use super::sessions::Credentials;
-use super::{layout, response};
+use super::{COOKIE_ATTRIBUTES, Door, Posted, SecureDoor};
+use crate::pages::layout;
+use crate::paths::FROM_PROVIDER;
+use crate::provider::{Flow, TICKET_LIFETIME};
+use crate::request;
+use crate::request::Fields;
+use crate::response;
+use crate::sessions::Credentials;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -21,8 +24,6 @@ use waybill_broker::security::{Authenticated, FAILURE_DELAY, Mechanism, host_of}
 use waybill_http::Connection;
 use waybill_ledger::organisation::USER_NAME_BYTES_MAX;
 
-pub(crate) const TO_PROVIDER: &str = "/ui/sign-in/provider";
-pub(crate) const FROM_PROVIDER: &str = "/ui/sign-in/callback";
 /// The browser comes back from another site, and would keep a `Strict` cookie to itself.
 const TICKET_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
 const LOADING: &str = "The node is still loading its users. Try again.";
