@@ -34,6 +34,11 @@ DROPS_AFTER = re.compile(
 )
 DROPS_BEFORE = re.compile(r"\blet (?:Some\()?Ok\([^=]*= [^;{}|&]*$")
 BINDING = re.compile(r"\blet (?:mut )?(\w+) =[^;{}|]*$")
+# A walk over a partition yields results, and these adapters would end it silently at a page that cannot be read.
+DROPS_PAGES = re.compile(
+    r"\b(?:retained_|sent_)?pages\b(?:\((?:[^()]|\([^()]*\))*\))?(?:\s*\.(?:page_size|growing|ending_within|by_ref)\([^()]*\))*"
+    r"\s*\.(?:flatten\(\)|(?:map_while|filter_map|flat_map)\(Result::ok\))"
+)
 # Code that only tests run, and crates without any I/O.
 NOT_CHECKED = re.compile(r"fuzzing|misbehave|fixture|^consensus/pbft/|^gateway/protocol/")
 
@@ -49,10 +54,13 @@ class Reads:
     (1, 1)
     >>> count("fs::read(path).ok()"), count('reader.entries(0)?.first().map_or(0, f); reader.entries(1).or_log("")')
     (1, 0)
+    >>> count("reader.pages(0..end()).page_size(9).flatten()"), count("reader.pages(..).next_page().ok()")
+    (1, 1)
     """
 
     def __init__(self, sources: list[str]) -> None:
-        self.names: set[str] = set()
+        # `Pages` is generic in its error, so the signature of this read names none.
+        self.names = {"next_page"}
         self.ambiguous = set(COMMON)
         for code in sources:
             for name, result in FUNCTION.findall(code):
@@ -67,6 +75,7 @@ class Reads:
 
     def dropped(self, code: str, has_own_files: bool) -> Iterator[str]:
         """The lines with a read whose error is dropped."""
+        yield from (" ".join(walk[0].split()) for walk in DROPS_PAGES.finditer(code))
         for call in CALL.finditer(code):
             before = code[max(0, call.start() - 200) : call.start()]
             if not (self.is_read(call[1], before) or has_own_files and FILE_READ.search(before + call[1])):

@@ -41,6 +41,7 @@
 //! | [`partition`] | applies one ledger's bodies in order; reads its entries, leaves and blocks |
 //! | [`state_machine`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
 //! | [`epochs`] | which replicas order a ledger, from which height |
+//! | [`pages`] | the one way to walk a partition's batches |
 //! | [`tiles`] | the Merkle tree of a ledger, stored in tiles, and inclusion proofs from it |
 //! | [`versions`] | the payloads of a batch that its sender has rewritten |
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
@@ -79,6 +80,7 @@ pub mod keyring;
 pub mod keys;
 pub mod manifest;
 pub mod organisation;
+pub mod pages;
 pub mod partition;
 pub mod placement;
 pub mod rebuild;

@@ -70,7 +70,7 @@ fn fetch() -> Path {
     Box::new(move || {
         let config = cluster.reader().config().unwrap();
         let high_watermark = cluster.reader().high_watermark();
-        let batches = cluster.reader().entries(0, BATCHES).unwrap().into_iter().map(|entry| {
+        let batches = cluster.reader().pages(..).page_size(BATCHES).next_page().unwrap().into_iter().map(|entry| {
             black_box(authorise(&config, &config.owner, &entry).unwrap());
             Canonical::from_stored(stored.clone()).unwrap().stamp(entry.base_offset, 1)
         });

@@ -83,7 +83,8 @@ pub fn first_readable(node: &Node, reader: &Reader) -> Result<Offset, ReadError>
 /// The log start, extended back towards `offset` as far as the ledger still has entries.
 pub(crate) fn extended_log_start(reader: &Reader, offset: Offset) -> Result<Offset, ReadError> {
     let log_start = reader.log_start_offset();
-    Ok(reader.entries(offset, 1)?.first().map_or(log_start, |first| first.base_offset.min(log_start)))
+    let oldest = reader.pages(offset..).page_size(1).next_page()?;
+    Ok(oldest.first().map_or(log_start, |first| first.base_offset.min(log_start)))
 }
 
 /// What the same sink had yet to write at another node, such as the one whose backup was restored.

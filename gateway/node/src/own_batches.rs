@@ -2,31 +2,39 @@
 //! an erasure takes them away. The same holds for a batch that it has stored and can no longer pull, whose signature
 //! may be missing.
 
-use std::ops::RangeInclusive;
+use std::ops::{RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use waybill_consensus::node::Node;
 use waybill_ledger::evidence::SourceError;
+use waybill_ledger::pages::Pages;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{Erasure, ReadPermit};
 use waybill_types::files::DropReason;
 use waybill_types::{Commitment, Height, LedgerId, Offset};
 
-/// Up to `count` batches that end at or after an offset, whoever has sent or got them. Transactions' markers may be among them.
+/// Walks the batches within these offsets, whoever has sent or got them. Transactions' markers may be among them.
 ///
 /// They come from our replica while that follows the ledger and has them, and otherwise from the global ledger.
-pub fn entries(node: &Node, ledger: LedgerId, from: Offset, count: usize) -> Result<Vec<Arc<BatchEntry>>, SourceError> {
-    let replica = node.replica(ledger).filter(|replica| node.follows(replica));
-    match replica.map(|replica| replica.reader.clone()) {
-        Some(reader) if (reader.log_start_offset()..reader.log_end_offset()).contains(&from) => {
-            Ok(reader.entries(from, count)?)
+pub fn pages(
+    node: &Node,
+    ledger: LedgerId,
+    offsets: impl RangeBounds<Offset>,
+) -> Pages<'_, Arc<BatchEntry>, SourceError> {
+    Pages::new(offsets, move |from, count| {
+        let replica = node.replica(ledger).filter(|replica| node.follows(replica));
+        match replica.as_ref().map(|replica| &replica.reader) {
+            Some(reader) if (reader.log_start_offset()..reader.log_end_offset()).contains(&from) => {
+                Ok(reader.pages(from..).page_size(count).next_page()?)
+            }
+            _ => Ok(node.global().pages(ledger, from..).page_size(count).next_page()?),
         }
-        _ => Ok(node.global().entries(ledger, from, count)?),
-    }
+    })
 }
 
 /// The batch that begins at an offset.
 pub fn entry_at(node: &Node, ledger: LedgerId, offset: Offset) -> Result<Option<Arc<BatchEntry>>, SourceError> {
-    Ok(entries(node, ledger, offset, 1)?.pop().filter(|entry| entry.base_offset == offset && !entry.is_marker()))
+    let found = pages(node, ledger, offset..=offset).next_page()?.pop();
+    Ok(found.filter(|entry| entry.base_offset == offset && !entry.is_marker()))
 }
 
 /// Every erasure within some offsets that this node knows of, from any source.

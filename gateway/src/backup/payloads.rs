@@ -111,11 +111,8 @@ pub(super) async fn missing(
 ) -> Result<Missing, Failure> {
     let reader = &replica.reader;
     let mut missing = Missing::default();
-    let mut next = reader.log_start_offset();
-    loop {
-        let mut entries = reader.entries(next, AT_ONCE)?;
-        let Some(last) = entries.last() else { return Ok(missing) };
-        next = last.last_offset() + 1;
+    for page in reader.pages(reader.log_start_offset()..) {
+        let mut entries = page?;
         let wants = Wants::of(node, replica, &entries)?;
         entries.retain(|entry| match origin {
             Origin::Sent => entry.sender == *node.org() && reader.is_live(entry) && !entry.is_in_place(),
@@ -140,6 +137,7 @@ pub(super) async fn missing(
             }
         }
     }
+    Ok(missing)
 }
 
 /// Opens a node's stores for as long as `work` takes.

@@ -1,6 +1,6 @@
 //! The status of an erasure: who has destroyed their copies, who keeps them and why, and who has not responded.
 
-use crate::global::{GlobalLedger, SentBatch, StoreError};
+use crate::global::{GlobalLedger, StoreError};
 use crate::receipt::{LedgerSource, Level, SourceError};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -82,7 +82,6 @@ fn senders(
     first: Offset,
     last: Offset,
 ) -> Result<BTreeSet<OrgId>, StoreError> {
-    let batches = global.row_sent_from(ledger, first, BATCHES_MAX)?;
-    let erased = batches.into_iter().take_while(|batch: &SentBatch| batch.base_offset <= last);
-    Ok(erased.map(|batch| batch.sender).collect())
+    let erased = global.sent_pages(ledger, first..=last).page_size(BATCHES_MAX).next_page()?;
+    Ok(erased.into_iter().map(|batch| batch.sender).collect())
 }

@@ -9,10 +9,11 @@ use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::epochs::Terms;
 use crate::evidence::{About, LedgerSource, Level, Report, SourceError};
+use crate::pages::{HasOffsets, Pages};
 use crate::state_machine::{Erasure, SystemState};
 use crate::versions::{Claims, Recorded};
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeBounds, RangeInclusive};
 use waybill_types::codec::Reader;
 use waybill_types::entry::SendEntry;
 use waybill_types::receive::{BatchesRoot, ReceivedBatch};
@@ -44,6 +45,12 @@ pub struct SentBatch {
     pub send: SendEntry,
 }
 codec_struct!(SentBatch { leaf_index, time_ms, sender, node, base_offset, send });
+
+impl HasOffsets for SentBatch {
+    fn offset_range(&self) -> Range<Offset> {
+        self.base_offset..self.offsets().end().saturating_add(1)
+    }
+}
 
 impl SentBatch {
     /// The offsets of its records.
@@ -279,9 +286,15 @@ impl GlobalLedger {
         Ok(next.and_then(|(_, run)| run.0.into_iter().next()))
     }
 
+    /// Walks a ledger's batches within these offsets, as they were sent. The batches are stored in runs, and a page
+    /// ends with a whole run, so it may exceed its size.
+    pub fn sent_pages(&self, ledger: LedgerId, offsets: impl RangeBounds<Offset>) -> Pages<'_, SentBatch, StoreError> {
+        Pages::new(offsets, move |from, count| self.row_sent_from(ledger, from, count))
+    }
+
     /// Consecutive batches starting at [`sent_from`](Self::sent_from): at least the requested number, if that many
     /// exist.
-    pub fn row_sent_from(
+    pub(super) fn row_sent_from(
         &self,
         ledger: LedgerId,
         offset: Offset,

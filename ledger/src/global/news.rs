@@ -6,9 +6,6 @@ use super::{Covered, GlobalLedger, SentBatch, StoreError};
 use crate::evidence::{About, Level, Report};
 use waybill_types::{Height, LedgerId, Offset, OrgId};
 
-/// How many batches are read together in search of a file's pieces.
-const PIECES_AT_ONCE: Offset = 1024;
-
 /// Evidence that no earlier leaf gave.
 pub(crate) enum News {
     /// Of one level about one organisation.
@@ -50,16 +47,13 @@ impl GlobalLedger {
     pub fn pieces_of(&self, ledger: LedgerId, manifest: &SentBatch) -> Result<Vec<SentBatch>, StoreError> {
         let end = manifest.base_offset;
         let Some(file) = manifest.send.file(end) else { return Ok(Vec::new()) };
-        let mut next = file;
         let mut pieces = Vec::new();
-        while next < end {
-            let batches = self.row_sent_from(ledger, next, PIECES_AT_ONCE.min(end - next) as usize)?;
-            next = batches.last().map_or(end, |last| last.offsets().end() + 1);
-            pieces.extend(batches.into_iter().filter(|batch| {
-                batch.base_offset < end
-                    && batch.sender == manifest.sender
-                    && batch.send.file(batch.base_offset) == Some(file)
-            }));
+        for page in self.sent_pages(ledger, file..end) {
+            pieces.extend(
+                page?.into_iter().filter(|batch| {
+                    batch.sender == manifest.sender && batch.send.file(batch.base_offset) == Some(file)
+                }),
+            );
         }
         Ok(pieces)
     }

@@ -7,12 +7,14 @@ use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::evidence::Level;
 use crate::organisation::own_erasures::OwnErasures;
+use crate::pages::Pages;
 use crate::partition::{BatchEntry, InTxn};
 use crate::roster::Roster;
 use crate::scrutiny::Scrutiny;
 use crate::state_machine::ReadPermit;
 use crate::versions::Claims;
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use waybill_types::files::DropReason;
 use waybill_types::txn::Ending;
@@ -72,10 +74,14 @@ impl GlobalLedger {
         self.memory.read().own_erasures.clone()
     }
 
-    /// Up to `count` batches that end at or after an offset, as a replica would describe them.
+    /// Walks a ledger's batches within these offsets, and describes them as a replica would.
     ///
     /// The indices have no markers, and do not say in which block a batch is, whether it is quarantined, or where its transaction began.
-    pub fn entries(&self, ledger: LedgerId, from: Offset, count: usize) -> Result<Vec<Arc<BatchEntry>>, StoreError> {
+    pub fn pages(&self, ledger: LedgerId, offsets: impl RangeBounds<Offset>) -> Pages<'_, Arc<BatchEntry>, StoreError> {
+        Pages::new(offsets, move |from, count| self.entries(ledger, from, count))
+    }
+
+    fn entries(&self, ledger: LedgerId, from: Offset, count: usize) -> Result<Vec<Arc<BatchEntry>>, StoreError> {
         let mut batches = self.row_sent_from(ledger, from, count)?;
         batches.truncate(count);
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(Vec::new()) };

@@ -5,6 +5,7 @@ use super::deliveries::first_evidence;
 use super::keys::Track;
 use super::{Covered, GlobalLedger, SentBatch, StoreError};
 use crate::evidence::Level;
+use crate::pages::Pages;
 use std::collections::{HashMap, VecDeque};
 use waybill_types::{LedgerId, Offset, OrgId};
 
@@ -16,9 +17,9 @@ const READ_AHEAD: usize = if cfg!(test) { 2 } else { 256 };
 pub struct Walk<'a> {
     global: &'a GlobalLedger,
     ledger: LedgerId,
+    pages: Pages<'a, SentBatch, StoreError>,
+    /// The batches of the current page that have not been returned yet.
     batches: VecDeque<SentBatch>,
-    /// The offset behind the batch that was returned last.
-    next_offset: Offset,
     /// By the fields of a [`Track`].
     tracks: HashMap<(Level, OrgId, Option<OrgId>), Window>,
 }
@@ -34,7 +35,8 @@ struct Window {
 impl GlobalLedger {
     /// Begins at the batch that contains an offset, or else at the next batch.
     pub fn walk(&self, ledger: LedgerId, from: Offset) -> Walk<'_> {
-        Walk { global: self, ledger, batches: VecDeque::new(), next_offset: from, tracks: HashMap::new() }
+        let pages = self.sent_pages(ledger, from..).page_size(READ_AHEAD);
+        Walk { global: self, ledger, pages, batches: VecDeque::new(), tracks: HashMap::new() }
     }
 }
 
@@ -47,9 +49,9 @@ impl Walk<'_> {
     /// Returns `None` at the ledger's end.
     pub fn next_batch(&mut self) -> Result<Option<SentBatch>, StoreError> {
         if self.batches.is_empty() {
-            self.batches = self.global.row_sent_from(self.ledger, self.next_offset, READ_AHEAD)?.into();
+            self.batches = self.pages.next_page()?.into();
         }
-        Ok(self.batches.pop_front().inspect(|batch| self.next_offset = batch.offsets().end().saturating_add(1)))
+        Ok(self.batches.pop_front())
     }
 
     /// As [`GlobalLedger::covered`], for the batch that was returned last.

@@ -5,6 +5,7 @@
 
 use super::{BatchEntry, ReadError, Reader, Withheld};
 use crate::keys::Key;
+use crate::pages::{PAGE_SIZE, Pages};
 use crate::state_machine::{UploadStage, Uploads};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,8 @@ use waybill_types::{Codec, Height, Offset, OrgId, codec_struct};
 const DROPS_AT_ONCE: usize = 4096;
 /// A search for pieces reads twice as many entries with each step, since most files have two.
 const STEP_MIN: usize = 4;
-const STEP_MAX: usize = 1024;
+/// The drops of files that are closer together than this are read in one scan of the archive.
+const NEARBY_OFFSETS: Offset = 1024;
 
 /// One file of a recorded [`DropFiles`](waybill_types::files::DropFiles).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,22 +48,23 @@ pub struct Pieces {
     reader: Reader,
     /// Those whose manifests have not come yet.
     files: BTreeSet<Offset>,
-    next: Offset,
+    pages: Pages<'static>,
     through: Height,
-    step: usize,
 }
 
 impl Iterator for Pieces {
     type Item = Result<Vec<Arc<BatchEntry>>, ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut entries = match self.reader.entries_as_sent(self.next.max(*self.files.first()?), self.step) {
+        self.pages.skip_to(*self.files.first()?);
+        let mut entries = match self.pages.next()? {
             Ok(entries) => entries,
             Err(error) => return Some(Err(error)),
         };
         entries.retain(|entry| entry.height <= self.through);
-        self.next = entries.last()?.last_offset() + 1;
-        self.step = STEP_MAX.min(2 * self.step);
+        if entries.is_empty() {
+            return None;
+        }
         entries.retain(|entry| {
             if entry.file() != Some(entry.base_offset) {
                 // A drop can name any offset.
@@ -88,7 +91,8 @@ impl Reader {
 
     /// The batches that these files had by the end of a block.
     pub fn pieces(&self, files: impl IntoIterator<Item = Offset>, through: Height) -> Pieces {
-        Pieces { reader: self.clone(), files: files.into_iter().collect(), next: 0, through, step: STEP_MIN }
+        let pages = self.pages_as_sent(..).growing(STEP_MIN, PAGE_SIZE);
+        Pieces { reader: self.clone(), files: files.into_iter().collect(), pages, through }
     }
 
     /// The drops of the next blocks after this one that have any, in order. None only if there are no more.
@@ -130,7 +134,7 @@ impl Reader {
         };
         if uploads.newest_drop() >= entries[0].height {
             let key = |file, leaf| Key::Dropped(self.ledger(), file, leaf).encode();
-            for near in files.chunk_by(|before, after| after - before < STEP_MAX as Offset) {
+            for near in files.chunk_by(|before, after| after - before < NEARBY_OFFSETS) {
                 for row in self.shared.archive.range(key(near[0], 0)..=key(near[near.len() - 1], u64::MAX)) {
                     add(&decode(&row?.1)?);
                 }

@@ -9,12 +9,13 @@ use super::runs::{RecentRuns, Run};
 use crate::epochs::{Term, Terms};
 use crate::evidence::SignedLeaf;
 use crate::keys::{self, DeliveryKind, Key};
+use crate::pages::Pages;
 use crate::state_machine::{Cluster, Demands, Erasure, Erasures, Involved, Submitters};
 use crate::tiles::{self, TileId, Tiles};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use waybill_storage::archive::Archive;
@@ -217,8 +218,25 @@ impl Reader {
         Ok(self.as_of_now(sent.into_iter().collect())?.pop())
     }
 
+    /// Walks the batches within these offsets. Deleted batches are included for as long as the ledger has their blocks.
+    pub fn pages(&self, offsets: impl RangeBounds<Offset>) -> Pages<'_> {
+        Pages::new(offsets, |from, count| self.entries(from, count))
+    }
+
+    /// Walks the batches within these offsets that are not deleted. The log start may advance during a long walk, so it
+    /// is looked up again for each page.
+    pub fn retained_pages(&self, offsets: impl RangeBounds<Offset>) -> Pages<'_> {
+        Pages::new(offsets, |from, count| self.entries(from.max(self.log_start_offset()), count))
+    }
+
+    /// Walks the batches as they were appended, which saves looking up their rewrites and their transactions' endings.
+    pub(super) fn pages_as_sent(&self, offsets: impl RangeBounds<Offset>) -> Pages<'static> {
+        let reader = self.clone();
+        Pages::new(offsets, move |from, count| reader.entries_as_sent(from, count))
+    }
+
     /// At most `max_entries` batches in order, beginning with the one that contains `from_offset`. Those that were cut off are left out.
-    pub fn entries(&self, from_offset: Offset, max_entries: usize) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
+    pub(crate) fn entries(&self, from_offset: Offset, max_entries: usize) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         self.as_of_now(self.entries_as_sent(from_offset, max_entries)?)
     }
 
@@ -227,11 +245,7 @@ impl Reader {
     }
 
     /// Entries as they were appended: without rewrites, and without the endings of transactions.
-    pub(super) fn entries_as_sent(
-        &self,
-        from_offset: Offset,
-        max_entries: usize,
-    ) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
+    fn entries_as_sent(&self, from_offset: Offset, max_entries: usize) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         let mut entries: Vec<Arc<BatchEntry>> = Vec::new();
         let mut at = from_offset.max(0);
         while entries.len() < max_entries {
@@ -323,13 +337,11 @@ impl Reader {
     /// goes by a segment's last change for such records.
     fn first_without_time(&self, oldest_ms: i64, end: Offset) -> Result<Offset, ReadError> {
         let young = self.first_entry(|timed| timed.entry.time_ms >= oldest_ms.unsigned_abs())?;
-        let mut next = young.map_or(end, |entry| entry.base_offset);
-        while next < end {
-            let entries = self.entries_as_sent(next, (end - next).min(1024) as usize)?;
-            if let Some(found) = entries.iter().find(|entry| entry.lacks_timestamps()) {
-                return Ok(found.base_offset.min(end));
+        let start = young.map_or(end, |entry| entry.base_offset);
+        for page in self.pages_as_sent(start..end) {
+            if let Some(found) = page?.iter().find(|entry| entry.lacks_timestamps()) {
+                return Ok(found.base_offset);
             }
-            next = entries.last().map_or(end, |last| last.last_offset() + 1);
         }
         Ok(end)
     }

@@ -11,9 +11,6 @@ use std::sync::atomic::Ordering;
 use waybill_storage::archive::ReadError;
 use waybill_types::{Codec, Offset, OrgId};
 
-/// How many batches a scan of the log reads at a time.
-const AT_ONCE: usize = 1024;
-
 /// Caches [`Reader::saved_bytes`] until the log start moves or another batch is rewritten.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Saved {
@@ -58,17 +55,13 @@ impl Reader {
 
     /// Whether an organisation has sent all of these offsets: only then can it erase them as its own records.
     pub fn are_sent_by(&self, org: &OrgId, offsets: RangeInclusive<Offset>) -> Result<bool, ReadError> {
-        let (mut next, last) = offsets.into_inner();
-        while next <= last {
-            let entries = self.entries_as_sent(next, AT_ONCE.min((last - next + 1) as usize))?;
-            match entries.last() {
-                Some(end) if entries.iter().all(|entry| entry.sender == *org || entry.base_offset > last) => {
-                    next = end.last_offset() + 1
-                }
-                _ => return Ok(false),
+        let mut pages = self.pages_as_sent(offsets);
+        for page in &mut pages {
+            if page?.iter().any(|entry| entry.sender != *org) {
+                return Ok(false);
             }
         }
-        Ok(true)
+        Ok(pages.has_reached_end())
     }
 
     /// The same batches, each with its current payload.
@@ -128,15 +121,13 @@ impl Reader {
         from: Offset,
         mut wanted: impl FnMut(&BatchEntry, &BatchEntry) -> bool,
     ) -> Result<(), ReadError> {
-        let mut next = from;
-        loop {
-            let sent = self.entries_as_sent(next, AT_ONCE)?;
-            let Some(last) = sent.last() else { return Ok(()) };
-            next = last.last_offset() + 1;
+        for page in self.pages_as_sent(from..) {
+            let sent = page?;
             let now = self.with_current_payloads(sent.clone())?;
             if !sent.iter().zip(&now).all(|(sent, now)| wanted(sent, now)) {
-                return Ok(());
+                break;
             }
         }
+        Ok(())
     }
 }

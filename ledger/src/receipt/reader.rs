@@ -72,7 +72,7 @@ impl Reader {
         offsets: RangeInclusive<Offset>,
         BatchesRoot { revision, count, .. }: BatchesRoot,
     ) -> Result<Vec<ReceivedBatch>, ReadError> {
-        let entries = self.entries(*offsets.start(), BatchesRoot::COUNT_MAX.min(count as usize))?;
+        let entries = self.pages(offsets.clone()).page_size(BatchesRoot::COUNT_MAX.min(count as usize)).next_page()?;
         let batches = entries.iter().filter(|entry| offsets.contains(&entry.base_offset) && !entry.is_marker());
         Ok(batches.map_while(|entry| entry.received(revision as usize)).collect())
     }

@@ -20,7 +20,6 @@ use waybill_types::{Commitment, LedgerId, Offset, OrgId};
 
 /// How many separate signatures for parts of one batch are added up.
 const REPORTS_PER_BATCH_MAX: usize = 4096;
-const ENTRIES_AT_ONCE: usize = 1024;
 
 /// One batch or file.
 pub(super) struct Line {
@@ -172,12 +171,9 @@ impl Lines<'_> {
     }
 
     /// Those from this offset on, which only our replica has.
-    pub fn uncertified(&self, reader: &Reader, mut next: Offset, add: Add<'_>) -> Result<(), SourceError> {
-        let end = reader.log_end_offset();
-        while next < end {
-            let entries = reader.entries(next, ENTRIES_AT_ONCE)?;
-            next = entries.last().map_or(end, |last| last.last_offset() + 1);
-            for entry in entries.iter().filter(|entry| !entry.is_marker()) {
+    pub fn uncertified(&self, reader: &Reader, first: Offset, add: Add<'_>) -> Result<(), SourceError> {
+        for page in reader.pages(first..reader.log_end_offset()) {
+            for entry in page?.iter().filter(|entry| !entry.is_marker()) {
                 if let Some(direction) = self.direction(&entry.sender, entry.time_ms, &entry.send)
                     && self.was_meant(direction, entry.base_offset, entry.time_ms)
                 {

@@ -203,26 +203,25 @@ fn is_known(timestamp: i64, version: i16) -> bool {
     }
 }
 
-/// The offset and timestamp of the first record at or after the time. Searches from the batch at `next` onwards, since
+/// The offset and timestamp of the first record at or after the time. Searches from the batch at `first` onwards, since
 /// that batch may have lost its records.
 async fn locate_from(
     exchange: &Exchange,
     partition: &Partition,
-    mut next: i64,
+    first: i64,
     timestamp_ms: i64,
     deadline: Instant,
 ) -> Result<Option<(i64, i64)>, Refusal> {
     const ENTRIES_AT_ONCE: usize = 64;
-    loop {
-        let entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(deliver::internal)?;
-        let Some(last) = entries.last() else { return Ok(None) };
-        next = last.last_offset() + 1;
+    for page in partition.replica.reader.pages(first..).page_size(ENTRIES_AT_ONCE) {
+        let entries = page.map_err(deliver::internal)?;
         for entry in entries.iter().filter(|entry| entry.max_timestamp_ms() >= timestamp_ms) {
             if let Some(found) = locate(exchange, partition, entry, timestamp_ms, deadline).await? {
                 return Ok(Some(found));
             }
         }
     }
+    Ok(None)
 }
 
 /// Like `locate_from`, within one batch. `None` if the matching records were removed.

@@ -85,8 +85,8 @@ impl Window {
         let mut bytes = 0;
         let mut unpulled = 0;
         let erasures = reader.erasures();
-        for entry in reader.entries(first, ENTRIES_MAX).map_err(internal)? {
-            if entry.base_offset >= log.end || records >= RECORDS_MAX as Offset || bytes >= BYTES_MAX {
+        for entry in reader.pages(first..log.end).page_size(ENTRIES_MAX).next_page().map_err(internal)? {
+            if records >= RECORDS_MAX as Offset || bytes >= BYTES_MAX {
                 break;
             }
             let size = served_bytes(&entry, &erasures);

@@ -97,11 +97,12 @@ pub async fn read(
     wanted: Wanted,
     deadline: Instant,
 ) -> Result<Vec<Stamped>, Refusal> {
-    let Wanted { offsets, isolation, bytes_max, mut batch_count, first_whole } = wanted;
+    let Wanted { offsets, isolation, bytes_max, batch_count, first_whole } = wanted;
     let reader = &partition.replica.reader;
     let mut batches: Vec<Stamped> = Vec::new();
     let mut bytes: usize = 0;
-    let mut next: Offset = offsets.start;
+    // Batches without records may be skipped in any number, so the walk can outgrow `batch_count`.
+    let mut pages = reader.pages(offsets.clone()).growing(batch_count, ENTRIES_AT_ONCE);
     let is_compacted = partition.config()?.compacted;
     // Where the last batch begins, if it is an empty one.
     let mut empty_from = None;
@@ -121,16 +122,14 @@ pub async fn read(
         if bytes >= bytes_max.max(1) {
             return Ok(batches);
         }
-        let mut entries = reader.entries(next, batch_count.clamp(1, ENTRIES_AT_ONCE)).map_err(internal)?;
-        // Batches without records may be skipped in any number.
-        batch_count = batch_count.max(2 * entries.len());
+        let mut entries = pages.next_page().map_err(internal)?;
         let terms = reader.terms();
         let erasures = reader.erasures();
         let mut asked_bytes = bytes;
         let fitting = entries.iter().take_while(|entry| {
             let is_first = asked_bytes == 0;
             asked_bytes += served_bytes(entry, &erasures);
-            entry.base_offset < offsets.end && (is_first || asked_bytes <= bytes_max)
+            is_first || asked_bytes <= bytes_max
         });
         entries.truncate(fitting.count().min(at_once(&entries)));
         let left_out: BTreeSet<_> =
@@ -143,7 +142,7 @@ pub async fn read(
             None => {}
         }
         let Some(last) = entries.last() else { return Ok(batches) };
-        next = last.last_offset() + 1;
+        pages.resume_at(last.last_offset() + 1);
         let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
         let first = kept.first().filter(|first| batches.is_empty() && !is_unwanted(first));
         let mut wait = first.map(|first| ConsumerWait::begin(&exchange.ledgers, first));

@@ -25,8 +25,6 @@ use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{LedgerId, NodeId, Offset};
 
-/// How many entries a search for a file looks up at a time.
-const ENTRIES_AT_ONCE: usize = 1024;
 /// How long reading batches may take whose senders are away. They may be here without our signature.
 const WITHOUT_SENDER: Duration = Duration::from_secs(2);
 
@@ -86,7 +84,7 @@ pub async fn own_openings(
     Ok(offsets.iter().take_while(|offset| **offset < end).map(|offset| openings.remove(offset)).collect())
 }
 
-/// Our own copy of each of these [entries](own_batches::entries) of one ledger, which must fit into memory [together](at_once). `None`
+/// Our own copy of each of these [entries](own_batches::pages) of one ledger, which must fit into memory [together](at_once). `None`
 /// for a batch that we have neither sent nor signed for, that our nodes no longer have, that has erased records, or that is a piece
 /// of a file other than its manifest. It asks no partner, and signs for nothing.
 pub async fn own_copies(
@@ -159,15 +157,13 @@ pub async fn own_file(
     is_senders: bool,
     timeout: Duration,
 ) -> Result<Option<(Arc<BatchEntry>, Manifest)>, Refusal> {
-    let (mut next, last) = version.map_or((0, Offset::MAX), |offset| (offset, offset));
+    let offsets = version.map_or(0..=Offset::MAX, |offset| offset..=offset);
     let mut found = None;
-    while next <= last {
-        let mut entries =
-            own_batches::entries(&exchange.ledgers.consensus, ledger, next, ENTRIES_AT_ONCE).map_err(internal)?;
-        let Some(end) = entries.last().map(|last| last.last_offset() + 1) else { break };
+    for page in own_batches::pages(&exchange.ledgers.consensus, ledger, offsets.clone()) {
+        let mut entries = page.map_err(internal)?;
         entries.retain(|entry| {
             entry.is_manifest()
-                && (next..=last).contains(&entry.base_offset)
+                && offsets.contains(&entry.base_offset)
                 && (!is_senders || entry.sender == exchange.ledgers.org)
         });
         let mut left = &entries[..];
@@ -180,7 +176,6 @@ pub async fn own_file(
                 }
             }
         }
-        next = end;
         tokio::task::yield_now().await;
     }
     Ok(found)

@@ -198,7 +198,8 @@ async fn sign(topic: &FileTopic) -> Result<bool, FileError> {
     let replica = log.partition()?.replica;
     let mut ranges = Vec::<FilesChecked>::new();
     let has_no_manifest = |from: Offset, count: usize| -> Result<_, FileError> {
-        Ok(count <= AT_ONCE && !replica.reader.entries(from, count)?.iter().any(|entry| entry.is_manifest()))
+        Ok(count <= AT_ONCE
+            && !replica.reader.pages(from..).page_size(count).next_page()?.iter().any(|entry| entry.is_manifest()))
     };
     for offset in stored_files(topic).await? {
         match ranges.last_mut() {

@@ -19,13 +19,12 @@ pub(super) async fn report(log: &Log, connector: &Connector, naming: &Naming) ->
     // The global ledger has the signatures that came before its own log start.
     let end = log.ledgers().consensus.global().deleted_before(log.ledger).min(reader.log_start_offset());
     let notes = &connector.progress().expired;
-    let Some(mut next) = notes.read(log.ledger).map_err(unavailable)? else {
+    let Some(first) = notes.read(log.ledger).map_err(unavailable)? else {
         return notes.write(log.ledger, &end).map_err(unavailable);
     };
-    while next < end {
-        let mut entries = reader.entries(next, AT_ONCE)?;
-        entries.retain(|entry| entry.base_offset < end);
-        next = entries.last().map_or(end, |last| last.last_offset() + 1);
+    let mut pages = reader.pages(first..end).page_size(AT_ONCE);
+    while !pages.is_finished() {
+        let mut entries = pages.next_page()?;
         entries.retain(|it| it.is_manifest() && it.dropped == Some(DropReason::Expired) && connector.holds(it));
         let mut undelivered = Vec::new();
         for manifest in entries {
@@ -36,7 +35,7 @@ pub(super) async fn report(log: &Log, connector: &Connector, naming: &Naming) ->
             alerts::record(naming, finding.with("offset", offset).with("reason", reason), undelivered.len() as u64)
                 .await;
         }
-        notes.write(log.ledger, &next).map_err(unavailable)?;
+        notes.write(log.ledger, &pages.searched_until()).map_err(unavailable)?;
         tokio::task::yield_now().await;
     }
     Ok(())

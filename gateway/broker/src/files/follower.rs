@@ -61,11 +61,12 @@ impl Position {
         let end = reader.log_end_offset();
         let log_start = reader.log_start_offset();
         let mut dropped_through = *self.dropped.get_or_insert(height);
-        while self.next < end {
-            let entries = reader.entries(self.next.max(log_start), AT_ONCE)?;
-            self.next = entries.last().map_or(end, |last| last.last_offset() + 1);
+        let mut pages = reader.retained_pages(self.next..end).page_size(AT_ONCE);
+        while !pages.is_finished() {
+            let entries = pages.next_page()?;
+            self.next = pages.searched_until();
             entries.iter().filter(|entry| entry.dropped.is_none()).for_each(|entry| self.add(log, entry));
-            if self.next < end {
+            if !pages.is_finished() {
                 tokio::task::yield_now().await;
             }
         }

@@ -156,8 +156,9 @@ impl Log {
         let reader = self.reader()?;
         let mut entries = Vec::with_capacity(offsets.len());
         for near in offsets.chunk_by(|before, after| (1..16).contains(&(after - before))) {
-            let found = reader.entries(near[0], (near[near.len() - 1] - near[0] + 1) as usize)?;
-            entries.extend(found.into_iter().filter(|entry| near.binary_search(&entry.base_offset).is_ok()));
+            for page in reader.pages(near[0]..=near[near.len() - 1]) {
+                entries.extend(page?.into_iter().filter(|entry| near.binary_search(&entry.base_offset).is_ok()));
+            }
         }
         Ok(entries)
     }

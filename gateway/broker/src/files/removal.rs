@@ -106,11 +106,8 @@ impl FileTopic {
         let reader = self.log.reader()?;
         let mut found = Vec::new();
         let mut unknown = 0;
-        let mut next = reader.log_start_offset();
-        let end = reader.log_end_offset();
-        while next < end {
-            let mut entries = reader.entries(next, 4 * AT_ONCE)?;
-            next = entries.last().map_or(end, |last| last.last_offset() + 1);
+        for page in reader.pages(reader.log_start_offset()..reader.log_end_offset()).page_size(4 * AT_ONCE) {
+            let mut entries = page?;
             entries.retain(|entry| {
                 let catalogue = self.log.catalogue.read();
                 let known = entry.file().and_then(|file| catalogue.get(file)?.named.as_ref());

@@ -127,11 +127,10 @@ impl FileTopic {
             async { self.log.seen.subscribe().wait_for(|(_, end)| *end > from).await.map_or(from, |seen| seen.1) };
         let end = tokio::time::timeout(TIMEOUT / 6, passed).await.unwrap_or(from);
         let reader = self.allow(PartnerOperation::Read)?.replica.reader.clone();
-        let mut entries = reader.entries(from, 4 * AT_ONCE)?;
-        entries.retain(|entry| entry.base_offset < end);
-        let next = entries.last().map_or(end, |last| last.last_offset() + 1);
+        let mut pages = reader.pages(from..end).page_size(4 * AT_ONCE);
+        let mut entries = pages.next_page()?;
         entries.retain(|entry| entry.is_manifest() && !self.is_gone(entry));
-        Ok((entries, next))
+        Ok((entries, pages.searched_until()))
     }
 
     /// The files whose manifests are at up to a few hundred ascending offsets, with replaced ones. Small files are read at once.

@@ -132,7 +132,10 @@ impl FileTopic {
         prefix: &str,
         sender: Option<&OrgId>,
     ) -> Result<Vec<Option<File>>, FileError> {
-        let mut entries = self.log.reader()?.entries(window.start, (window.end - window.start) as usize)?;
+        let mut entries = Vec::new();
+        for page in self.log.reader()?.pages(window.clone()) {
+            entries.extend(page?);
+        }
         entries.retain(|entry| {
             window.contains(&entry.base_offset)
                 && sender.is_none_or(|sender| *sender == entry.sender)

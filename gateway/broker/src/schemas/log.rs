@@ -162,7 +162,11 @@ impl Log {
             (index.end, SCHEMAS_MAX - index.seen)
         };
         let is_behind = room > 0 && from < reader.high_watermark();
-        let entries = if is_behind { reader.entries(from, room).map_err(deliver::internal)? } else { Vec::new() };
+        let entries = if is_behind {
+            reader.pages(from..).page_size(room).next_page().map_err(deliver::internal)?
+        } else {
+            Vec::new()
+        };
         let counts = |entry: &BatchEntry| {
             entry.sender == self.registry
                 && entry.send.record_count == 1

@@ -51,7 +51,8 @@ impl Log for PartitionLog {
         if !self.looked_up.contains(&offset) {
             let reader = &self.replica.reader;
             let count = (2 * self.batches.len()).clamp(ENTRIES_MIN, ENTRIES_MAX);
-            let entries = reader.entries(offset, count).or_log("a share group waits at this offset")?;
+            let entries =
+                reader.pages(offset..).page_size(count).next_page().or_log("a share group waits at this offset")?;
             let erasures = reader.erasures();
             let batches = entries.iter().map(|entry| {
                 let is_served = deliver::has_records(entry, &erasures) && !(self.reads_committed && entry.is_aborted());

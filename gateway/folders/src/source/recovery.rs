@@ -16,8 +16,6 @@ use waybill_tasks::blocking;
 use waybill_types::Offset;
 use waybill_types::files::DropReason;
 
-const ENTRIES_AT_ONCE: usize = 1024;
-
 impl Source {
     pub(super) async fn recover(self: &Arc<Self>) -> Result<(), Failure> {
         let topic = &self.session.topic;
@@ -27,11 +25,9 @@ impl Source {
         topic.await_published().await?;
         blocking(move || source.load()).await?;
         let reader = self.session.reader()?;
-        let mut next = state.read(Row::Next)?.unwrap_or(0);
-        let end = reader.log_end_offset();
-        while next < end {
-            let mut entries = reader.entries(next.max(reader.log_start_offset()), ENTRIES_AT_ONCE)?;
-            next = entries.last().map_or(end, |last| last.last_offset() + 1);
+        let first = state.read(Row::Next)?.unwrap_or(0);
+        for page in reader.retained_pages(first..reader.log_end_offset()) {
+            let mut entries = page?;
             entries.retain(|entry| entry.is_manifest() && connector.holds(entry));
             let adopting = Vec::from_iter(entries.iter().map(|entry| self.adopt(connector, entry)));
             try_join_all(adopting).await?.into_iter().flatten().for_each(|(key, outcome)| self.note(key, outcome));

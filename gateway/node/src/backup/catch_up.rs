@@ -313,7 +313,7 @@ fn shows_commit(reader: &Reader, txn: &TxnId) -> Result<bool, ReadError> {
     let mut end = reader.log_end_offset();
     while end > start {
         let from = start.max(end - ENTRIES_AT_ONCE);
-        let entries = reader.entries(from, ENTRIES_AT_ONCE as usize)?;
+        let entries = reader.pages(from..end).page_size(ENTRIES_AT_ONCE as usize).next_page()?;
         if let Some(entry) = entries.iter().find(|it| it.txn.is_some() && it.send.txn(&it.sender).as_ref() == Some(txn))
         {
             return Ok(entry.is_committed());

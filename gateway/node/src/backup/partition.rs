@@ -301,8 +301,10 @@ impl Copier<'_> {
     /// Adds batches until the piece is full, or has all before this offset.
     async fn fill(&self, selection: Selection<'_>, open: &mut Open, end: Offset) -> Result<(), Failure> {
         let reader = &self.replica.reader;
-        while open.offsets.end < end && open.size_bytes < PIECE_BYTES {
-            let Page { mut wanted, mut next, .. } = selection.page(open.offsets.end..end).await?;
+        let mut pages = selection.pages(open.offsets.end..end);
+        while open.size_bytes < PIECE_BYTES
+            && let Some(Page { mut wanted, mut next, .. }) = pages.next().await?
+        {
             let entries: Vec<_> = wanted.iter().map(|(entry, _)| entry.clone()).collect();
             let mut size_bytes = open.size_bytes;
             let has_room = |entry: &&Arc<BatchEntry>| {
@@ -311,7 +313,10 @@ impl Copier<'_> {
                 before < PIECE_BYTES
             };
             let count = entries.iter().take_while(has_room).count().min(at_once(&entries));
-            next = wanted.split_off(count).first().map_or(next, |(later, _)| later.base_offset);
+            if let Some((later, _)) = wanted.split_off(count).first() {
+                next = later.base_offset;
+                pages.resume_at(next);
+            }
             selection.complete(&wanted).await?;
             let exported = selection.connector.export(&wanted).await?;
             let erasures = erasures_in_log(self.node, reader)?;
@@ -342,14 +347,13 @@ impl Copier<'_> {
     }
 
     /// The fingerprint that a piece of these offsets should have now.
-    async fn fingerprint(&self, selection: Selection<'_>, mut offsets: Range<Offset>) -> Result<Digest, Failure> {
+    async fn fingerprint(&self, selection: Selection<'_>, offsets: Range<Offset>) -> Result<Digest, Failure> {
         let erasures = erasures_in_log(self.node, &self.replica.reader)?;
         let mut fingerprint = Hasher::new(FINGERPRINT);
-        while !offsets.is_empty() {
-            let Page { wanted, next, .. } = selection.page(offsets.clone()).await?;
+        let mut pages = selection.pages(offsets);
+        while let Some(Page { wanted, .. }) = pages.next().await? {
             let clean = wanted.iter().filter(|(entry, _)| !erasures.await_rewrite(entry));
             clean.for_each(|(_, Commitment(payload))| fingerprint.update(&payload.0));
-            offsets.start = next;
         }
         Ok(fingerprint.finish())
     }

@@ -9,12 +9,11 @@ use std::sync::Arc;
 use waybill_connector::{Connector, Holding};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::pages::Pages;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{Erasures, authorise_sender};
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, Offset};
-
-const ENTRIES_AT_ONCE: usize = 1024;
 
 /// The sent or the received batches of one partition.
 #[derive(Clone, Copy)]
@@ -36,7 +35,41 @@ pub(super) struct Page {
     first_unsettled: Option<Offset>,
 }
 
-impl Selection<'_> {
+/// A walk over the batches that a backup should have.
+pub(super) struct SelectedPages<'a> {
+    selection: Selection<'a>,
+    pages: Pages<'a>,
+    end: Offset,
+}
+
+impl SelectedPages<'_> {
+    /// Returns `None` at the end of the walk. A page may select no batch at all.
+    pub async fn next(&mut self) -> Result<Option<Page>, Failure> {
+        if self.pages.is_finished() {
+            return Ok(None);
+        }
+        tokio::task::yield_now().await;
+        let selection = self.selection;
+        let first = self.pages.position();
+        self.pages.skip_to(selection.start()?);
+        let mut entries = self.pages.next_page()?;
+        let is_sent = selection.origin == Origin::Sent;
+        entries.retain(|entry| entry.base_offset >= first && (entry.sender == *selection.node.org()) == is_sent);
+        let page = match selection.origin {
+            _ if entries.is_empty() => Page::default(),
+            Origin::Sent => selection.sent(entries).await?,
+            Origin::Received => selection.received(entries).await?,
+        };
+        Ok(Some(Page { next: self.pages.searched_until().min(self.end), ..page }))
+    }
+
+    /// See [`Pages::resume_at`].
+    pub fn resume_at(&mut self, offset: Offset) {
+        self.pages.resume_at(offset);
+    }
+}
+
+impl<'a> Selection<'a> {
     /// The first offset that may have such a batch. Expired files stay for sinks.
     pub fn start(self) -> Result<Offset, Failure> {
         let reader = &self.replica.reader;
@@ -52,19 +85,9 @@ impl Selection<'_> {
         progress.takes_part() && !progress.halted
     }
 
-    /// The first of the batches within these offsets.
-    pub async fn page(self, offsets: Range<Offset>) -> Result<Page, Failure> {
-        tokio::task::yield_now().await;
-        let mut entries = self.replica.reader.entries(offsets.start.max(self.start()?), ENTRIES_AT_ONCE)?;
-        let next = entries.last().map_or(offsets.end, |last| offsets.end.min(last.last_offset() + 1));
-        let is_sent = self.origin == Origin::Sent;
-        entries.retain(|entry| offsets.contains(&entry.base_offset) && (entry.sender == *self.node.org()) == is_sent);
-        let page = match self.origin {
-            _ if entries.is_empty() => Page::default(),
-            Origin::Sent => self.sent(entries).await?,
-            Origin::Received => self.received(entries).await?,
-        };
-        Ok(Page { next, ..page })
+    /// Walks the batches that begin within these offsets.
+    pub fn pages(self, offsets: Range<Offset>) -> SelectedPages<'a> {
+        SelectedPages { selection: self, end: offsets.end, pages: self.replica.reader.pages(offsets) }
     }
 
     /// The first offset within these that has such a batch.
@@ -112,15 +135,14 @@ impl Selection<'_> {
 
     async fn search(
         self,
-        mut offsets: Range<Offset>,
+        offsets: Range<Offset>,
         find: impl Fn(&Page) -> Option<Offset>,
     ) -> Result<Option<Offset>, Failure> {
-        while !offsets.is_empty() {
-            let page = self.page(offsets.clone()).await?;
+        let mut pages = self.pages(offsets);
+        while let Some(page) = pages.next().await? {
             if let Some(found) = find(&page) {
                 return Ok(Some(found));
             }
-            offsets.start = page.next;
         }
         Ok(None)
     }

@@ -14,6 +14,7 @@ use std::io::Write;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
+use waybill_ledger::pages::Pages;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -75,13 +76,13 @@ pub(super) async fn write(
     blocking(move || write_evidence(&ours, &copy, &path)).await?;
 
     let mut written = Vec::new();
-    let mut next = branch.offsets.start;
-    while let (Some(connector), Some(mut entries)) = (connector, page(branch, &mut next)?) {
+    let mut pages = reader.pages(branch.offsets.start..).page_size(BATCHES_PER_FILE);
+    while let (Some(connector), Some(mut entries)) = (connector, entries_of_next_file(&mut pages)?) {
         let content = Content {
             ledger,
             sender: entries[0].sender.clone(),
             first: entries[0].base_offset,
-            last: next - 1,
+            last: pages.position() - 1,
             dir: dir.clone(),
         };
         entries.retain(|entry| reader.is_live(entry) && !reader.erasures().await_rewrite(entry));
@@ -102,8 +103,8 @@ pub(super) async fn write(
 }
 
 /// The next few entries of a branch, if it has more. They have one sender, who may erase them.
-pub(super) fn page(branch: &Branch, next: &mut Offset) -> Result<Option<Vec<Arc<BatchEntry>>>, Failure> {
-    let mut entries = branch.reader.entries(*next, BATCHES_PER_FILE)?;
+fn entries_of_next_file(pages: &mut Pages<'_>) -> Result<Option<Vec<Arc<BatchEntry>>>, Failure> {
+    let mut entries = pages.next_page()?;
     entries.truncate(entries.iter().take_while(|entry| entry.sender == entries[0].sender).count());
     let mut bytes = 0;
     entries.retain(|entry| {
@@ -112,7 +113,7 @@ pub(super) fn page(branch: &Branch, next: &mut Offset) -> Result<Option<Vec<Arc<
         fits
     });
     let Some(last) = entries.last() else { return Ok(None) };
-    *next = last.last_offset() + 1;
+    pages.resume_at(last.last_offset() + 1);
     Ok(Some(entries))
 }
 

@@ -112,9 +112,8 @@ impl Branches {
         let Some(connector) = &self.connector else { return Ok(Vec::new()) };
         let mut keys = Vec::new();
         for branch in branches {
-            let mut next = branch.offsets.start;
-            while let Some(entries) = export::page(branch, &mut next)? {
-                for entry in entries.iter().filter(|entry| !entry.is_marker()) {
+            for page in branch.reader.pages(branch.offsets.start..) {
+                for entry in page?.iter().filter(|entry| !entry.is_marker()) {
                     keys.extend(connector.keys_of(entry, entry.send.commitment));
                 }
             }

@@ -130,14 +130,17 @@ async fn destroy_remains(
     let global = node.global();
     let removed_before: Offset = connector.progress().removed.read(ledger)?.unwrap_or(0);
     let end = removed_before.min(global.cut_at(ledger).next_offset);
-    let mut next = global.forgotten(ledger)?.map_or(0, |forgotten| forgotten.next_offset);
-    loop {
-        let page = global.row_sent_from(ledger, next, BATCHES_AT_ONCE)?.into_iter();
-        let batches = Vec::from_iter(page.take_while(|batch| *batch.offsets().end() < end && batch.time_ms <= time_ms));
-        let Some(last) = batches.last() else { return Ok(()) };
-        next = last.offsets().end() + 1;
+    let first = global.forgotten(ledger)?.map_or(0, |forgotten| forgotten.next_offset);
+    for page in global.sent_pages(ledger, first..end).page_size(BATCHES_AT_ONCE).ending_within() {
+        let mut batches = page?;
+        // A ledger's time never goes back, so all batches after the first young one are young too.
+        batches.retain(|batch| batch.time_ms <= time_ms);
+        if batches.is_empty() {
+            break;
+        }
         let payloads = global.payloads_of(ledger, &batches)?.into_iter();
         let payloads = Vec::from_iter(payloads.map(|(sender, commitment)| Removal { sender, commitment }));
         connector.dispose(&payloads, &[], Disposal::Destroy).await?;
     }
+    Ok(())
 }

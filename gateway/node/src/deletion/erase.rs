@@ -102,12 +102,8 @@ pub async fn erase(
     }
     if reader.has_files() {
         let mut files = BTreeSet::new();
-        let mut next = *batches.start();
-        while let entries @ [.., last] = &reader.entries(next, FILES_AT_ONCE)?[..]
-            && next <= *batches.end()
-        {
-            files.extend(entries.iter().filter(|it| batches.contains(&it.base_offset)).filter_map(|it| it.file()));
-            next = last.last_offset() + 1;
+        for page in reader.pages(batches.clone()) {
+            files.extend(page?.iter().filter_map(|entry| entry.file()));
         }
         return erase_files(partition, org, files, reason, deadline).await.map(|()| batches);
     }

@@ -15,8 +15,6 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::Topic;
 use waybill_types::{LedgerId, Offset, OrgId};
 
-const AT_ONCE: usize = 1024;
-
 /// Whether these offsets can only be erased here: we have been removed, or their owner or all their senders have, and the ledger
 /// would not take the erasure from us.
 pub async fn is_the_only_way(
@@ -119,13 +117,8 @@ async fn visit(
     offsets: RangeInclusive<Offset>,
     mut see: impl FnMut(&Arc<BatchEntry>),
 ) -> Result<(), EraseError> {
-    let mut next = (*offsets.start()).max(0);
-    let end = *offsets.end();
-    while next <= end {
-        let entries = own_batches::entries(&ledgers.consensus, ledger, next, AT_ONCE)?;
-        let Some(last) = entries.last() else { break };
-        next = last.last_offset() + 1;
-        entries.iter().filter(|entry| entry.base_offset <= end && !entry.is_marker()).for_each(&mut see);
+    for page in own_batches::pages(&ledgers.consensus, ledger, offsets) {
+        page?.iter().filter(|entry| !entry.is_marker()).for_each(&mut see);
         tokio::task::yield_now().await;
     }
     Ok(())

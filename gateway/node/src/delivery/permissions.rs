@@ -161,7 +161,7 @@ impl Permissions for OwnLedgers {
                 if !reader.rules().is_some_and(Rules::deliver_at_once) {
                     return None;
                 }
-                let entries = reader.entries(from, limit).or_log("an open pull ends")?;
+                let entries = reader.pages(from..).page_size(limit).next_page().or_log("an open pull ends")?;
                 if !entries.is_empty() {
                     return Some(entries);
                 }

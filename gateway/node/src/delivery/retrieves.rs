@@ -165,8 +165,8 @@ fn join(mut served: Vec<Retrieve>, may_span: impl Fn(Offset, Offset) -> bool) ->
 
 /// A `Retrieve` says nothing about entries that are not its sender's batches.
 fn sent_none_between(reader: &Reader, org: &OrgId, after: Offset, before: Offset) -> bool {
-    let Some(entries) = reader.entries(after + 1, GAP_ENTRIES_MAX + 1).or_log("deliveries are reported separately")
-    else {
+    let mut pages = reader.pages(after + 1..=before).page_size(GAP_ENTRIES_MAX + 1);
+    let Some(entries) = pages.next_page().or_log("deliveries are reported separately") else {
         return false;
     };
     let next_own = entries.iter().find(|entry| entry.sender == *org && !entry.is_marker());

@@ -11,7 +11,6 @@ use waybill_ledger::partition::{ReadError, Reader};
 use waybill_types::access::PartnerOperation;
 use waybill_types::{Offset, OrgId};
 
-const ENTRIES_AT_ONCE: usize = 1024;
 /// After this time only the first batches of each further partition are counted.
 const COUNT_FOR: Duration = Duration::from_secs(5);
 
@@ -99,22 +98,19 @@ pub fn count(node: &Node, leaving: &OrgId) -> Result<Count, CountError> {
 fn add_within(
     found: &mut BTreeMap<OrgId, (RangeInclusive<Offset>, u64)>,
     reader: &Reader,
-    mut offsets: Range<Offset>,
+    offsets: Range<Offset>,
     until: Instant,
 ) -> Result<bool, ReadError> {
-    while !offsets.is_empty() {
+    let mut pages = reader.pages(offsets);
+    while !pages.is_finished() {
         if Instant::now() >= until && !found.is_empty() {
             return Ok(false);
         }
-        let count = usize::try_from(offsets.end - offsets.start).unwrap_or(usize::MAX).min(ENTRIES_AT_ONCE);
-        let entries = reader.entries(offsets.start, count)?;
-        for entry in entries.iter().filter(|it| it.base_offset < offsets.end && reader.is_live(it) && !it.is_aborted())
-        {
+        for entry in pages.next_page()?.iter().filter(|it| reader.is_live(it) && !it.is_aborted()) {
             let (within, batches) = found.entry(entry.sender.clone()).or_insert((entry.base_offset..=0, 0));
             *within = *within.start()..=entry.last_offset();
-            *batches = *batches + 1;
+            *batches += 1;
         }
-        offsets.start = entries.last().map_or(offsets.end, |last| last.last_offset() + 1);
     }
     Ok(true)
 }

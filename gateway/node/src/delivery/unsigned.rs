@@ -31,10 +31,9 @@ pub(crate) async fn sign_for_stored(
     let recent = first_unacknowledged(node, replica)?;
     let behind = node.global().last_received(replica.ledger, node.org())?.map_or(0, |last| last + 1);
     for offsets in [behind..recent, recent..reader.high_watermark()].into_iter().filter(|offsets| !offsets.is_empty()) {
-        let mut entries = reader.entries(offsets.start.max(deleted.before), ENTRIES_MAX)?;
-        entries.retain(|it| {
-            it.base_offset < offsets.end && it.sender != *node.org() && !deleted.has(it.base_offset, it.last_offset())
-        });
+        let first = offsets.start.max(deleted.before);
+        let mut entries = reader.pages(first..offsets.end).page_size(ENTRIES_MAX).next_page()?;
+        entries.retain(|it| it.sender != *node.org() && !deleted.has(it.base_offset, it.last_offset()));
         let mut holdings = connector.holdings(&entries).await?.into_iter();
         // A former reader would ask in vain for a missing key.
         entries.retain(|_| holdings.next().is_some_and(|holding| holding.has_current && (holding.has_key || reads)));

@@ -114,7 +114,8 @@ pub fn last_batch_ms(node: &Node, topic: &Topic) -> Result<Option<u64>, SourceEr
 fn last_of_partition(node: &Node, ledger: LedgerId) -> Result<Option<u64>, SourceError> {
     let mut end = node.replica(ledger).map_or(0, |replica| replica.reader.log_end_offset());
     for _ in 0..SKIPPED_MAX {
-        let last = if end > 0 { own_batches::entries(node, ledger, end - 1, 1)?.pop() } else { None };
+        let last =
+            if end > 0 { own_batches::pages(node, ledger, end - 1..).page_size(1).next_page()?.pop() } else { None };
         match last {
             Some(entry) if entry.is_marker() || entry.is_gap() || entry.is_aborted() => end = entry.base_offset,
             last => return Ok(last.map(|entry| entry.time_ms)),

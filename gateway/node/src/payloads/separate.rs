@@ -137,11 +137,11 @@ async fn follow(replica: &ReplicaHandle, connector: NodeId, waiters: &Waiters) {
     let mut progress = replica.progress();
     let mut next = replica.reader.log_end_offset();
     loop {
-        while let Some(entries) =
-            replica.reader.entries(next, ENTRIES_PER_LOOKUP).or_log("producers wait for the connector's answer")
-            && let Some(last) = entries.last()
+        let mut pages = replica.reader.pages(next..).page_size(ENTRIES_PER_LOOKUP);
+        while let Some(page) = pages.next()
+            && let Some(entries) = page.or_log("producers wait for the connector's answer")
         {
-            next = last.last_offset() + 1;
+            next = pages.position();
             for entry in entries.iter().filter(|entry| entry.send.connector == connector) {
                 let outcome = Outcome::Appended { base_offset: entry.base_offset };
                 waiters.tell(&entry.send.commitment, Ok(Executed { outcome, time_ms: entry.time_ms }));

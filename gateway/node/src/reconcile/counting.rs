@@ -113,9 +113,10 @@ impl Work<'_> {
         }
         let source = Source::of(self.node, self.ledger);
         let end = source.replica().map_or(Offset::MAX, |replica| replica.reader.log_end_offset());
-        let mut next = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
+        let first = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
         let mut counted = BySender::new();
-        while let Some(page) = source.page(next..end)? {
+        for page in source.pages(first..end) {
+            let page = page?;
             let sized = page.payloads.into_iter().zip(page.sizes_bytes);
             let (payloads, sizes): (Vec<Removal>, Vec<_>) =
                 sized.filter(|(it, _)| it.sender != *self.node.org()).unzip();
@@ -123,7 +124,6 @@ impl Work<'_> {
             for ((payload, size_bytes), _) in payloads.into_iter().zip(sizes).zip(found).filter(|(_, found)| *found) {
                 *counted.entry(payload.sender).or_default() += Tally::cost(size_bytes);
             }
-            next = page.next;
         }
         self.connector.tally().correct(self.ledger, &before, counted);
         Ok(())

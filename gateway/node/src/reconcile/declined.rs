@@ -28,13 +28,13 @@ impl Work<'_> {
         let first = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
         // Destroying a page at a time would copy the later pages again and again, so all are removed first.
         for disposal in [Disposal::Remove, Disposal::Destroy] {
-            let mut next = first;
-            while let Some(mut page) =
-                source.page(next..Offset::MAX)?.filter(|_| self.node.has_dropped(self.ledger.topic))
-            {
+            for page in source.pages(first..Offset::MAX) {
+                let mut page = page?;
+                if !self.node.has_dropped(self.ledger.topic) {
+                    break;
+                }
                 page.payloads.retain(|payload| payload.sender != *self.node.org());
                 self.discard(&page.payloads, &[], disposal).await?;
-                next = page.next;
             }
         }
         // Our copy of the ledger may end before the last batches that were pulled.

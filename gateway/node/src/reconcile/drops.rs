@@ -1,6 +1,6 @@
 //! Removes the payloads of dropped files. No client is served them any more, so only sinks delay that.
 
-use super::source::{AT_ONCE, Source};
+use super::source::Source;
 use super::{Reconciler, StepError, Work};
 use crate::kept_files::{self, KeptFiles};
 use std::collections::BTreeSet;
@@ -49,13 +49,9 @@ impl Work<'_> {
     }
 
     /// Removes what is before the log start at these offsets, except what sinks have yet to write.
-    pub(super) async fn remove_around_kept(self, reader: &Reader, mut offsets: Range<Offset>) -> Result<(), StepError> {
-        while !offsets.is_empty() {
-            let mut entries = reader.entries(offsets.start, AT_ONCE)?;
-            entries.retain(|entry| entry.base_offset < offsets.end);
-            offsets.start = entries.last().map_or(offsets.end, |last| last.last_offset() + 1);
-            let payloads: Vec<_> =
-                self.without_kept(entries)?.iter().flat_map(|entry| Removal::all_of(entry)).collect();
+    pub(super) async fn remove_around_kept(self, reader: &Reader, offsets: Range<Offset>) -> Result<(), StepError> {
+        for page in reader.pages(offsets) {
+            let payloads: Vec<_> = self.without_kept(page?)?.iter().flat_map(|entry| Removal::all_of(entry)).collect();
             self.discard(&payloads, &[], Disposal::Remove).await?;
         }
         Ok(())

@@ -7,7 +7,7 @@
 //! There is no cursor: after a start every erasure is checked again, since the stores may have been restored from a backup.
 
 use super::removal::LISTED_AT_ONCE;
-use super::source::{AT_ONCE, Source};
+use super::source::Source;
 use super::{Reconciler, StepError, Work, orphans};
 use crate::ledgers::order;
 use crate::payloads::{canonical, with_records};
@@ -32,6 +32,8 @@ use waybill_protocol::batch::{Canonical, WholeRecords};
 use waybill_types::entry::Destroy;
 use waybill_types::{Codec, Commitment, Height, LedgerEntry, LedgerId, Offset, Rules};
 
+/// How many payloads are gathered before they are destroyed together.
+const AT_ONCE: usize = 1024;
 /// How long a store may take to answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long another node of our organisation may take to answer.
@@ -341,13 +343,14 @@ impl Work<'_> {
         if self.all.keeps_erased.is_some() {
             return Ok(Stage::CarriedOut);
         }
-        let mut next = erasure.first;
         let mut stage = Stage::CarriedOut;
-        while next <= erasure.last {
-            let mut entries = reader.entries(next, AT_ONCE.min((erasure.last - next + 1) as usize))?;
-            entries.retain(|entry| entry.base_offset <= erasure.last);
-            let offsets = entries.first().map_or(next, |first| first.base_offset.min(next));
-            next = entries.last().map_or(erasure.last, |last| last.last_offset()) + 1;
+        let mut pages = reader.pages(erasure.first..=erasure.last);
+        // The stores are also searched where the ledger has no entries, so an empty page counts too.
+        while !pages.is_finished() {
+            let page_start = pages.position();
+            let entries = pages.next_page()?;
+            let offsets =
+                entries.first().map_or(page_start, |first| first.base_offset.min(page_start))..pages.searched_until();
             let mut staying = Vec::new();
             for entry in entries.iter().filter(|entry| !entry.is_marker()) {
                 is_ours |= entry.sender == *self.node.org();
@@ -369,7 +372,7 @@ impl Work<'_> {
                 self.destroy(pending, AT_ONCE).await?;
             }
             if stage != Stage::Seen {
-                for listed in self.listed_within(offsets..next).await? {
+                for listed in self.listed_within(offsets).await? {
                     let Origin::Ordered { first, .. } = listed.label.origin else { continue };
                     match staying.binary_search_by_key(&first, |entry| entry.base_offset) {
                         Ok(at) if staying[at].sender != *self.node.org() => {
@@ -394,7 +397,6 @@ impl Work<'_> {
         pending: &mut Pending,
     ) -> Result<Stage, StepError> {
         let last = self.node.global().sent_at(self.ledger, erasure.last)?;
-        let mut next = erasure.first;
         let end = last.map_or(erasure.last, |batch| *batch.offsets().end()) + 1;
         // Our own batch may be the only copy of its other records.
         let goes = |payload: &Removal| {
@@ -403,17 +405,18 @@ impl Work<'_> {
                 .as_ref()
                 .is_none_or(|sender| *sender == payload.sender && (sender != self.node.org() || source.is_deleted))
         };
-        while self.all.keeps_erased.is_none()
-            && let Some(page) = source.page(next..end)?
-        {
-            let replacements = self.replacements(erasure, next..page.next)?;
+        if self.all.keeps_erased.is_some() {
+            return Ok(Stage::CarriedOut);
+        }
+        for page in source.pages(erasure.first..end) {
+            let page = page?;
+            let replacements = self.replacements(erasure, page.offsets)?;
             let erased = page.payloads.into_iter().filter(|payload| !replacements.contains(&payload.commitment));
             pending.payloads.extend(erased.filter(goes));
             self.destroy(pending, AT_ONCE).await?;
-            next = page.next;
         }
         // One of our own names every piece itself.
-        if self.all.keeps_erased.is_none() && !erasure.is_own() {
+        if !erasure.is_own() {
             self.find_unfollowed_file(erasure, pending).await?;
         }
         Ok(Stage::CarriedOut)
@@ -421,14 +424,18 @@ impl Work<'_> {
 
     /// The payloads that the batches at these offsets have got since an erasure, which have only the records that it leaves.
     fn replacements(self, erasure: &Erasure, offsets: Range<Offset>) -> Result<HashSet<Commitment>, StepError> {
-        let count = AT_ONCE.min((offsets.end - offsets.start) as usize);
-        let entries = self.node.global().entries(self.ledger, offsets.start, count)?;
         let has_survivors = |entry: &&Arc<BatchEntry>| {
             erasure.sender.as_ref() == Some(&entry.sender)
                 && (entry.base_offset < erasure.first || entry.last_offset() > erasure.last)
         };
-        let versions = entries.iter().filter(has_survivors).flat_map(|it| it.all_versions());
-        Ok(versions.filter(|version| version.erased_through >= erasure.height).map(|it| it.commitment).collect())
+        let mut replacements = HashSet::new();
+        for page in self.node.global().pages(self.ledger, offsets) {
+            let entries = page?;
+            let versions = entries.iter().filter(has_survivors).flat_map(|it| it.all_versions());
+            replacements
+                .extend(versions.filter(|version| version.erased_through >= erasure.height).map(|it| it.commitment));
+        }
+        Ok(replacements)
     }
 
     /// Gathers all pieces of the file that an erasure names by one of them.
@@ -439,13 +446,9 @@ impl Work<'_> {
         let named = named.filter(|batch| erasure.sender.as_ref().is_none_or(|sender| *sender == batch.sender));
         let Some(file) = named.as_ref().and_then(file_of) else { return Ok(()) };
         // A manifest is the last piece. An upload is named by its first.
-        let mut next = file;
         let last = if file < erasure.last { erasure.last } else { Offset::MAX };
-        while next <= last {
-            let batches = global.row_sent_from(self.ledger, next, AT_ONCE)?;
-            let Some(end) = batches.last() else { break };
-            next = end.offsets().end() + 1;
-            let pieces = batches.into_iter().filter(|batch| file_of(batch) == Some(file));
+        for page in global.sent_pages(self.ledger, file..=last) {
+            let pieces = page?.into_iter().filter(|batch| file_of(batch) == Some(file));
             pending.payloads.extend(pieces.map(|it| Removal { sender: it.sender, commitment: it.send.commitment }));
             self.destroy(pending, AT_ONCE).await?;
         }

@@ -5,7 +5,7 @@
 //! Each sender has its own [lane](super::lane), so one that is away does not delay the others.
 
 use super::lane::{Attempt, Kind, Lane, Open, Outcome};
-use super::source::{AT_ONCE, Source};
+use super::source::Source;
 use super::{Filling, Reconciler, Shortfall, StepError, Work};
 use crate::delivery::unsigned;
 use crate::payloads::at_once;
@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use waybill_connector::{Lack, STORE_EVERY, Tally};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::pages::PAGE_SIZE;
 use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::state_machine::authorise_sender;
 use waybill_storage::hint::Hint;
@@ -240,7 +241,8 @@ impl Work<'_> {
     /// Puts new batches into their senders' lanes. True if there are more.
     fn discover(self, reader: &Reader, paces: &mut HashMap<OrgId, Pace>) -> Result<bool, StepError> {
         let next = self.partition.filling.lock().next.max(reader.log_start_offset());
-        let entries = reader.entries(next, AT_ONCE)?;
+        let mut pages = reader.pages(next..);
+        let entries = pages.next_page()?;
         let mut filling = self.partition.filling.lock();
         for run in entries.chunk_by(|left, right| left.sender == right.sender) {
             let sender = &run[0].sender;
@@ -249,8 +251,8 @@ impl Work<'_> {
             let bytes: u64 = run.iter().map(|entry| u64::from(entry.send.size_bytes)).sum();
             paces.entry(sender.clone()).or_insert_with(Pace::new).fresh_bytes += bytes;
         }
-        filling.next = entries.last().map_or(next, |last| last.last_offset() + 1);
-        Ok(entries.len() == AT_ONCE)
+        filling.next = pages.position();
+        Ok(entries.len() == PAGE_SIZE)
     }
 
     /// Whether a lane can make progress now. Our own batches are wanted also while they are held.
@@ -482,14 +484,13 @@ pub(super) fn page(
     for range in &attempt.ranges {
         let start = range.start.max(reader.log_start_offset());
         let stop = range.end.min(limit);
-        if entries.len() >= AT_ONCE || range.start >= limit {
+        if entries.len() >= PAGE_SIZE || range.start >= limit {
             break;
         }
-        let count = usize::try_from(stop - start).unwrap_or(0).min(AT_ONCE);
-        let found = reader.entries(start, count)?;
+        let mut pages = reader.pages(start..stop);
+        entries.extend(pages.next_page()?);
         // After a start the replica may not have executed again what the cursor has passed.
-        end = found.last().map_or(start, |last| last.last_offset() + 1).min(stop);
-        entries.extend(found.into_iter().filter(|entry| entry.base_offset < stop));
+        end = pages.position().min(stop);
         if end < range.end {
             break;
         }

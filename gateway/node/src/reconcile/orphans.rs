@@ -9,7 +9,7 @@
 //! further copies, and then destroys those that are [stale](super::stale). A batch that goes later is left to the usual step.
 
 use super::removal::LISTED_AT_ONCE;
-use super::source::{AT_ONCE, Source};
+use super::source::Source;
 use super::{Reconciler, StepError, Work};
 use crate::ledgers::no_op;
 use crate::siblings;
@@ -241,11 +241,14 @@ impl Work<'_> {
 
     /// Destroys those of the payloads that are stale. Returns those that no entry from the log's cut to its end names.
     async fn compare_with_log(self, replica: &ReplicaHandle, page: Vec<Proposed>) -> Result<Vec<Proposed>, StepError> {
-        let (reader, Some(mut next)) = (&replica.reader, page.iter().map(|it| it.from).min()) else { return Ok(page) };
+        let reader = &replica.reader;
+        let Some(lowest) = page.iter().map(|it| it.from).min() else { return Ok(page) };
         let mut unnamed: HashMap<_, _> = page.into_iter().map(|it| (it.key, it)).collect();
-        let end: _ = reader.log_end_offset();
-        while next < end && !unnamed.is_empty() {
-            let entries = reader.entries(next, AT_ONCE)?;
+        let end = reader.log_end_offset();
+        let mut pages = reader.pages(lowest..end);
+        while !pages.is_finished() && !unnamed.is_empty() {
+            let next = pages.position();
+            let entries = pages.next_page()?;
             match entries.first() {
                 // Only what is deleted may be missing.
                 Some(first) if first.base_offset <= next.max(reader.log_start_offset()) => {}
@@ -267,7 +270,7 @@ impl Work<'_> {
             }
             // A rewritten batch can lie far before the new ones, and the log in between need not be read.
             let lowest_left = unnamed.values().map(|proposed| proposed.from).min().unwrap_or(end);
-            next = lowest_left.max(entries[entries.len() - 1].last_offset() + 1);
+            pages.skip_to(lowest_left);
             tokio::task::yield_now().await;
         }
         Ok(unnamed.into_values().collect())

@@ -75,11 +75,10 @@ impl Work<'_> {
         // Destroying a page at a time would copy the later pages again and again, so all are removed first.
         for disposal in [Disposal::Remove].into_iter().chain(is_erased.then_some(Disposal::Destroy)) {
             // The batch in which the log begins stays whole.
-            let mut at = offsets.start;
-            while let Some(page) = source.page(at..offsets.end)? {
+            for page in source.pages(offsets.clone()) {
+                let page = page?;
                 let removed = self.discard(&page.payloads, &[], disposal).await?;
-                tracing::debug!(ledger = %self.ledger, before = page.next, removed.payloads, removed.bytes, "payloads removed");
-                at = page.next;
+                tracing::debug!(ledger = %self.ledger, before = page.offsets.end, removed.payloads, removed.bytes, "payloads removed");
             }
         }
         self.destroy_listed(source, offsets.clone()).await?;

@@ -1,7 +1,7 @@
 //! Compares everything again, slowly and without the cursors. That finds what no ledger announces: damage, lost objects, and stores
 //! that were put back to an earlier state.
 
-use super::source::{AT_ONCE, Source};
+use super::source::Source;
 use super::{Partition, Reconciler, StepError, Work};
 use crate::payloads::at_once;
 use crate::received::Want;
@@ -95,24 +95,24 @@ impl Work<'_> {
         let source = Source::of(self.node, self.ledger);
         let removed_before =
             self.connector.progress().removed.read(self.ledger)?.unwrap_or(0).min(source.deleted_before());
-        let mut next = 0;
-        let mut named = 0;
-        while let Some(page) = source.page(next..i64::MAX)? {
-            // A page may hold deleted batches and others.
-            let gone = if next < removed_before { source.page(next..removed_before)? } else { None };
-            let (payloads, end) = gone.as_ref().map_or((&page.payloads, page.next), |gone| (&gone.payloads, gone.next));
-            let (found, unlabelled) = self.connector.find(payloads).await?;
-            match (gone.is_some(), source.replica()) {
-                (true, _) if !found.is_empty() => _ = self.discard(&found, &[], Disposal::Destroy).await?,
-                (true, _) => {}
-                (false, replica) => {
-                    named += unlabelled;
-                    if let Some(replica) = replica {
-                        self.verify(replica, next..end, reads, pace).await?;
-                    }
-                }
+        let mut kept_from = 0;
+        for page in source.pages(0..removed_before) {
+            let page = page?;
+            let (found, _) = self.connector.find(&page.payloads).await?;
+            if !found.is_empty() {
+                self.discard(&found, &[], Disposal::Destroy).await?;
             }
-            next = end;
+            kept_from = page.offsets.end;
+            pace.rest().await;
+        }
+        let mut named = 0;
+        for page in source.pages(kept_from..Offset::MAX) {
+            let page = page?;
+            let (_, unlabelled) = self.connector.find(&page.payloads).await?;
+            named += unlabelled;
+            if let Some(replica) = source.replica() {
+                self.verify(replica, page.offsets, reads, pace).await?;
+            }
             pace.rest().await;
         }
         if !source.is_deleted {
@@ -137,8 +137,8 @@ impl Work<'_> {
     ) -> Result<(), StepError> {
         let reader = &replica.reader;
         let org = self.node.org();
-        let mut entries = reader.entries(offsets.start, AT_ONCE)?;
-        entries.retain(|entry| entry.base_offset < offsets.end && !entry.is_marker());
+        let mut entries = reader.pages(offsets).next_page()?;
+        entries.retain(|entry| !entry.is_marker());
         let holdings = self.connector.holdings(&entries).await?;
         let mut held: Vec<_> = entries.into_iter().zip(holdings).collect();
         pace.rest().await;

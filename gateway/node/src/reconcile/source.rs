@@ -7,11 +7,10 @@ use std::sync::Arc;
 use waybill_connector::Removal;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::global::{GlobalLedger, Heard};
+use waybill_ledger::global::{GlobalLedger, Heard, SentBatch};
+use waybill_ledger::pages::HasOffsets;
+use waybill_ledger::partition::BatchEntry;
 use waybill_types::{LedgerId, Offset};
-
-/// Batches that are looked up together.
-pub(super) const AT_ONCE: usize = 1024;
 
 pub(super) struct Source {
     global: Arc<GlobalLedger>,
@@ -27,8 +26,8 @@ pub(super) struct Page {
     pub payloads: Vec<Removal>,
     /// The size of each. Without a replica, a rewritten one has that of its original.
     pub sizes_bytes: Vec<u32>,
-    /// The offset after the last of them.
-    pub next: Offset,
+    /// The offsets of those batches.
+    pub offsets: Range<Offset>,
 }
 
 impl Source {
@@ -62,20 +61,21 @@ impl Source {
         Ok(self.global.cut_at(self.ledger).next_offset.max(skipped.map_or(0, |cut| cut.next_offset())))
     }
 
-    /// The first batches that end within these offsets. `None` if there are none.
-    pub fn page(&self, offsets: Range<Offset>) -> Result<Option<Page>, StepError> {
-        if let Some(replica) = self.replica() {
-            let mut entries = replica.reader.entries(offsets.start, AT_ONCE)?;
-            entries.retain(|entry| entry.last_offset() < offsets.end);
-            let sized = entries.iter().filter(|entry| !entry.is_marker()).flat_map(|entry| {
-                entry.all_versions().map(|version| (Removal::of(entry, &version), version.size_bytes))
-            });
-            let (payloads, sizes_bytes) = sized.unzip();
-            return Ok(entries.last().map(|last| Page { payloads, sizes_bytes, next: last.last_offset() + 1 }));
+    /// Walks the batches that end within these offsets.
+    pub fn pages(&self, offsets: Range<Offset>) -> Box<dyn Iterator<Item = Result<Page, StepError>> + Send + '_> {
+        match self.replica() {
+            Some(replica) => {
+                Box::new(replica.reader.pages(offsets).ending_within().map(|page| Ok(page_of_entries(&page?))))
+            }
+            None => {
+                let pages = self.global.sent_pages(self.ledger, offsets).ending_within();
+                Box::new(pages.map(|page| self.page_of_sent(&page?)))
+            }
         }
-        let mut batches = self.global.row_sent_from(self.ledger, offsets.start, AT_ONCE)?;
-        batches.retain(|batch| *batch.offsets().end() < offsets.end);
-        let payloads = self.global.payloads_of(self.ledger, &batches)?.into_iter();
+    }
+
+    fn page_of_sent(&self, batches: &[SentBatch]) -> Result<Page, StepError> {
+        let payloads = self.global.payloads_of(self.ledger, batches)?.into_iter();
         let mut originals = batches.iter().peekable();
         let mut size_bytes = 0;
         let sized = payloads.map(|(sender, commitment)| {
@@ -84,6 +84,20 @@ impl Source {
             (Removal { sender, commitment }, size_bytes)
         });
         let (payloads, sizes_bytes) = sized.unzip();
-        Ok(batches.last().map(|last| Page { payloads, sizes_bytes, next: last.offsets().end() + 1 }))
+        Ok(Page { payloads, sizes_bytes, offsets: offsets_of(batches) })
     }
+}
+
+fn page_of_entries(entries: &[Arc<BatchEntry>]) -> Page {
+    let sized = entries
+        .iter()
+        .filter(|entry| !entry.is_marker())
+        .flat_map(|entry| entry.all_versions().map(|version| (Removal::of(entry, &version), version.size_bytes)));
+    let (payloads, sizes_bytes) = sized.unzip();
+    Page { payloads, sizes_bytes, offsets: offsets_of(entries) }
+}
+
+/// The offsets from the first batch of a page to its last. A walk yields no empty page.
+fn offsets_of(page: &[impl HasOffsets]) -> Range<Offset> {
+    page[0].offset_range().start..page[page.len() - 1].offset_range().end
 }

@@ -77,7 +77,7 @@ fn reader(topic: &FileTopic) -> Reader {
 }
 
 fn entries(topic: &FileTopic) -> Vec<Arc<BatchEntry>> {
-    reader(topic).entries(0, 1000).unwrap()
+    reader(topic).pages(..).next_page().unwrap()
 }
 
 /// How many chunks acme has served.

@@ -490,7 +490,7 @@ impl<'a> Cluster<'a> {
                 let entry = reader.entry_at(*offset).unwrap().expect("an acknowledged batch");
                 assert_eq!(entry.send.commitment, *commitment);
             }
-            let entries = reader.entries(0, 1000).unwrap();
+            let entries = reader.pages(..).next_page().unwrap();
             let mut commitments: Vec<_> = entries.iter().map(|entry| entry.send.commitment.0.0).collect();
             commitments.sort_unstable();
             commitments.dedup();

@@ -228,23 +228,20 @@ fn fitting(
 ) -> Result<(usize, usize), Refusal> {
     let mut bytes = 0;
     let mut count = 0;
-    let mut next = offsets.start;
     let erasures = partition.replica.reader.erasures();
-    while next < offsets.end {
-        let entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(|error| {
+    for page in partition.replica.reader.pages(offsets).page_size(ENTRIES_AT_ONCE) {
+        let entries = page.map_err(|error| {
             tracing::error!(parent: &partition.replica.span(), %error, "the ledger cannot be read");
             Refusal::Internal
         })?;
-        let Some(last) = entries.last() else { break };
-        next = last.last_offset() + 1;
-        for entry in entries.iter().take_while(|entry| entry.base_offset < offsets.end) {
+        for entry in &entries {
             let with_this = bytes + served_bytes(entry, &erasures);
             let is_included = bytes == 0 && first_whole;
             if with_this > bytes_max && !is_included {
                 return Ok((bytes, count));
             }
             bytes = with_this;
-            count = count + 1;
+            count += 1;
         }
     }
     Ok((bytes, count))

@@ -52,7 +52,11 @@ pub(super) fn read_after(
     let count = RESPONSES * served.len() + 1;
     exchange.tasks.job("read-ahead", async move {
         // The fetch that needs them reports a failure.
-        let Some(mut entries) = reader.entries(offsets.start, count).or_log("nothing is read ahead") else { return };
+        let Some(mut entries) =
+            reader.pages(offsets.clone()).page_size(count).next_page().or_log("nothing is read ahead")
+        else {
+            return;
+        };
         let erasures = reader.erasures();
         entries.retain(|entry| offsets.contains(&entry.base_offset) && has_records(entry, &erasures));
         let mut bytes = 0;

@@ -123,8 +123,8 @@ impl<'a> Log<'a> {
         // From the log start on our replica has the entries, and it knows more of them.
         let is_deleted = offsets.start < deleted_before;
         let end = if is_deleted { offsets.end.min(deleted_before) } else { offsets.end };
-        let mut entries = own_batches::entries(node, self.ledger, offsets.start, ENTRIES_AT_ONCE).map_err(internal)?;
-        entries.retain(|entry| entry.base_offset < end && entry.last_offset() >= offsets.start);
+        let mut pages = own_batches::pages(node, self.ledger, offsets.start..end).page_size(ENTRIES_AT_ONCE);
+        let entries = pages.next_page().map_err(internal)?;
         let hole = |end| {
             let standing = if is_deleted { Standing::Omitted(Omission::Deleted) } else { Standing::Empty };
             Listed { end, entry: None, standing }

@@ -50,26 +50,25 @@ fn first_needed(
     let partition = reader.ledger().partition;
     let end = reader.high_watermark();
     let erasures = reader.erasures();
-    let mut next = from.max(reader.log_start_offset());
+    // The first batch is nearly always the one.
+    let mut pages = reader.pages(from.max(reader.log_start_offset())..end).growing(1, ENTRIES_PER_LOOKUP);
     let mut passed = 0;
-    while next < end {
-        // The first batch is nearly always the one.
-        let entries = reader.entries(next, if passed == 0 { 1 } else { ENTRIES_PER_LOOKUP })?;
-        let Some(last) = entries.last() else { break };
-        for entry in entries.iter().take_while(|entry| entry.base_offset < end) {
+    while !pages.is_finished() {
+        let page_start = pages.position();
+        let entries = pages.next_page()?;
+        for entry in &entries {
             let is_gone =
                 entry.withheld == Some(Withheld::Rejected) || erasures.touch(entry.base_offset, entry.last_offset());
             if !entry.is_marker() && !is_gone && needs(entry)? {
-                let next = next.max(entry.base_offset);
+                let next = page_start.max(entry.base_offset);
                 let oldest_ms = Some(entry.time_ms);
                 let records = end.abs_diff(next).saturating_sub(reader.skipped_from(next)?);
                 return Ok(PartitionBacklog { partition, next, end, records, oldest_ms });
             }
         }
-        next = last.last_offset() + 1;
-        passed = passed + entries.len();
+        passed += entries.len();
         if passed >= PASSED_MAX {
-            next = next.max(end - PASSED_MAX as Offset);
+            pages.skip_to(end - PASSED_MAX as Offset);
         }
     }
     Ok(PartitionBacklog { partition, next: end, end, records: 0, oldest_ms: None })

@@ -5,6 +5,7 @@ use super::Checker;
 use crate::delivery::unsigned::first_unacknowledged;
 use crate::holds;
 use crate::payloads::{at_once, canonical};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -57,15 +58,8 @@ impl Follower {
             let pulls_ahead = holds::pulls_ahead(&self.node, &self.replica);
             next = (pulls_ahead && self.node.looks_after(self.replica.ledger))
                 .then(|| next.unwrap_or_else(|| self.start()));
-            while let Some(first) = next.filter(|first| *first < end)
-                && let Some(mut entries) =
-                    self.replica.reader.entries(first, ENTRIES_AT_ONCE).or_log("batches are checked later")
-            {
-                entries.retain(|entry| entry.base_offset < end);
-                entries.truncate(at_once(&entries));
-                next = Some(entries.last().map_or(end, |last| last.last_offset() + 1));
-                self.check(entries).await;
-                tokio::task::yield_now().await;
+            if let Some(first) = next {
+                next = Some(self.check_within(first..end).await);
             }
             if pulls_ahead && retried.elapsed() >= TIMEOUT {
                 self.retry().await;
@@ -75,6 +69,23 @@ impl Follower {
                 return;
             }
         }
+    }
+
+    /// Checks the batches within these offsets. Returns the offset at which the next round goes on, which is before
+    /// their end if the ledger cannot be read now.
+    async fn check_within(&mut self, offsets: Range<Offset>) -> Offset {
+        let reader = self.replica.reader.clone();
+        let mut pages = reader.pages(offsets).page_size(ENTRIES_AT_ONCE);
+        while let Some(page) = pages.next()
+            && let Some(mut entries) = page.or_log("batches are checked later")
+        {
+            if let Some(later) = entries.split_off(at_once(&entries)).first() {
+                pages.resume_at(later.base_offset);
+            }
+            self.check(entries).await;
+            tokio::task::yield_now().await;
+        }
+        pages.searched_until()
     }
 
     fn start(&self) -> Offset {
@@ -96,7 +107,10 @@ impl Follower {
         for offset in std::mem::take(&mut self.missed) {
             let reader = &self.replica.reader;
             let received = reader.receives(offset).and_then(|receivers| {
-                receivers.contains_key(self.node.org()).then(|| reader.entries(offset, 1)).transpose()
+                receivers
+                    .contains_key(self.node.org())
+                    .then(|| reader.pages(offset..).page_size(1).next_page())
+                    .transpose()
             });
             if let Some(Some(entries)) = received.or_log("a batch is checked later") {
                 self.check(entries).await;

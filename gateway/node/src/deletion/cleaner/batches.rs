@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::DeliverError;
+use waybill_ledger::pages::Pages;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{Erasures, ReadPermit, authorise_sender};
 use waybill_protocol::batch::{Canonical, HEADER_BYTES, WholeRecord, WholeRecords};
@@ -82,7 +83,7 @@ pub(super) fn has_records(entry: &BatchEntry) -> bool {
 /// A walk over some of the batches in a range of offsets.
 pub(super) struct Batches<'a, Wanted> {
     log: Log<'a>,
-    left: Range<Offset>,
+    pages: Pages<'a>,
     wanted: Wanted,
     /// Connectors that did not answer in time: they are not asked again.
     away: HashSet<NodeId>,
@@ -99,7 +100,8 @@ impl<'a> Log<'a> {
         offsets: Range<Offset>,
         wanted: Wanted,
     ) -> Batches<'a, Wanted> {
-        Batches { log: self, left: offsets, wanted, away: HashSet::new(), timeout: TIMEOUT, erased_through: None }
+        let pages = self.replica.reader.retained_pages(offsets).page_size(ENTRIES_AT_ONCE);
+        Batches { log: self, pages, wanted, away: HashSet::new(), timeout: TIMEOUT, erased_through: None }
     }
 
     /// All batches in which our consumers may find records. That includes a partner's emptied batches, of which we may
@@ -138,15 +140,11 @@ impl<Wanted: Fn(&BatchEntry) -> bool> Batches<'_, Wanted> {
     /// The next batches, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Vec<Opened>>, CleanError> {
         let reader = &self.log.replica.reader;
-        while !self.left.is_empty() {
-            let mut entries = reader.entries(self.left.start.max(reader.log_start_offset()), ENTRIES_AT_ONCE)?;
-            let Some(last) = entries.last() else { break };
-            self.left.start = last.last_offset() + 1;
-            entries.retain(|entry| {
-                entry.base_offset < self.left.end && self.log.replica.reader.is_live(entry) && (self.wanted)(entry)
-            });
+        while let Some(page) = self.pages.next() {
+            let mut entries = page?;
+            entries.retain(|entry| reader.is_live(entry) && (self.wanted)(entry));
             if let Some(next) = entries.split_off(at_once(&entries)).first() {
-                self.left.start = next.base_offset;
+                self.pages.resume_at(next.base_offset);
             }
             if !entries.is_empty() {
                 return Ok(Some(self.open(entries).await));

@@ -20,7 +20,6 @@ use waybill_types::access::PartnerOperation;
 use waybill_types::claims::{Demand, NotServed};
 use waybill_types::{LedgerEntry, Offset, Outcome, Rejection};
 
-const ENTRIES_AT_ONCE: usize = 1024;
 /// Younger batches are left to the prefetch.
 pub(super) const AGE_MIN_MS: u64 = 1000;
 /// How long to wait for a pull. It exceeds the longest pause between a pull's attempts, so a sender that has just
@@ -98,8 +97,8 @@ impl Watch {
         let reader = &self.replica.reader;
         let org = self.node.org();
         let system = self.node.global().system();
-        let mut entries = reader.entries(offsets.start, ENTRIES_AT_ONCE)?;
-        entries.retain(|entry| entry.base_offset < offsets.end && entry.time_ms + AGE_MIN_MS <= now_ms);
+        let mut entries = reader.pages(offsets.clone()).next_page()?;
+        entries.retain(|entry| entry.time_ms + AGE_MIN_MS <= now_ms);
         entries.truncate(at_once(&entries));
         let permissions = OwnLedgers::new(self.node.clone());
         let mut owed = Vec::new();

@@ -18,7 +18,7 @@ use waybill_types::{Height, Leaf, LedgerEntry, Offset, OrgId, Outcome};
 
 /// Blocks that are read between two progress notes.
 const BLOCKS_AT_ONCE: Height = 64;
-const ENTRIES_PER_LOOKUP: Offset = 64;
+const ENTRIES_PER_LOOKUP: usize = 64;
 /// How long to wait for payloads that another of our nodes holds.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -110,12 +110,10 @@ impl Watch {
     /// The entries in a range, up to as many as a receipt can cover, if this node holds the first of our batches among them.
     fn ours_among(&self, first: Offset, last: Offset) -> Result<Option<Vec<Arc<BatchEntry>>>, ReadError> {
         let mut entries = Vec::new();
-        let mut next = first;
-        while next <= last && entries.len() < BATCHES_PER_RECEIVE_MAX {
-            let found = self.replica.reader.entries(next, ENTRIES_PER_LOOKUP.min(last - next + 1) as usize)?;
-            let Some(end) = found.last() else { return Ok(None) };
-            next = end.last_offset() + 1;
-            entries.extend(found.into_iter().filter(|entry| entry.base_offset <= last));
+        let mut pages = self.replica.reader.pages(first..=last).page_size(ENTRIES_PER_LOOKUP);
+        while !pages.has_reached_end() && entries.len() < BATCHES_PER_RECEIVE_MAX {
+            let Some(page) = pages.next() else { return Ok(None) };
+            entries.extend(page?);
         }
         let ours = entries.iter().find(|entry| entry.sender == *self.node.org() && !entry.is_marker());
         Ok(ours.is_some_and(|entry| self.connector.holds(entry)).then_some(entries))
