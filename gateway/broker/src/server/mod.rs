@@ -16,6 +16,7 @@ use waybill_protocol::wire::frame::Budget;
 
 mod authenticate;
 pub mod connection;
+#[path = "../../../../transport/src/descriptors.rs"]
 mod descriptors;
 pub mod handover;
 
