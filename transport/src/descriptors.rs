@@ -13,13 +13,13 @@ const PLENTY: u64 = 16_384;
 const FOR_PARTNERS_MAX: u64 = 32_768;
 
 /// How many clients the nodes of this process can have together. The soft limit is raised to the hard one, as JVMs do.
-pub(super) static CLIENTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
+static CLIENTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     let clients = usize::try_from(clients_max(raised_limit())).unwrap_or(usize::MAX);
     tracing::debug!(clients, "file descriptors available for clients");
     Arc::new(Semaphore::new(clients.min(Semaphore::MAX_PERMITS)))
 });
 
-/// One of them for a client of another listener, if any is left.
+/// Reserves a file descriptor for one client of any listener. Returns `None` if clients have used up their share.
 pub fn client_descriptor() -> Option<OwnedSemaphorePermit> {
     CLIENTS.clone().try_acquire_owned().ok()
 }

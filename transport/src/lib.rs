@@ -14,6 +14,7 @@
 //! | `proxy` | `HTTPS_PROXY` and `NO_PROXY`, and the tunnel through a proxy |
 //! | `dial` | a connection to `host:port` |
 //! | `arrival` | an accepted connection, until its handshake is over |
+//! | [`descriptors`], `host` | how many clients the process can accept, and which addresses count as one host |
 //! | `port` | one listener for several services |
 //! | [`http`] | HTTP on one connection: its time-outs, and how it ends |
 //! | [`http::client`] | builds every HTTP client, and chooses its proxy |
@@ -25,8 +26,10 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 mod arrival;
+pub mod descriptors;
 mod dial;
 mod error;
+mod host;
 pub mod http;
 mod port;
 mod proxy;
@@ -37,6 +40,7 @@ mod socket;
 pub use arrival::{Arrival, linger};
 pub use dial::{Route, dial};
 pub use error::DialError;
+pub use host::host_of;
 pub use port::{Arrivals, Asks, Port};
 pub use proxy::is_loopback;
 pub use socket::{ReadHalf, Socket, TcpListener, TcpStream, WriteHalf};

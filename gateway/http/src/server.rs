@@ -12,11 +12,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use waybill_broker::security::host_of;
-use waybill_broker::server::client_descriptor;
 use waybill_tasks::{BoxFuture, Job, Tasks};
+use waybill_transport::descriptors::client_descriptor;
 use waybill_transport::http::{Closing, Protocol, ResponseBody};
-use waybill_transport::{Socket, TcpListener, TcpStream};
+use waybill_transport::{Socket, TcpListener, TcpStream, host_of};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a failed accept. File descriptors have most likely run out, and others need time to close.

@@ -84,7 +84,7 @@ impl ConnectorConfig {
         settings.load_policy = self.process.load_policy;
         settings.payloads.cache_bytes_limit = self.cache_bytes;
         settings.payloads.serve.connections_limit =
-            CONNECTIONS_MAX + waybill_broker::server::further_partner_connections();
+            CONNECTIONS_MAX + waybill_transport::descriptors::further_partner_connections();
         settings.payloads.serve.handed_over_bytes_limit = self.gateways_bytes;
         settings.payloads.pull.bytes_per_second_limit = self.pull_bytes_per_second;
         settings
@@ -105,7 +105,8 @@ mod tests {
         let none = parse("").unwrap();
         let ours = none.settings().payloads;
         let mut defaults = waybill_connector::Options::default();
-        defaults.serve.connections_limit = CONNECTIONS_MAX + waybill_broker::server::further_partner_connections();
+        defaults.serve.connections_limit =
+            CONNECTIONS_MAX + waybill_transport::descriptors::further_partner_connections();
         assert_eq!(format!("{ours:?}"), format!("{defaults:?}"));
     }
 

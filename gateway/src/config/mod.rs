@@ -353,7 +353,7 @@ impl NodeConfig {
     pub fn settings(&self, listeners: Vec<Arc<Listener>>) -> Settings {
         let mut payloads =
             waybill_connector::Options { store: self.process.payload_store.clone(), ..Default::default() };
-        payloads.serve.connections_limit += waybill_broker::server::further_partner_connections();
+        payloads.serve.connections_limit += waybill_transport::descriptors::further_partner_connections();
         Settings {
             payloads,
             keeps_erased: self.process.keeps_erased.clone(),

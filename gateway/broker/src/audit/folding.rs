@@ -1,9 +1,9 @@
 //! Counts repeats instead of writing them, and keeps one caller from pushing everything else out of the log.
 
 use super::line::{Entry, Event, Line, Outcome, Who};
-use crate::security::host_of;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
+use waybill_transport::host_of;
 
 /// Beyond this many different lines, repeats of a new one are written out.
 const LINES_MAX: usize = 50_000;

@@ -4,9 +4,10 @@ use super::Broker;
 use crate::access::Login;
 use crate::audit::Door;
 use crate::security::oidc::Checked;
-use crate::security::{Authenticated, FAILURE_DELAY, Mechanism, host_of};
+use crate::security::{Authenticated, FAILURE_DELAY, Mechanism};
 use std::net::IpAddr;
 use waybill_tasks::BoxFuture;
+use waybill_transport::host_of;
 
 /// What a client shows. It has no `Debug`, so that it cannot get into a log.
 #[derive(Clone, Copy)]

@@ -46,7 +46,7 @@ pub use logins::{LoginSettings, Logins};
 pub use scram_client::ScramClient;
 pub use users::Users;
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -55,14 +55,6 @@ use waybill_ledger::organisation::{ScramMechanism, USER_NAME_BYTES_MAX};
 /// The delay before a failed login is reported, to slow down guessing. Kafka's
 /// `connection.failed.authentication.delay.ms`.
 pub const FAILURE_DELAY: Duration = Duration::from_millis(100);
-
-/// The host that limits count an address for. An IPv6 host has a whole /64.
-pub fn host_of(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        address => address,
-    }
-}
 
 /// Why [`is_anonymous`] names get no password.
 pub const NO_LOGIN: &str =

@@ -6,7 +6,7 @@
 use super::oidc::{Checked, TokenError};
 use super::plain::PlainToken;
 use super::scram::{AwaitingFinal, ClientFirst, ScramError};
-use super::{Attempt, Authenticated, Logins, Mechanism, host_of};
+use super::{Attempt, Authenticated, Logins, Mechanism};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -18,6 +18,7 @@ use waybill_ledger::organisation::ScramMechanism;
 use waybill_node::listener::Listener;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::login::bearer::{self, Greeting};
+use waybill_transport::host_of;
 
 /// The server's half of the nonce. A multiple of three, so that its Base64 has no padding.
 const SERVER_NONCE_BYTES: usize = 24;

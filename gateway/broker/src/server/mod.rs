@@ -1,13 +1,12 @@
 //! Accepts Kafka clients, up to a limit, and gives each connection its task.
 
-pub use descriptors::{client_descriptor, further_partner_connections};
-
 use rustls::ServerConfig;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use waybill_tasks::Tasks;
 use waybill_transport::TcpListener;
+use waybill_transport::descriptors::client_descriptor;
 
 use crate::broker::Broker;
 use handover::Handler;
@@ -16,8 +15,6 @@ use waybill_protocol::wire::frame::Budget;
 
 mod authenticate;
 pub mod connection;
-#[path = "../../../../transport/src/descriptors.rs"]
-mod descriptors;
 pub mod handover;
 
 /// How long connections have to finish in-flight requests when the node stops.
@@ -101,8 +98,7 @@ async fn serve_listener(
                 continue;
             }
         };
-        let slot = (slots.clone().try_acquire_owned(), descriptors::CLIENTS.clone().try_acquire_owned());
-        let (Ok(slot), Ok(descriptor)) = slot else {
+        let (Ok(slot), Some(descriptor)) = (slots.clone().try_acquire_owned(), client_descriptor()) else {
             tracing::warn!(%address, limit = broker.settings.connections_max, "too many connections, or too few file descriptors: closed");
             metrics::counter!("waybill_kafka_connections_refused_total").increment(1);
             continue;

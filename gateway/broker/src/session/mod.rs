@@ -47,7 +47,7 @@ impl Caller {
     /// The key for per-client limits before authentication: the IP address. An IPv6 client controls a whole /64, so
     /// that counts as one host.
     pub(crate) fn host(&self) -> IpAddr {
-        crate::security::host_of(self.address.ip())
+        waybill_transport::host_of(self.address.ip())
     }
 }
 

@@ -4,10 +4,9 @@ use super::{COOKIE_ATTRIBUTES, Door, Posted, SecureDoor};
 use crate::pages::layout;
 use crate::paths::FROM_PROVIDER;
 use crate::provider::{Flow, TICKET_LIFETIME};
-use crate::request;
 use crate::request::Fields;
-use crate::response;
 use crate::sessions::Credentials;
+use crate::{request, response};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -20,9 +19,10 @@ use tokio::time::timeout;
 use waybill_broker::access::Login;
 use waybill_broker::audit;
 use waybill_broker::security::oidc::{Checked, Provider};
-use waybill_broker::security::{Authenticated, FAILURE_DELAY, Mechanism, host_of};
+use waybill_broker::security::{Authenticated, FAILURE_DELAY, Mechanism};
 use waybill_http::Connection;
 use waybill_ledger::organisation::USER_NAME_BYTES_MAX;
+use waybill_transport::host_of;
 
 /// The browser comes back from another site, and would keep a `Strict` cookie to itself.
 const TICKET_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
