@@ -43,6 +43,7 @@
 extern crate alloc;
 
 pub mod access;
+#[path = "../../kafka/src/api/mod.rs"]
 pub mod api;
 pub mod audit;
 pub mod broker;
@@ -50,11 +51,14 @@ pub mod exchange;
 pub mod files;
 pub mod groups;
 pub mod leaders;
+#[path = "../../observe/src/lib.rs"]
 pub mod observe;
 pub mod producer_ids;
 pub mod quotas;
 pub mod schemas;
+#[path = "../../auth/src/lib.rs"]
 pub mod security;
+#[path = "../../kafka/src/server/mod.rs"]
 pub mod server;
 pub mod session;
 pub mod settings;
