@@ -25,7 +25,14 @@ ONLY_ON = {"latest_certificate": "global", "erasures": "global"}
 IN_MEMORY = {"end", "partition"}
 FILE_READ = re.compile(r"\b(?:fs::(?:read|read_to_string|read_dir)|files::(?:load|read_if_present))$")
 # Where those read a node's own files. Commands also read users' files and the system's, which may well be unreadable.
-NODE_CODE = ("ledger/src/", "ledger/storage/", "consensus/", "connector/", "gateway/node/", "gateway/broker/")
+NODE_CODE = (
+    "ledger/src/",
+    "ledger/receipts/",
+    "ledger/storage/",
+    "consensus/",
+    "connector/",
+    *(f"gateway/{crate}/" for crate in ("node", "auth", "observe", "broker", "kafka")),
+)
 # What leaves a result a result.
 ADAPTER = re.compile(r"\s*\.await\b|\s*\.(?:map|map_err|and_then|as_ref|transpose)\(")
 DROPS_AFTER = re.compile(

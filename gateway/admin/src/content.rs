@@ -9,7 +9,6 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_broker::exchange::disclose::{self, openings, own_openings};
 use waybill_broker::files::FileError;
-use waybill_broker::observe::detector::Signal;
 use waybill_consensus::node::Awaited;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
@@ -17,6 +16,7 @@ use waybill_ledger::receipt::{
     ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
 };
 use waybill_node::lookup;
+use waybill_observe::detector::Signal;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::blocking;

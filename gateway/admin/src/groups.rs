@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use waybill_broker::broker::Broker;
 use waybill_broker::groups::coordinator::SavedMember;
-use waybill_broker::observe::lag::{Backlog, PartitionBacklog, Reader};
+use waybill_observe::lag::{Backlog, PartitionBacklog, Reader};
 use waybill_types::Offset;
 
 const LIST_WITHIN: Duration = Duration::from_secs(3);

@@ -6,7 +6,7 @@ mod reference;
 pub use page::Page;
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
-use waybill_broker::server::connection::REQUEST_SECONDS;
+use waybill_kafka::server::connection::REQUEST_SECONDS;
 
 /// From a fast commit between nearby nodes up to a client's time-out.
 const REQUEST_SECONDS_BUCKETS: [f64; 16] =
@@ -31,7 +31,7 @@ fn recorder() -> PrometheusRecorder {
 mod tests {
     use super::*;
     use std::time::Duration;
-    use waybill_broker::server::connection::request_seconds;
+    use waybill_kafka::server::connection::request_seconds;
     use waybill_protocol::wire::versions::Api;
 
     #[test]

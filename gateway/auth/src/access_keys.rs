@@ -62,7 +62,8 @@ pub struct AccessKeys {
 }
 
 impl AccessKeys {
-    pub(crate) fn new(ledgers: Ledgers, keys_dir: Option<&Path>) -> Arc<Self> {
+    /// Creates the access keys of a node, whose own key is a file in `keys_dir`.
+    pub fn new(ledgers: Ledgers, keys_dir: Option<&Path>) -> Arc<Self> {
         let file = keys_dir.map(|dir| dir.join(S3_KEY_FILE));
         Arc::new(AccessKeys { ledgers, file, own: OnceCell::new(), opened: Mutex::default() })
     }
@@ -110,7 +111,7 @@ impl AccessKeys {
     }
 
     /// Asks for the secrets, and passes them on to the organisation's other nodes.
-    pub(crate) async fn follow(self: Arc<Self>) {
+    pub async fn follow(self: Arc<Self>) {
         let mut changes = Changes::of(&self.ledgers);
         let mut done = (Arc::default(), Vec::new());
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));

@@ -21,7 +21,7 @@ pub fn derive(mechanism: ScramMechanism, password: &str) -> Result<ScramCredenti
 }
 
 /// A fresh salt and the salted password, with the fewest iterations that are allowed.
-pub(crate) fn salt_anew(mechanism: ScramMechanism, password: &str) -> Result<(Bytes, Vec<u8>), NoRandomness> {
+pub fn salt_anew(mechanism: ScramMechanism, password: &str) -> Result<(Bytes, Vec<u8>), NoRandomness> {
     let mut seed = [0; SALT_SEED_BYTES];
     SystemRandom::new().fill(&mut seed).map_err(|_| NoRandomness)?;
     let salt = salt(seed);
@@ -65,7 +65,7 @@ pub(super) fn salted_password(mechanism: ScramMechanism, password: &[u8], salt: 
 }
 
 /// A credential from a salted password. Kafka's tools compute that on the client side (KIP-554).
-pub(crate) fn from_salted_password(
+pub fn from_salted_password(
     mechanism: ScramMechanism,
     salt: Bytes,
     iterations: u32,

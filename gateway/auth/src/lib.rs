@@ -1,7 +1,7 @@
 //! Client security: TLS, and logins with passwords, [tokens](oidc) and [certificates].
 //!
 //! A node has several [listeners](waybill_node::listener), each with a security protocol as in Kafka, and a socket
-//! ([`crate::server::BoundListener`]). On a SASL listener, every connection goes through `server::authenticate`:
+//! ([`waybill_kafka::server::BoundListener`]). On a SASL listener, every connection goes through `server::authenticate`:
 //!
 //! ```text
 //! socket -> TLS handshake -> authenticate: ApiVersions, SaslHandshake, tokens -> Authenticated -> requests
@@ -22,7 +22,9 @@
 //! - SASLprep (RFC 4013): names and passwords are taken as their UTF-8 bytes, as Kafka and librdkafka take them. A
 //!   password that is typed in another Unicode form is another password.
 //! - Channel binding (`SCRAM-...-PLUS`), delegation tokens, GSSAPI, unsigned and opaque tokens, OCSP.
-//! - Authorisation, which is in [`crate::access`].
+//! - Authorisation, which is in [`waybill_broker::access`].
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 pub mod access_keys;
 pub mod certificates;
@@ -40,8 +42,8 @@ mod turns;
 mod users;
 
 pub use credential::{NoRandomness, derive};
-pub(crate) use credential::{from_salted_password, salt_anew};
-pub(crate) use logins::{Attempt, OnLogin};
+pub use credential::{from_salted_password, salt_anew};
+pub use logins::{Attempt, OnLogin};
 pub use logins::{LoginSettings, Logins};
 pub use scram_client::ScramClient;
 pub use users::Users;

@@ -40,11 +40,13 @@ pub struct Logins {
 }
 
 /// Is told of every login, for the audit log.
-pub(crate) type OnLogin = Box<dyn Fn(&Attempt<'_>) + Send + Sync>;
+pub type OnLogin = Box<dyn Fn(&Attempt<'_>) + Send + Sync>;
 
 /// A login at a Kafka listener that has succeeded or failed. It holds no secret.
-pub(crate) struct Attempt<'a> {
+pub struct Attempt<'a> {
+    /// The address that the client connects from.
     pub client: SocketAddr,
+    /// The listener that it has connected to.
     pub listener: &'a Listener,
     /// `None` if the client has chosen none that is offered.
     pub mechanism: Option<Mechanism>,
@@ -58,7 +60,7 @@ pub(crate) struct Attempt<'a> {
 
 impl Logins {
     /// No certificates are asked for until [`Self::replace_trust`]. `dir` is the node's data directory.
-    pub(crate) fn new(users: Arc<Users>, settings: LoginSettings, dir: &Path, on_login: OnLogin) -> Arc<Self> {
+    pub fn new(users: Arc<Users>, settings: LoginSettings, dir: &Path, on_login: OnLogin) -> Arc<Self> {
         let provider = settings.provider.clone().map(|provider| Provider::new(provider, dir));
         Arc::new(Logins { settings, provider, users, trust: watch::Sender::default(), on_login })
     }
@@ -85,18 +87,19 @@ impl Logins {
     }
 
     /// Keeps the provider's keys current. It ends at once if there is no provider.
-    pub(crate) async fn follow(self: Arc<Self>) {
+    pub async fn follow(self: Arc<Self>) {
         if let Some(provider) = &self.provider {
             provider.keys.follow().await;
         }
     }
 
-    pub(crate) fn examination(&self, protocol: SecurityProtocol) -> Examination {
+    /// Begins the check of one connection's client certificate, which follows later changes of what the node trusts.
+    pub fn examination(&self, protocol: SecurityProtocol) -> Examination {
         Examination::new(self.trust.subscribe(), protocol)
     }
 
     /// Counts and logs a login. Every mechanism, repeated logins and certificates pass here, once each.
-    pub(crate) fn conclude(&self, attempt: &Attempt<'_>) {
+    pub fn conclude(&self, attempt: &Attempt<'_>) {
         (self.on_login)(attempt);
         let Attempt { client, listener, is_repeated, .. } = *attempt;
         let mechanism = attempt.mechanism.map(Mechanism::name);

@@ -313,8 +313,9 @@ mod tests {
     //! Whole dialogues, in and out of turn; what a mechanism itself refuses is tested beside it.
 
     use super::*;
-    use crate::security::oidc::testing::{self, Signer};
-    use crate::security::{LoginSettings, Users, derive};
+    use crate::oidc::testing;
+    use crate::oidc::testing::Signer;
+    use crate::{LoginSettings, Users, derive};
     use std::time::Duration;
     use waybill_ledger::organisation::{Command, Organisation, SetCredential, UserChange};
     use waybill_node::listener::SecurityProtocol;
@@ -328,7 +329,7 @@ mod tests {
     fn with_provider(prefix: &str) -> Dialogue {
         let dir = tempfile::tempdir().unwrap();
         Signer::new(1).publish(dir.path());
-        let provider = Some(crate::security::oidc::Settings { prefix: prefix.into(), ..testing::settings(dir.path()) });
+        let provider = Some(crate::oidc::Settings { prefix: prefix.into(), ..testing::settings(dir.path()) });
         let mechanisms = vec![Mechanism::Plain, Mechanism::OAuthBearer];
         dialogue_with(LoginSettings { mechanisms, session_max: Some(Duration::from_secs(600)), provider })
     }

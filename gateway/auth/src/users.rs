@@ -63,7 +63,7 @@ impl Users {
     }
 
     /// Whether a user has a password. A name that has none stays out of logs: people type their passwords where it belongs.
-    pub(crate) fn has(organisation: &Organisation, user: &str) -> bool {
+    pub fn has(organisation: &Organisation, user: &str) -> bool {
         ScramMechanism::ALL.iter().any(|mechanism| organisation.credential(user, *mechanism).is_some())
     }
 
@@ -133,7 +133,7 @@ fn fits(mechanism: ScramMechanism, credential: &ScramCredential, password: &str)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::derive;
+    use crate::derive;
     use futures_util::FutureExt;
     use futures_util::future::join_all;
     use std::cell::Cell;

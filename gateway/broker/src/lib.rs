@@ -1,17 +1,9 @@
-//! A node's Kafka interface, and the code that assembles a node. It serves no HTTP.
+//! The broker: everything that a gateway's ways in and out have in common, and the state that they share.
 //!
-//! Kafka clients see a broker. Records take one of two paths:
-//!
-//! ```text
-//! Produce:  frame -> request -> batch (CRC, canonical form) -> publish -> connector's outbox (durable)
-//!           -> Send entry -> the partition's PBFT cluster -> executed here -> response
-//! Fetch:    frame -> request -> ledger entries -> authorise -> ReadPermit -> connector (outbox, inbox or pull)
-//!           -> verified batch -> stamped with its offset -> response
-//! ```
+//! Kafka's handlers, the S3 endpoint, folders and the web page all authorise, publish and read through this crate, so
+//! that a permission or a limit holds for each of them. The crate itself listens on no socket.
 //!
 //! # Invariants
-//! - **Responses are sent in request order**, and no connection holds up another ([`server::connection`]).
-//! - **A panic in a request closes its connection**, and nothing else.
 //! - **The gateway trusts only its own node**: it acknowledges what its own replica has executed.
 //!
 //! # Layout
@@ -19,8 +11,6 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`server`] | accepting clients; one client's login, requests and responses |
-//! | [`api`] | one file per Kafka API |
 //! | [`broker`] | assembles one node, and starts its tasks |
 //! | [`files`] | topics of files, on top of the two paths |
 //! | [`schemas`] | schemas that travel with records, on top of them too |
@@ -33,33 +23,23 @@
 //! | [`groups`] | consumer groups and share groups, and which node runs them |
 //! | [`access`] | authorisation, for every request |
 //! | [`audit`] | the log of what users have done |
-//! | [`observe`] | events, alerts, backlogs and the detector |
 //! | [`quotas`] | how much clients may send and read |
 //! | [`session`] | what is known of a connection and a request |
-//! | [`security`] | TLS, SASL, users, tokens and certificates |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 extern crate alloc;
 
 pub mod access;
-#[path = "../../kafka/src/api/mod.rs"]
-pub mod api;
 pub mod audit;
 pub mod broker;
 pub mod exchange;
 pub mod files;
 pub mod groups;
 pub mod leaders;
-#[path = "../../observe/src/lib.rs"]
-pub mod observe;
 pub mod producer_ids;
 pub mod quotas;
 pub mod schemas;
-#[path = "../../auth/src/lib.rs"]
-pub mod security;
-#[path = "../../kafka/src/server/mod.rs"]
-pub mod server;
 pub mod session;
 pub mod settings;
 pub mod shares;

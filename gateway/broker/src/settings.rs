@@ -3,18 +3,18 @@
 use crate::access::Permissions;
 use crate::audit;
 use crate::leaders::Policy;
-use crate::observe::{detector, events};
-use crate::security::LoginSettings;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
+use waybill_auth::LoginSettings;
 use waybill_consensus::node::METADATA_LOG_BYTES;
 use waybill_groups::group;
 use waybill_ledger::state_machine::Ordering;
 use waybill_node::backup::OwnFile;
 use waybill_node::listener::Listener;
 use waybill_node::names::PlainNames;
+use waybill_observe::{detector, events};
 use waybill_types::{NodeId, OrgId};
 
 /// A gateway's settings.

@@ -12,10 +12,10 @@ use s3s::validation::NameValidation;
 use s3s::{S3Error, S3Request, S3Result, s3_error};
 use std::collections::HashSet;
 use std::sync::Arc;
+use waybill_auth::Principal;
+use waybill_auth::access_keys::KeyError;
 use waybill_broker::access::{Login, Session};
 use waybill_broker::audit;
-use waybill_broker::security::Principal;
-use waybill_broker::security::access_keys::KeyError;
 use waybill_broker::session::Context;
 use waybill_http::may_be_rebound;
 

@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
-use waybill_broker::security::FAILURE_DELAY;
+use waybill_auth::FAILURE_DELAY;
 use waybill_http::FIELDS_MAX;
 
 /// After this long, an answer that may take minutes begins, and then gets a space at each beat.

@@ -7,10 +7,10 @@ use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
 use std::net::SocketAddr;
+use waybill_auth::Principal;
 use waybill_broker::access::{Login, Session};
 use waybill_broker::audit::Door;
 use waybill_broker::broker::{Broker, Proof};
-use waybill_broker::security::Principal;
 use waybill_broker::session::Context;
 use waybill_http::may_be_rebound;
 

@@ -8,7 +8,7 @@ use serde_json::json;
 use waybill_admin::remote::groups::{
     Delete, Describe, Description, FindCoordinator, List, Member, Moved, Partition, Reset, Summary,
 };
-use waybill_broker::api::direct::Position;
+use waybill_kafka::api::direct::Position;
 use waybill_node::listener::Address;
 use waybill_protocol::text::plain;
 use waybill_types::plural::count;

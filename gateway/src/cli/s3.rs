@@ -60,7 +60,7 @@ async fn ask(mut remote: Remote, command: KeyCommand, out: &Output) -> Result<()
         KeyCommand::Create { user } => {
             let Created { id, secret, user } = remote.ask(&Create { user }).await?;
             remark(&format!("This access key acts as User:{}. Its secret is not shown again.", plain(&user)));
-            if waybill_broker::security::is_anonymous(&user) {
+            if waybill_auth::is_anonymous(&user) {
                 remark("That is often a super user. For another machine, create a user and add --user NAME.");
             }
             out.say(format_args!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}"))

@@ -1,7 +1,7 @@
 //! The detector of unusual behaviour.
 
 use super::values::{Values, flag, number};
-use waybill_broker::observe::detector::Settings;
+use waybill_observe::detector::Settings;
 
 /// None if one of the settings is mistaken: `values` knows which.
 pub(super) fn read(values: &mut Values) -> Option<Settings> {

@@ -4,8 +4,8 @@ use super::ports;
 use super::values::{Values, flag, number};
 use std::collections::BTreeSet;
 use std::path::Path;
-use waybill_broker::observe::events::{Filter, Secrets, Settings, Webhook};
-use waybill_broker::security::keystore;
+use waybill_auth::keystore;
+use waybill_observe::events::{Filter, Secrets, Settings, Webhook};
 
 /// `None` if a setting is invalid. `values` records which.
 pub(super) fn read(values: &mut Values, dir: &Path) -> Option<Settings> {

@@ -4,11 +4,10 @@ use super::values::{Mistakes, Values, flag, list, number};
 use super::{ClientListener, NodeConfig, WEEK_MS};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use waybill_broker::security::certificates::{self, ClientAuth, Trust};
-use waybill_broker::security::is_loopback;
-use waybill_broker::security::oidc::http::{self, Http};
-use waybill_broker::security::oidc::{self, KeySettings, KeySource};
-use waybill_broker::security::{LoginSettings, Mechanism, keystore};
+use waybill_auth::certificates::{ClientAuth, Trust};
+use waybill_auth::oidc::http::Http;
+use waybill_auth::oidc::{KeySettings, KeySource, http};
+use waybill_auth::{LoginSettings, Mechanism, certificates, is_loopback, keystore, oidc};
 use waybill_node::listener::SecurityProtocol;
 
 pub(super) const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";

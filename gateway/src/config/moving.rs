@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use toml_edit::Document;
-use waybill_broker::security::oidc::http::file_path;
+use waybill_auth::oidc::http::file_path;
 use waybill_node::backup::OwnFile;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;

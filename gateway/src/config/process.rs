@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_broker::security::tls::Keystore;
+use waybill_auth::tls::Keystore;
 use waybill_connector::store::choice::Choice;
 use waybill_consensus::node::SmallFile;
 use waybill_identity::{Directory, Identity, IdentityError};
@@ -59,13 +59,13 @@ pub struct ProcessConfig {
     pub(super) ledger_retention: Option<Duration>,
     pub(super) evidence_retention: Option<Duration>,
     /// The event log and webhooks.
-    pub(super) events: waybill_broker::observe::events::Settings,
+    pub(super) events: waybill_observe::events::Settings,
     /// The audit log.
     pub(super) audit: waybill_broker::audit::Settings,
     /// Sources and sinks.
     pub folders: waybill_folders::Settings,
     /// The detector of unusual behaviour.
-    pub(super) detector: waybill_broker::observe::detector::Settings,
+    pub(super) detector: waybill_observe::detector::Settings,
     /// How work avoids slow nodes.
     pub(super) load_policy: waybill_broker::leaders::Policy,
     /// Where the settings were given. Set when all of them have been read.

@@ -3,9 +3,9 @@
 use super::{ConnectorConfig, NodeConfig, folders};
 use std::path::Path;
 use std::sync::Arc;
+use waybill_auth::Logins;
+use waybill_auth::certificates::Trust;
 use waybill_broker::broker::Broker;
-use waybill_broker::security::Logins;
-use waybill_broker::security::certificates::Trust;
 use waybill_folders::Folders;
 
 /// A mistake elsewhere in the configuration must not hold up a revocation, so the files are then read under the old settings.

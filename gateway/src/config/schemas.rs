@@ -3,8 +3,8 @@
 use super::values::{Values, address, flag, list, number};
 use super::{ClientListener, ports};
 use std::path::Path;
+use waybill_auth::keystore;
 use waybill_broker::schemas::{Credentials, Source, SourceSettings};
-use waybill_broker::security::keystore;
 use waybill_identity::key_file;
 use waybill_node::listener::Address;
 use waybill_schemas::Settings;

@@ -4,7 +4,7 @@ use super::NodeConfig;
 use super::values::{Mistakes, Values};
 use crate::credentials::listeners::Issuing;
 use std::path::{Path, PathBuf};
-use waybill_broker::security::tls::{Keystore, TlsFiles};
+use waybill_auth::tls::{Keystore, TlsFiles};
 
 /// The setting with the certificates, and usually their key.
 pub const KEYSTORE: &str = "ssl.keystore.location";

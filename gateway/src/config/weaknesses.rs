@@ -6,7 +6,7 @@ use super::{ClientListener, KEY, KEYSTORE, NodeConfig, ProcessConfig, TOKEN_FILE
 use crate::credentials::NodeKeys;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use waybill_broker::security::is_loopback;
+use waybill_auth::is_loopback;
 use waybill_broker::settings::{Review, Weakness};
 use waybill_consensus::wall_ms;
 use waybill_identity::key_file;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_broker::security::tls::Keystore;
+use waybill_auth::tls::Keystore;
 use waybill_consensus::node::Node;
 use waybill_consensus::wall_ms;
 use waybill_identity::{Directory, Identity, expiry_unix_s};

@@ -13,8 +13,8 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
 use std::path::{Path, PathBuf};
-use waybill_broker::security::keystore;
-use waybill_broker::security::tls::{CertificateSource, TlsError};
+use waybill_auth::keystore;
+use waybill_auth::tls::{CertificateSource, TlsError};
 use waybill_identity::tls_provider;
 use waybill_types::digest::Hasher;
 
@@ -139,7 +139,7 @@ fn common_name(key: &KeyPair) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waybill_broker::security::tls::Keystore;
+    use waybill_auth::tls::Keystore;
 
     #[test]
     fn a_node_issues_its_certificate_from_the_file_and_refuses_another_kind_of_ca() {

@@ -13,7 +13,7 @@ use crate::credentials::listeners::ListenerAuthority;
 use crate::credentials::write_private;
 use std::fs;
 use std::path::{Path, PathBuf};
-use waybill_broker::security::tls::TlsFiles;
+use waybill_auth::tls::TlsFiles;
 use waybill_storage::files::{self, Readers};
 
 /// What listeners need, and what clients need.

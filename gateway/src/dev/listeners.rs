@@ -7,7 +7,7 @@ use super::ports::with_ipv6;
 use super::{DevError, file_error};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use waybill_broker::server::BoundListener;
+use waybill_kafka::server::BoundListener;
 use waybill_node::listener::{Address, Listener, SecurityProtocol};
 use waybill_transport::TcpListener;
 use waybill_web::WebListener;

@@ -1,7 +1,7 @@
 //! The users that `waybill dev --user` creates.
 
 use super::DevError;
-use waybill_broker::security;
+
 use waybill_ledger::organisation::{Answer, Command, ScramMechanism, SetCredential, UserChange, UserOutcome};
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::spawn_blocking;
@@ -39,8 +39,8 @@ impl std::str::FromStr for User {
 pub(super) async fn write(ledgers: &Ledgers, users: &[User]) -> Result<(), DevError> {
     let failed = |reason: String| DevError::Users { org: ledgers.org.clone(), reason };
     let own: Vec<User> = users.iter().filter(|user| user.organisation == ledgers.org.as_str()).cloned().collect();
-    if own.iter().any(|user| security::is_anonymous(&user.name)) {
-        return Err(failed(security::NO_LOGIN.into()));
+    if own.iter().any(|user| waybill_auth::is_anonymous(&user.name)) {
+        return Err(failed(waybill_auth::NO_LOGIN.into()));
     }
     let derived = spawn_blocking("log-in", move || own.iter().flat_map(changes).collect::<Result<Vec<_>, _>>());
     let changes = derived.await.map_err(|error| failed(error.to_string()))?;
@@ -53,9 +53,9 @@ pub(super) async fn write(ledgers: &Ledgers, users: &[User]) -> Result<(), DevEr
     }
 }
 
-fn changes(user: &User) -> impl Iterator<Item = Result<UserChange, security::NoRandomness>> {
+fn changes(user: &User) -> impl Iterator<Item = Result<UserChange, waybill_auth::NoRandomness>> {
     ScramMechanism::ALL.into_iter().map(|mechanism| {
-        let credential = security::derive(mechanism, &user.password)?;
+        let credential = waybill_auth::derive(mechanism, &user.password)?;
         Ok(UserChange::Set(SetCredential { user: user.name.clone(), mechanism, credential }))
     })
 }

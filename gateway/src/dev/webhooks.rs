@@ -3,7 +3,7 @@
 use super::network::DevOrg;
 use super::{DevError, Hosts, file_error};
 use std::collections::BTreeMap;
-use waybill_broker::observe::events::{Secrets, Webhook};
+use waybill_observe::events::{Secrets, Webhook};
 use waybill_transport::http::client::{Proxies, Url};
 
 /// What `read` makes of each URL, by organisation. `--schema-registry` has the same form.

@@ -5,7 +5,7 @@ use super::ports::{FreePorts, default_host, listener_for};
 use super::{Listening, NodeDir, Ports, SetupError, configuration};
 use crate::config::{ClientListener, ISSUER, Inherited, TOKEN_FILE, quoted_lines, with_settings};
 use crate::credentials::listeners::ListenerAuthority;
-use waybill_broker::security::is_loopback;
+use waybill_auth::is_loopback;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::listener::{Address, SecurityProtocol};
 

@@ -5,7 +5,7 @@ use crate::config::NodeConfig;
 use rustls::pki_types::ServerName;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
-use waybill_broker::security::is_loopback;
+use waybill_auth::is_loopback;
 use waybill_node::listener::Address;
 use waybill_types::address::{check_node_address, split_address, to_dial};
 

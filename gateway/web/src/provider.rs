@@ -12,9 +12,9 @@ use ring::{digest, hmac};
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
-use waybill_broker::security::NoRandomness;
-use waybill_broker::security::oidc::http::{self, Url, form_encoded};
-use waybill_broker::security::oidc::{Checked, Provider, SignIn};
+use waybill_auth::NoRandomness;
+use waybill_auth::oidc::http::{Url, form_encoded};
+use waybill_auth::oidc::{Checked, Provider, SignIn, http};
 
 /// How long a person may take at the provider.
 pub(crate) const TICKET_LIFETIME: Duration = Duration::from_secs(10 * 60);

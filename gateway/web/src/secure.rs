@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
+use waybill_auth::tls::Keystore;
 use waybill_broker::broker::Broker;
-use waybill_broker::security::tls::Keystore;
 use waybill_http::{Connection, Host, read_body};
 
 /// The script sends this header when it refreshes a page. Such a request leaves the session's notice to the tab that caused it.

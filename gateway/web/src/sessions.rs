@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
-use waybill_broker::security::{Authenticated, NoRandomness};
+use waybill_auth::{Authenticated, NoRandomness};
 use waybill_ledger::organisation::{Organisation, ScramCredential, ScramMechanism};
 use waybill_types::Digest;
 use waybill_types::digest::Hasher;
@@ -111,7 +111,7 @@ pub(crate) fn random() -> Result<String, NoRandomness> {
 mod tests {
     use super::*;
     use std::net::Ipv4Addr;
-    use waybill_broker::security::{Users, derive};
+    use waybill_auth::{Users, derive};
     use waybill_ledger::organisation::{Command, SetCredential, UserChange};
     use waybill_types::Codec;
 

@@ -1,7 +1,6 @@
 //! The rules for offers, requests and approvals between organisations.
 
-use super::names;
-use super::{AccessError, AdminCommand, Applying, Authorised, with_fields};
+use super::{AccessError, AdminCommand, Applying, Authorised, names, with_fields};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -9,21 +8,19 @@ use waybill_broker::access::Session;
 use waybill_broker::access::rules::{check_partner, replaced};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_broker::observe::detector::Signal;
 use waybill_ledger::organisation::PartnerTopic;
 use waybill_ledger::receipt::{parse_utc, utc};
 use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Ledgers;
-use waybill_node::lookup;
 use waybill_node::names::{Naming, events_topic};
 use waybill_node::policy::reachability::{NoPath, lacks_address};
-use waybill_node::registry;
+use waybill_node::{lookup, registry};
+use waybill_observe::detector::Signal;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{
     AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTo, OfferTopics, PartnerOperation, TopicPattern,
 };
-use waybill_types::entry::Consent;
-use waybill_types::entry::SystemChange;
+use waybill_types::entry::{Consent, SystemChange};
 use waybill_types::{OrgId, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(20);

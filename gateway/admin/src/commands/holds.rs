@@ -8,8 +8,8 @@ use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_broker::observe::detector::Signal;
 use waybill_node::holds::{self, HoldError};
+use waybill_observe::detector::Signal;
 use waybill_protocol::error::Failure;
 
 /// What an operator decides about a partner.

@@ -3,7 +3,7 @@
 use super::call::Call;
 use crate::commands::alerts::is_visible;
 use crate::reply::{Refused, Reply, text, typed};
-use waybill_broker::observe::alerts::AlertView;
+use waybill_observe::alerts::AlertView;
 
 /// Lists the alerts, oldest first, so that a terminal ends with the newest.
 pub(super) async fn list(call: Call) -> Reply {

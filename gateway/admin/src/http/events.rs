@@ -14,9 +14,10 @@ use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use waybill_broker::observe::events::{self, EventId, Filter, GAP, to_json};
 use waybill_ledger::organisation::events::{Event, EventLog};
 use waybill_node::names::{Naming, events_topic};
+use waybill_observe::events;
+use waybill_observe::events::{EventId, Filter, GAP, to_json};
 use waybill_protocol::error::Refusal;
 
 /// Half of the port's connections stay free for health checks and operators.

@@ -7,10 +7,12 @@ use crate::reply::Refused;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use waybill_broker::access::Session;
-use waybill_broker::api::direct::{self, AdminChange, Position, apply};
 use waybill_broker::broker::Broker;
-use waybill_broker::observe::lag::{self, Backlog, Reader};
+use waybill_kafka::api::direct;
+use waybill_kafka::api::direct::{AdminChange, Position, apply};
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
+use waybill_observe::lag;
+use waybill_observe::lag::{Backlog, Reader};
 use waybill_tasks::blocking;
 use waybill_types::Offset;
 

@@ -5,10 +5,10 @@ use super::call::Call;
 use crate::reply::Refused;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
+use waybill_auth::Principal;
+use waybill_auth::access_keys::KeyError;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
-use waybill_broker::security::Principal;
-use waybill_broker::security::access_keys::KeyError;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::organisation::access_keys::ANONYMOUS;
 

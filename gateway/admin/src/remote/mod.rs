@@ -1,4 +1,4 @@
-//! What commands ask as a user. They log in on a Kafka listener, which [hands](waybill_broker::server::handover) the connection
+//! What commands ask as a user. They log in on a Kafka listener, which [hands](waybill_kafka::server::handover) the connection
 //! over, and then speak HTTP/1.1. What is in this module is not served on the operators' port.
 //!
 //! Its own requests are POSTs, so that no file's name is in a path. An error is a sentence for the user, and status 503 says that
@@ -31,8 +31,8 @@ use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Door;
 use waybill_broker::broker::Broker;
-use waybill_broker::server::handover::{Handler, Handover};
 use waybill_http::{Closing, Protocol};
+use waybill_kafka::server::handover::{Handler, Handover};
 use waybill_tasks::BoxFuture;
 
 /// A request in JSON that is answered in JSON.

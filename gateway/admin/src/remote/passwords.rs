@@ -4,7 +4,7 @@ use super::Question;
 use super::call::Call;
 use crate::reply::Refused;
 use serde::{Deserialize, Serialize};
-use waybill_broker::api::direct::{AdminChange, apply};
+use waybill_kafka::api::direct::{AdminChange, apply};
 use waybill_ledger::organisation::AclOperation;
 
 /// Creates, changes or deletes a user.

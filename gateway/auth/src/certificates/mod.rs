@@ -28,7 +28,7 @@ use waybill_node::listener::SecurityProtocol;
 const EXAMINED_EVERY_S: u64 = 60 * 60;
 
 /// The certificate of one TLS connection, from its handshake on.
-pub(crate) struct Examination {
+pub struct Examination {
     trusts: watch::Receiver<Arc<Trust>>,
     examiner: Arc<Examiner>,
 }

@@ -2,7 +2,7 @@
 
 use super::revocation::{Objection, Revocations};
 use super::subject;
-use crate::security::{is_borrowable, keystore};
+use crate::{is_borrowable, keystore};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;

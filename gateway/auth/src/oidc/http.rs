@@ -1,6 +1,6 @@
 //! Requests to the provider: for its keys, its description and tokens. No error quotes a URL or a secret.
 
-use crate::security::keystore;
+use crate::keystore;
 use rustls::pki_types::CertificateDer;
 use serde_json::Value;
 use std::path::PathBuf;

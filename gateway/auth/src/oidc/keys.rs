@@ -59,7 +59,7 @@ impl KeySettings {
     }
 }
 
-pub(in crate::security) struct Keys {
+pub(crate) struct Keys {
     settings: KeySettings,
     kept: PathBuf,
     known: watch::Sender<Known>,
@@ -191,7 +191,7 @@ fn read(path: &Path) -> Result<Value, String> {
 mod tests {
     use super::super::testing::{Signer, settings};
     use super::*;
-    use crate::security::tls::TlsFiles;
+    use crate::tls::TlsFiles;
     use hyper::service::service_fn;
     use hyper_util::rt::TokioIo;
 

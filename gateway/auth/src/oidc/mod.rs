@@ -111,7 +111,7 @@ impl Provider {
     }
 
     /// Checks an access token.
-    pub(crate) async fn check(&self, token: &str) -> Checked {
+    pub async fn check(&self, token: &str) -> Checked {
         let audiences: Vec<_> = self.settings.audiences.iter().map(String::as_str).collect();
         self.check_for(token, &audiences, &self.settings.name_claim, None).await
     }

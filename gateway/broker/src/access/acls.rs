@@ -1,9 +1,9 @@
 //! Evaluates the organisation's ACLs for one user.
 
 use super::Gate;
-use crate::security::Principal;
 use std::net::IpAddr;
 use std::sync::Arc;
+use waybill_auth::Principal;
 use waybill_ledger::organisation::{AclOperation, Actor, ResourceKind, Verdict};
 use waybill_node::names::NamedTopic;
 

@@ -2,11 +2,11 @@
 
 use super::{Gate, Session};
 use crate::audit::{Begun, Change, Door, Entry, Event, Level, Noted, Outcome, Who};
-use crate::security::{Authenticated, Mechanism, OnLogin, Users};
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
+use waybill_auth::{Authenticated, Mechanism, OnLogin, Users};
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
 
 /// How a login has ended.

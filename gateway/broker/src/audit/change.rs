@@ -2,10 +2,10 @@
 
 use super::Audit;
 use super::line::{Entry, Event, Line, Outcome, Who};
-use crate::security::access_keys::KeyError;
 use serde_json::{Map, Value, json};
 use std::error::Error;
 use std::sync::Arc;
+use waybill_auth::access_keys::KeyError;
 use waybill_protocol::error::{Failure, Refusal};
 
 /// What a user is about to change or to export. It must have no secret, no payload and no file's name.

@@ -6,7 +6,6 @@
 use super::Broker;
 use crate::groups::coordinator;
 use crate::leaders;
-use crate::observe::{alerts, detector, events};
 use crate::shares::dead_letters;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -18,6 +17,7 @@ use waybill_node::health::disk;
 use waybill_node::policy::configuring;
 use waybill_node::reconcile::Reconciler;
 use waybill_node::{budgets, holds, introduction};
+use waybill_observe::{alerts, detector, events};
 
 /// `connector` is the one in this process, if there is one. `secret` is this node's key for the names of groups.
 pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, checker: Arc<Checker>, secret: Bytes) {

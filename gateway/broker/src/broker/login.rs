@@ -3,9 +3,9 @@
 use super::Broker;
 use crate::access::Login;
 use crate::audit::Door;
-use crate::security::oidc::Checked;
-use crate::security::{Authenticated, FAILURE_DELAY, Mechanism};
 use std::net::IpAddr;
+use waybill_auth::oidc::Checked;
+use waybill_auth::{Authenticated, FAILURE_DELAY, Mechanism};
 use waybill_tasks::BoxFuture;
 use waybill_transport::host_of;
 

@@ -13,15 +13,9 @@ use crate::groups::commits::Commits;
 use crate::groups::coordinator::Coordinator;
 use crate::groups::key::GroupKey;
 use crate::leaders::Policy;
-use crate::observe::alerts::Alerts;
-use crate::observe::detector::Detection;
-use crate::observe::events::Events;
-use crate::observe::lag::Lag;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
 use crate::schemas::Schemas;
-use crate::security::access_keys::AccessKeys;
-use crate::security::{Logins, Users};
 use crate::settings::Settings;
 use crate::shares::Shares;
 use crate::topics::Topics;
@@ -30,15 +24,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::Instrument;
-use waybill_connector::Stores;
-use waybill_connector::{Connector, Entrances, NetworkContext, SeparateConnector};
+use waybill_auth::access_keys::AccessKeys;
+use waybill_auth::{Logins, Users};
+use waybill_connector::{Connector, Entrances, NetworkContext, SeparateConnector, Stores};
 use waybill_consensus::node::{Node, NodeError, NodeParts};
 use waybill_consensus::peers::Limits as LinkLimits;
 use waybill_identity::{Directory, Identity};
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::roster::Roster;
-use waybill_node::backup::LastBackup;
-use waybill_node::backup::{Backups, RestoreCatchUp};
+use waybill_node::backup::{Backups, LastBackup, RestoreCatchUp};
 use waybill_node::branches::{self, Branches, Follower};
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::dial_back;
@@ -52,6 +46,10 @@ use waybill_node::payloads::{Embedded, Payloads, Separate};
 use waybill_node::reconcile::{self, Reconciler};
 use waybill_node::siblings::CopyRule;
 use waybill_node::{data_dir, introduction};
+use waybill_observe::alerts::Alerts;
+use waybill_observe::detector::Detection;
+use waybill_observe::events::Events;
+use waybill_observe::lag::Lag;
 use waybill_protocol::wire::frame::Budget;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, TcpListener};
@@ -180,7 +178,7 @@ pub struct Broker {
     /// What it must catch up on, if it was restored from a backup.
     pub restore_catch_up: RestoreCatchUp,
     /// The memory for requests with many elements, while they are answered.
-    pub(crate) decoding: Arc<Budget>,
+    pub decoding: Arc<Budget>,
     /// The audit log.
     pub audit: Arc<Audit>,
     group_key: GroupKey,

@@ -62,7 +62,8 @@ pub struct Exchange {
     /// None for a witness.
     connector: Option<Arc<dyn Payloads>>,
     pub(crate) checker: Arc<Checker>,
-    pub(crate) denials: Denials,
+    /// Reports the requests that the ledger checks have denied.
+    pub denials: Denials,
     pub(crate) uses: Arc<Uses>,
     publishers: DashMap<LedgerId, Publisher>,
     /// Bytes of batches that are received and not yet stored.
@@ -75,7 +76,8 @@ pub struct Exchange {
     unserved: claims::Unserved,
     not_stored: Arc<NotStored>,
     started: Instant,
-    pub(crate) tasks: Tasks,
+    /// The tasks of the produce and fetch paths.
+    pub tasks: Tasks,
 }
 
 impl Exchange {

@@ -2,13 +2,13 @@
 
 use super::log::{AT_ONCE, Log};
 use super::{Delivery, FileError, delivery};
-use crate::observe::alerts;
 use waybill_connector::Connector;
 use waybill_connector::store::StoreError;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::BatchEntry;
 use waybill_node::ledgers::Partition;
 use waybill_node::names::Naming;
+use waybill_observe::alerts;
 use waybill_types::files::DropReason;
 
 /// Goes on from a durable cursor, since the owner expires files also while their sender is down.

@@ -3,13 +3,13 @@
 use super::log::{AT_ONCE, Log};
 use super::{Delivery, File, FileError, Files, Listed, Listing, Page, TIMEOUT, delivery};
 use crate::access::Session;
-use crate::observe::detector::Signal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::{BatchEntry, Withheld};
 use waybill_node::kept_files::waits_for_sinks;
 use waybill_node::ledgers::Partition;
+use waybill_observe::detector::Signal;
 use waybill_types::access::PartnerOperation;
 use waybill_types::files::{Guard, PieceKind};
 use waybill_types::{LedgerId, Offset, OrgId};

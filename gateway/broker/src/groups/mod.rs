@@ -5,4 +5,4 @@ mod catalog;
 pub mod commits;
 pub mod coordinator;
 pub mod key;
-pub(crate) mod topics;
+pub mod topics;

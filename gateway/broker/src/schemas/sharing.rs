@@ -30,7 +30,7 @@ type Named = (RecordPart, SchemaId);
 
 impl Schemas {
     /// Checks a batch for a topic that the client may write. `None` if the topic does not ask for schemas.
-    pub(crate) fn admit<'a>(
+    pub fn admit<'a>(
         &'a self,
         topic: &'a Authorised<NamedTopic>,
         batch: &'a Canonical,

@@ -1,8 +1,8 @@
 //! Why connections end.
 
-use crate::security::sasl::AuthenticationError;
 use rustls::{AlertDescription, InvalidMessage};
 use std::net::SocketAddr;
+use waybill_auth::sasl::AuthenticationError;
 use waybill_node::listener::Listener;
 use waybill_protocol::wire::frame::FrameError;
 use waybill_protocol::wire::request::DecodeError;
@@ -65,7 +65,7 @@ pub enum ConnectionError {
 
 impl ConnectionError {
     /// Logs the error once, and counts it.
-    pub(crate) fn report(&self, client: SocketAddr, listener: &Listener) {
+    pub fn report(&self, client: SocketAddr, listener: &Listener) {
         match self {
             Self::Socket(reason) => return tracing::debug!(%client, %reason, "connection broke"),
             // A failed login has had its line.

@@ -8,7 +8,6 @@ pub use error::ConnectionError;
 pub use idle::{IdlePartitions, Watched};
 pub use placeholders::Placeholders;
 
-use crate::security::Principal;
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use std::net::{IpAddr, SocketAddr};
@@ -16,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
+use waybill_auth::Principal;
 use waybill_node::listener::{Listener, SecurityProtocol};
 use waybill_protocol::fetch::FetchSession;
 use waybill_protocol::wire::frame::RequestHeader;
@@ -46,7 +46,7 @@ pub struct Caller {
 impl Caller {
     /// The key for per-client limits before authentication: the IP address. An IPv6 client controls a whole /64, so
     /// that counts as one host.
-    pub(crate) fn host(&self) -> IpAddr {
+    pub fn host(&self) -> IpAddr {
         waybill_transport::host_of(self.address.ip())
     }
 }
@@ -174,7 +174,8 @@ impl Software {
         }
     }
 
-    pub(crate) fn is_java(&self) -> bool {
+    /// Whether the client has introduced itself as Apache Kafka's Java client.
+    pub fn is_java(&self) -> bool {
         self.is_java.load(Ordering::Relaxed)
     }
 }

@@ -2,12 +2,12 @@
 
 use crate::exchange::Exchange;
 use crate::exchange::deliver::{self, Isolation};
-use crate::observe::events;
 use std::ops::Range;
 use tokio::time::Instant;
 use waybill_groups::share::{Acquired, Unserved};
 use waybill_node::ledgers::Partition;
 use waybill_node::payloads::with_records;
+use waybill_observe::events;
 use waybill_protocol::batch::{Canonical, Stamped, offset_deltas};
 use waybill_protocol::error::Refusal;
 use waybill_types::Offset;

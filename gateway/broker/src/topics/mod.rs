@@ -21,7 +21,7 @@ pub struct Topics {
     /// What clients call them.
     pub naming: Naming,
     /// Defaults for topics and groups.
-    pub(crate) settings: Arc<Settings>,
+    pub settings: Arc<Settings>,
     /// Whether `min.insync.replicas` has an effect yet.
     pub copy_rule: waybill_node::siblings::CopyRule,
 }

@@ -4,11 +4,11 @@
 
 use super::describe_client_quotas::{CLIENT_ID, IP, USER, is_of_ip, key_name};
 use super::together::repeated;
-use crate::access::Session;
-use crate::audit::Change;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse, alter_client_quotas_response};
 use rustls::pki_types::ServerName;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_ledger::organisation::{AclOperation, Answer, Command, QuotaChange, QuotaEntity, QuotaKey};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::policy::settings::NEEDS_THIRD_RULES;

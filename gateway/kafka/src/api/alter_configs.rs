@@ -4,11 +4,8 @@
 //! Group settings are on the organisation's ledger. A node's settings are in its configuration file, and are refused
 //! here.
 
-use crate::access::Session;
 use crate::api::describe_configs::{BROKER, GROUP, TOPIC, WITHOUT_EFFECT, broker_resource};
 use crate::api::together::repeated;
-use crate::audit::Change;
-use crate::topics::Topics;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, GroupId, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, alter_configs_response, incremental_alter_configs_response,
@@ -16,6 +13,9 @@ use kafka_protocol::messages::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::topics::Topics;
 use waybill_ledger::organisation::{AclOperation, Answer, Command, Configure, Configured};
 use waybill_ledger::state_machine;
 use waybill_ledger::state_machine::system::SETTINGS_MAX;

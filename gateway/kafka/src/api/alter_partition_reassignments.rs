@@ -3,15 +3,16 @@
 //!
 //! A request without replicas cancels a pending reassignment. Version 1 can forbid a change of the replication factor (KIP-860).
 
-use crate::access::Session;
-use crate::audit::Change;
-use crate::topics::{self, Topics};
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 use std::time::Duration;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::topics;
+use waybill_broker::topics::Topics;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::state_machine::Topic;
 use waybill_node::ledgers::Ledgers;

@@ -1,12 +1,12 @@
 //! AlterReplicaLogDirs, versions 1 and 2 (KIP-113). A node has one directory: a move to it is a no-op, and any other is
 //! not found.
 
-use crate::access::Session;
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use std::path::Path;
+use waybill_broker::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::Refusal;
 

@@ -4,10 +4,6 @@
 //!
 //! The client salts and hashes the password. The gateway derives the two SCRAM keys from that and discards the rest.
 
-use crate::access::Session;
-use crate::audit::Change;
-use crate::broker::Broker;
-use crate::security::{Mechanism, NO_LOGIN, from_salted_password, is_anonymous};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -15,6 +11,10 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserSc
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
+use waybill_auth::{Mechanism, NO_LOGIN, from_salted_password, is_anonymous};
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::{
     AclOperation, Answer, Command, DeleteCredential, SALT_BYTES_MAX, SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN,
     ScramMechanism, SetCredential, USER_NAME_BYTES_MAX, USERS_PER_COMMAND_MAX, UserChange, UserOutcome,

@@ -7,8 +7,8 @@
 //! address: librdkafka 2.0 merges them into one broker, so that its consumer hangs, and librdkafka 2.12 asks each broker for its
 //! groups and reports every group several times.
 
-use crate::session::Context;
 use kafka_protocol::protocol::StrBytes;
+use waybill_broker::session::Context;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::listener::Address;
 use waybill_types::{NodeId, OrgId};

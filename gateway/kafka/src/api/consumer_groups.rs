@@ -2,11 +2,8 @@
 //!
 //! The group logic is in [`waybill_groups::consumer`].
 
-use crate::access::Session;
 use crate::api::together::once;
 use crate::api::{operations, random_id};
-use crate::groups::coordinator::Coordinator;
-use crate::groups::topics;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, GroupId, TopicName, consumer_group_describe_response as described,
@@ -15,6 +12,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
+use waybill_broker::access::Session;
+use waybill_broker::groups::coordinator::Coordinator;
+use waybill_broker::groups::topics;
 use waybill_groups::consumer::{AWAY, Assignor, ConsumerHeartbeat, JOINING, Member, Partitions, State};
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::{Failure, Refusal};

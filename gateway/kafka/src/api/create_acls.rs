@@ -1,12 +1,12 @@
 //! CreateAcls, versions 1 to 3 (KIP-290): rules for the organisation's users and, under `Org:`, for its partners.
 
-use crate::access::rules::{PARTNER, Rule, allows};
-use crate::access::{CLUSTER, Session};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_broker::access::rules::{PARTNER, Rule, allows};
+use waybill_broker::access::{CLUSTER, Session};
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
 use waybill_protocol::error::{Failure, Refusal};
 

@@ -1,14 +1,15 @@
 //! CreatePartitions, versions 0 to 3 (KIP-195): one entry on the system ledger per topic sets its new partition
 //! count. Only the owner may add partitions.
 
-use crate::access::Session;
 use crate::api::together::{distinct, together};
-use crate::audit::Change;
-use crate::topics::{self, Topics};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use std::time::Duration;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::topics;
+use waybill_broker::topics::Topics;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::policy::placement;
 use waybill_protocol::error::{Failure, Refusal};

@@ -4,15 +4,16 @@
 //! unchanged. The response reports the actual factor. A client may also choose the replicas itself, with at most one
 //! node per organisation for each partition, or with three of its own.
 
-use crate::access::Session;
 use crate::api::describe_configs::topic_settings;
 use crate::api::together::{distinct, together};
-use crate::topics::{self, Topics};
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use std::time::Duration;
 use uuid::Uuid;
+use waybill_broker::access::Session;
+use waybill_broker::topics;
+use waybill_broker::topics::Topics;
 use waybill_node::policy::{NewTopic, placement, settings};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::response::{EncodeError, Response};

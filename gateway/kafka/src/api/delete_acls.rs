@@ -1,12 +1,12 @@
 //! DeleteAcls, versions 1 to 3 (KIP-290): deletes the rules that match the filters.
 
 use super::create_acls::TIMEOUT;
-use crate::access::Session;
-use crate::access::rules::{Filter, Rule, permission_code};
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use tokio::time::Instant;
+use waybill_broker::access::Session;
+use waybill_broker::access::rules::{Filter, Rule, permission_code};
 use waybill_protocol::error::Failure;
 
 /// Filters are independent. One that also matches partner rules, which the user may not change, deletes nothing.

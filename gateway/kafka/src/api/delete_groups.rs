@@ -1,10 +1,10 @@
 //! DeleteGroups, versions 0 to 3: deletes groups without members, and their offsets. No error needs the message of version 3.
 
-use crate::access::Session;
-use crate::audit::Change;
-use crate::groups::coordinator::Coordinator;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::groups::coordinator::Coordinator;
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::Refusal;
 

@@ -1,15 +1,15 @@
 //! DeleteRecords, versions 0 to 2 (KIP-107): advances each partition's log start to the requested offset. Only the
 //! topic's owner may do this.
 
-use crate::access::{Authorised, Session};
 use crate::api::together::{partitions_once, together};
-use crate::audit::Change;
-use crate::exchange::Exchange;
-use crate::topics;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use tokio::time::Instant;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::audit::Change;
+use waybill_broker::exchange::Exchange;
+use waybill_broker::topics;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::deletion::retention;
 use waybill_node::names::NamedTopic;

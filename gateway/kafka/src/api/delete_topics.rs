@@ -1,15 +1,16 @@
 //! DeleteTopics, versions 1 to 6: by name, and from version 6 also by id. Only the owner may delete a topic. For a
 //! partner's topic, this only removes the name that is bound to it.
 
-use crate::access::Session;
 use crate::api::together::{distinct, together};
-use crate::audit::Change;
-use crate::topics::{self, Topics};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::topics;
+use waybill_broker::topics::Topics;
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::{Failure, Refusal};
 

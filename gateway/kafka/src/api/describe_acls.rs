@@ -1,9 +1,9 @@
 //! DescribeAcls, versions 1 to 3 (KIP-290): the rules for the organisation's users and, under `Org:`, for its partners.
 
-use crate::access::Session;
-use crate::access::rules::{Filter, Rule, permission_code};
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use waybill_broker::access::Session;
+use waybill_broker::access::rules::{Filter, Rule, permission_code};
 use waybill_ledger::organisation::{Acl, AclOperation};
 use waybill_protocol::error::Failure;
 

@@ -1,11 +1,11 @@
 //! DescribeClientQuotas, versions 0 and 1 (KIP-546): the quotas of users, clients and addresses. `kafka-configs` asks for a
 //! user's quotas and credentials together, and shows neither unless both requests succeed.
 
-use crate::access::Session;
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use kafka_protocol::protocol::StrBytes;
+use waybill_broker::access::Session;
 use waybill_ledger::organisation::{AclOperation, QuotaEntity, QuotaKey};
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;

@@ -1,10 +1,10 @@
 //! DescribeCluster, versions 0 to 2 (KIP-700, KIP-919, KIP-1073): the [brokers], as in Metadata.
 
-use crate::access::Session;
 use crate::api::{brokers, operations};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
+use waybill_broker::access::Session;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
 

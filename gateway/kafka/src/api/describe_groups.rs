@@ -1,13 +1,13 @@
 //! DescribeGroups, versions 0 to 6: state, protocol and members of groups.
 
-use crate::access::Session;
 use crate::api::operations;
 use crate::api::together::once;
-use crate::groups::coordinator::Coordinator;
-use crate::session::Context;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 use kafka_protocol::protocol::StrBytes;
+use waybill_broker::access::Session;
+use waybill_broker::groups::coordinator::Coordinator;
+use waybill_broker::session::Context;
 use waybill_groups::group::{Description, MemberDescription};
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::Refusal;

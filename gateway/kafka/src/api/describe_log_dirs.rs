@@ -3,7 +3,6 @@
 //! All partitions share payload files. A partition's size is the total of its retained batches, whether or not they are
 //! stored on this node. The one directory is never cordoned.
 
-use crate::access::Session;
 use crate::api::together::named_partitions;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -11,6 +10,7 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
 use std::path::Path;
 use std::sync::Arc;
+use waybill_broker::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::partition::ReadError;
 use waybill_ledger::state_machine::Topic;

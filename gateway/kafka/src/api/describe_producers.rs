@@ -1,11 +1,11 @@
 //! DescribeProducers, version 0 (KIP-664): the idempotent producers of partitions, partners' among them, and their open transactions.
 
-use crate::access::{Authorised, Session};
 use crate::api::together::partitions_once;
-use crate::exchange::{Exchange, deliver};
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 use std::collections::BTreeMap;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::exchange::{Exchange, deliver};
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::names::NamedTopic;
 use waybill_protocol::error::Refusal;

@@ -3,10 +3,10 @@
 //! A node knows where its own log ends. For other nodes, which may be partners', the offset is -1 and there is no
 //! address.
 
-use crate::access::Session;
 use crate::api::together::partitions_once;
 use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
+use waybill_broker::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;

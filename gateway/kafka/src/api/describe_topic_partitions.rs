@@ -1,14 +1,14 @@
 //! DescribeTopicPartitions, version 0 (KIP-966): the topic information of Metadata, paginated and sorted by name.
 
-use crate::access::Session;
 use crate::api::{metadata, operations};
-use crate::topics::Topics;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kafka_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName};
 use std::collections::BTreeSet;
+use waybill_broker::access::Session;
+use waybill_broker::topics::Topics;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::health::Monitor;
 

@@ -1,9 +1,6 @@
 //! DescribeTransactions, version 0, and ListTransactions, versions 0 to 2 (KIP-664): the organisation's own transactional ids.
 
-use crate::access::Session;
 use crate::api::together::once;
-use crate::groups::coordinator::Coordinator;
-use crate::txns::TxnCoordinator;
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState as Described};
 use kafka_protocol::messages::list_transactions_response::TransactionState as Listed;
 use kafka_protocol::messages::{
@@ -11,6 +8,9 @@ use kafka_protocol::messages::{
     ProducerId, TopicName, TransactionalId,
 };
 use std::collections::HashSet;
+use waybill_broker::access::Session;
+use waybill_broker::groups::coordinator::Coordinator;
+use waybill_broker::txns::TxnCoordinator;
 use waybill_ledger::organisation::{AclOperation, ResourceKind, Txn, TxnPhase};
 use waybill_protocol::error::Refusal;
 use waybill_protocol::pattern;

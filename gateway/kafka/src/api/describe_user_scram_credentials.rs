@@ -1,13 +1,13 @@
 //! DescribeUserScramCredentials, version 0 (KIP-554): which users have which mechanisms. Salts and keys are never
 //! returned.
 
-use crate::access::Session;
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use kafka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
+use waybill_broker::access::Session;
 use waybill_ledger::organisation::{AclOperation, ScramMechanism};
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;

@@ -7,15 +7,10 @@ pub mod records;
 pub use positions::{InvalidPosition, Located, Position};
 
 use super::create_acls::TIMEOUT;
-use super::{alter_configs, alter_user_scram_credentials, create_partitions, create_topics};
-use super::{delete_groups, find_coordinator, offsets};
-use crate::access::Session;
-use crate::access::rules::Rule;
-use crate::audit::Change;
-use crate::broker::Broker;
-use crate::exchange::deliver::Isolation;
-use crate::observe::detector::Signal;
-use crate::security::salt_anew;
+use super::{
+    alter_configs, alter_user_scram_credentials, create_partitions, create_topics, delete_groups, find_coordinator,
+    offsets,
+};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -27,10 +22,17 @@ use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, DeleteGroupsRequest, GroupId, OffsetCommitRequest, TopicName,
 };
 use tokio::time::Instant;
+use waybill_auth::salt_anew;
+use waybill_broker::access::Session;
+use waybill_broker::access::rules::Rule;
+use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
+use waybill_broker::exchange::deliver::Isolation;
 use waybill_ledger::organisation::{Acl, AclOperation, SCRAM_ITERATIONS_MIN, ScramMechanism};
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::listener::Address;
 use waybill_node::policy::NewTopic;
+use waybill_observe::detector::Signal;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::{BoxFuture, blocking};
 use waybill_types::LedgerId;

@@ -1,12 +1,12 @@
 //! ElectLeaders, versions 0 to 2 (KIP-460). A preferred election moves a partition to its preferred gateway. An unclean one is never needed:
 //! the gateway that is asked can lead.
 
-use crate::access::Session;
-use crate::audit::Change;
-use crate::leaders;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use std::collections::BTreeMap;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::leaders;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;

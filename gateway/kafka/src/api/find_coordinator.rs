@@ -3,14 +3,14 @@
 //! Members of share groups ask for a group's coordinator too. Only Kafka's brokers ask for the one that stores a share group's state,
 //! so that is refused as Kafka refuses it to a client.
 
-use crate::access::Session;
-use crate::groups::coordinator;
-use crate::security::is_loopback;
-use crate::txns;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse, GroupId, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
+use waybill_auth::is_loopback;
+use waybill_broker::access::Session;
+use waybill_broker::groups::coordinator;
+use waybill_broker::txns;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::ledgers::Ledgers;

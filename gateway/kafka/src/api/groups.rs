@@ -3,11 +3,7 @@
 //! The group logic is in [`waybill_groups::group`]. This module turns requests into its inputs, and its errors into
 //! Kafka's codes.
 
-use crate::access::Session;
 use crate::api::random_id;
-use crate::groups::coordinator::{Coordinator, NO_TOKEN};
-use crate::groups::topics;
-use crate::session::ConnectionError;
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
@@ -16,6 +12,10 @@ use kafka_protocol::messages::{
     SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use waybill_broker::access::Session;
+use waybill_broker::groups::coordinator::{Coordinator, NO_TOKEN};
+use waybill_broker::groups::topics;
+use waybill_broker::session::ConnectionError;
 use waybill_groups::group::{CONSUMER, Heartbeat, Identity, Join, Leave, Protocol, SyncRequest};
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::codes::ANY_VERSION;

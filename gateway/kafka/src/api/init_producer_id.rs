@@ -1,11 +1,11 @@
 //! InitProducerId, versions 0 to 5: a fresh id for an idempotent producer, unique in the network (organisation prefix and
 //! the organisation ledger's counter), with epoch 0. A transactional producer gets its transactional id's next epoch.
 
-use crate::access::Session;
-use crate::producer_ids::ProducerIds;
-use crate::txns::TxnCoordinator;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use std::sync::Arc;
+use waybill_broker::access::Session;
+use waybill_broker::producer_ids::ProducerIds;
+use waybill_broker::txns::TxnCoordinator;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
 use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::versions::Api;

@@ -1,10 +1,10 @@
 //! ListConfigResources, versions 0 and 1 (KIP-1142): topics, brokers, and groups that were given settings.
 
-use crate::access::Session;
 use crate::api::describe_configs::{BROKER, GROUP, TOPIC};
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use std::collections::BTreeSet;
+use waybill_broker::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;

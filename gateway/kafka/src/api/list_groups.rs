@@ -1,10 +1,10 @@
 //! ListGroups, versions 0 to 5: the organisation's groups, by state (KIP-518) and by type (KIP-848) if asked so.
 
-use crate::access::{CLUSTER, Session};
-use crate::groups::coordinator::Coordinator;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
+use waybill_broker::access::{CLUSTER, Session};
+use waybill_broker::groups::coordinator::Coordinator;
 use waybill_ledger::organisation::ResourceKind;
 
 /// Lists the groups. An empty filter matches all.

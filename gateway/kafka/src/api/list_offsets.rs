@@ -2,26 +2,27 @@
 //! first *record* at or after a time. The ledger finds the batch by its largest timestamp, and the batch's records are
 //! then read.
 
-use crate::access::{Authorised, Session};
 use crate::api::together::repeated;
-use crate::exchange::deliver::Isolation;
-use crate::exchange::{Exchange, deliver};
-use crate::observe::events::{self, Events};
-use crate::session::Context;
-use crate::topics;
-use crate::txns::markers;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::exchange::deliver::Isolation;
+use waybill_broker::exchange::{Exchange, deliver};
+use waybill_broker::session::Context;
+use waybill_broker::topics;
+use waybill_broker::txns::markers;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{may_read, may_write};
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
 use waybill_node::payloads::with_records;
+use waybill_observe::events;
+use waybill_observe::events::Events;
 use waybill_protocol::batch::{self, Found};
 use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::versions::Api;

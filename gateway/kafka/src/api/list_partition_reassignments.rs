@@ -1,7 +1,6 @@
 //! ListPartitionReassignments, version 0 (KIP-455): the partitions whose target replicas differ from their current
 //! ones.
 
-use crate::access::Session;
 use crate::api::together::named_partitions;
 use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -9,6 +8,7 @@ use kafka_protocol::messages::list_partition_reassignments_response::{
 use kafka_protocol::messages::{
     BrokerId, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
+use waybill_broker::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::policy::placement::Moving;

@@ -11,12 +11,8 @@
 //! created yet, because consumers and producers send the same request. The first Produce creates it, unless it has a
 //! partner's full name.
 
-use crate::access::{Authorised, Session};
 use crate::api::together::once;
 use crate::api::{brokers, operations};
-use crate::leaders;
-use crate::session::Context;
-use crate::topics::Topics;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -25,6 +21,10 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::leaders;
+use waybill_broker::session::Context;
+use waybill_broker::topics::Topics;
 use waybill_ledger::organisation::{AclOperation, Registration};
 use waybill_node::health::{InSync, Monitor};
 use waybill_node::ledgers::Ledgers;

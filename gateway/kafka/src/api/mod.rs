@@ -50,20 +50,19 @@ mod update_features;
 pub mod versions;
 mod write_txn_markers;
 
-use crate::session::Context;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use waybill_broker::session::{ConnectionError, Context};
 use waybill_tasks::Tasks;
 
-use crate::access::Session;
-use crate::audit::Door;
-use crate::broker::Broker;
-use crate::observe::detector::Signal;
-use crate::session::ConnectionError;
 use kafka_protocol::messages::DescribeDelegationTokenResponse;
 use ring::rand::SystemRandom;
 use uuid::Uuid;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Door;
+use waybill_broker::broker::Broker;
+use waybill_observe::detector::Signal;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::request::Request;
 use waybill_protocol::wire::response::Response;

@@ -3,13 +3,13 @@
 //! A consumer group with members can delete only offsets of topics that none of them subscribes to. Any other kind of
 //! group must be empty.
 
-use crate::access::{Authorised, Session};
-use crate::audit::Change;
-use crate::groups::coordinator::Coordinator;
-use crate::groups::topics;
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use kafka_protocol::messages::{GroupId, OffsetDeleteRequest, OffsetDeleteResponse};
 use std::collections::BTreeSet;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::audit::Change;
+use waybill_broker::groups::coordinator::Coordinator;
+use waybill_broker::groups::topics;
 use waybill_groups::group::Subscription;
 use waybill_ledger::organisation::{AclOperation, Answer, Command, DeleteOffsets};
 use waybill_protocol::error::Refusal;

@@ -3,12 +3,12 @@
 //! A log ordered by PBFT is never truncated. Leader epochs are the epochs of the partition's replica set: the first
 //! begins at the first offset, each ends where the next begins, and the last ends at the high watermark.
 
-use crate::access::Session;
-use crate::exchange::Exchange;
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use std::cmp::Ordering;
+use waybill_broker::access::Session;
+use waybill_broker::exchange::Exchange;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::partition::Reader;
 use waybill_node::ledgers::Partition;

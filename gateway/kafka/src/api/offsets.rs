@@ -1,14 +1,10 @@
 //! OffsetCommit 2 to 10 and OffsetFetch 1 to 10. Offsets are stored on the organisation's own ledger before the response
-//! is sent. They then go to the partitions' ledgers as batched `Commit` entries ([`crate::groups::commits`]).
+//! is sent. They then go to the partitions' ledgers as batched `Commit` entries ([`waybill_broker::groups::commits`]).
 //!
 //! Version 10 has topic ids in place of names. Each of a topic's names has its own id, so an id stands for the name that its client used.
 
-use crate::access::{Authorised, Session};
 use crate::api::groups::code;
 use crate::api::together::partitions_once;
-use crate::groups::commits::Commits;
-use crate::groups::coordinator::{Coordinator, NO_TOKEN};
-use crate::groups::topics;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -22,6 +18,10 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{HashMap, HashSet};
 use uuid::Uuid;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::groups::commits::Commits;
+use waybill_broker::groups::coordinator::{Coordinator, NO_TOKEN};
+use waybill_broker::groups::topics;
 use waybill_groups::group::{Commit, Identity};
 use waybill_ledger::organisation::{
     AclOperation, Answer, Command, CommitOffsets, CommittedOffset, OFFSET_METADATA_BYTES_MAX, OffsetCommit,
@@ -31,8 +31,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_node::names::NamedTopic;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::versions::Api;
-use waybill_types::LedgerId;
-use waybill_types::TopicId;
+use waybill_types::{LedgerId, TopicId};
 
 /// A request entry's index in the ledger command, or why it was left out.
 type Placed = (i32, Result<usize, Refusal>);

@@ -1,7 +1,7 @@
 //! A client's authorised operations, as the bit fields of KIP-430.
 
-use crate::access::{Authorised, CLUSTER, Session};
 use kafka_protocol::messages::GroupId;
+use waybill_broker::access::{Authorised, CLUSTER, Session};
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
 use waybill_node::names::NamedTopic;
 

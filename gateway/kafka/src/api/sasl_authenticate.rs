@@ -1,11 +1,11 @@
 //! SaslAuthenticate, versions 0 to 2 (KIP-152, KIP-368): one token of the mechanism, and the reply. The last reply
 //! has the session's lifetime, or 0 if it does not end.
 
-use crate::security::sasl::{AuthenticationError, Step};
 use bytes::Bytes;
 use kafka_protocol::messages::SaslAuthenticateResponse;
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
+use waybill_auth::sasl::{AuthenticationError, Step};
 use waybill_protocol::error::Refusal;
 
 /// The mechanism's reply, or why there is none.

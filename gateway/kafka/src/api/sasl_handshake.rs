@@ -1,10 +1,10 @@
 //! SaslHandshake, versions 0 and 1 (KIP-43, KIP-152): the client chooses a mechanism. After version 0 its tokens are
 //! sent raw, and after version 1 in SaslAuthenticate requests.
 
-use crate::security::Mechanism;
-use crate::security::sasl::AuthenticationError;
 use kafka_protocol::messages::SaslHandshakeResponse;
 use kafka_protocol::protocol::StrBytes;
+use waybill_auth::Mechanism;
+use waybill_auth::sasl::AuthenticationError;
 use waybill_protocol::error::Refusal;
 
 /// Reports whether the mechanism is accepted, and lists the supported ones.

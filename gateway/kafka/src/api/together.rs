@@ -1,10 +1,10 @@
 //! Helpers for requests about many topics. Their changes run concurrently, so that they share blocks of the system
 //! ledger.
 
-use crate::access::{Authorised, Session};
 use futures_util::stream::{self, StreamExt};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::Hash;
+use waybill_broker::access::{Authorised, Session};
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::names::NamedTopic;
 

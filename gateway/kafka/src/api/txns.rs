@@ -3,13 +3,8 @@
 //!
 //! A producer of protocol 2 (KIP-890) leaves out the first two, and gets a new epoch for each transaction.
 
-use crate::access::Session;
 use crate::api::offsets::{self, Entries};
 use crate::api::produce;
-use crate::groups::coordinator::{Coordinator, NO_TOKEN};
-use crate::groups::topics;
-use crate::topics::Topics;
-use crate::txns::TxnCoordinator;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
 };
@@ -24,6 +19,11 @@ use kafka_protocol::messages::{
 };
 use std::sync::Arc;
 use uuid::Uuid;
+use waybill_broker::access::Session;
+use waybill_broker::groups::coordinator::{Coordinator, NO_TOKEN};
+use waybill_broker::groups::topics;
+use waybill_broker::topics::Topics;
+use waybill_broker::txns::TxnCoordinator;
 use waybill_groups::group::{Commit, Identity};
 use waybill_ledger::organisation::{AclOperation, AddToTxn, CommitOffsets, EndTxn, OffsetCommit, ProducerEpoch};
 use waybill_protocol::error::codes::Retriability;

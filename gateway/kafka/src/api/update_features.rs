@@ -1,10 +1,10 @@
 //! UpdateFeatures, versions 0 to 2 (KIP-584). Feature levels are fixed by the release: a request for the current level
 //! succeeds, and any other fails.
 
-use crate::access::Session;
 use crate::api::versions::FEATURES;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use waybill_broker::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::{Failure, Refusal};
 

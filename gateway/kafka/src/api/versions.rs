@@ -7,10 +7,10 @@
 //! In version 5, a client can name the cluster and the broker that it means to reach (KIP-1242).
 
 use crate::api::brokers;
-use crate::session::Context;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use waybill_broker::session::Context;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::response::{EncodeError, Response};

@@ -3,15 +3,15 @@
 //! transaction's atomicity, and is refused. The protocol's version in version 2 (KIP-1228) is not needed: a marker here
 //! names its transaction by number, so a late one cannot end the next.
 
-use crate::access::Session;
-use crate::audit::Change;
-use crate::exchange::Exchange;
-use crate::exchange::publish::acknowledge;
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::exchange::Exchange;
+use waybill_broker::exchange::publish::acknowledge;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::ledgers;
 use waybill_protocol::error::Refusal;

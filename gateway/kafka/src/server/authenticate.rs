@@ -4,15 +4,15 @@
 //! connection, as in Kafka. The caller limits the time.
 
 use crate::api::{self, sasl_authenticate, sasl_handshake};
-use crate::security::sasl::{AuthenticationError, Dialogue};
-use crate::security::{Authenticated, FAILURE_DELAY, Logins};
 use crate::server::connection::Incoming;
 use crate::server::handover;
-use crate::session::{Caller, ConnectionError, Context};
 use bytes::{BufMut, Bytes};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use waybill_auth::sasl::{AuthenticationError, Dialogue};
+use waybill_auth::{Authenticated, FAILURE_DELAY, Logins};
+use waybill_broker::session::{Caller, ConnectionError, Context};
 use waybill_protocol::wire::frame::{FRAME_BYTES_LIMIT, RequestHeader, UNAUTHENTICATED_FRAME_BYTES_LIMIT};
 use waybill_protocol::wire::request::{DecodeError, Request};
 use waybill_protocol::wire::response::Response;
@@ -148,10 +148,10 @@ mod tests {
     //! connection ends with its stream.
 
     use super::*;
-    use crate::security::{Principal, Users};
     use proptest::prelude::*;
     use std::time::Duration;
     use tokio::io::AsyncReadExt;
+    use waybill_auth::{Principal, Users};
     use waybill_ledger::organisation::Organisation;
     use waybill_node::listener::{Address, Listener, SecurityProtocol};
     use waybill_protocol::wire::frame::Budget;

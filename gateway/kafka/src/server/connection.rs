@@ -3,7 +3,6 @@
 //! Like Kafka, we handle one request per connection at a time, except that Produce requests overlap. Each is *begun* in
 //! order, which fixes the order of its batches, and answered in order once its batches are on the ledger.
 
-use crate::session::{Caller, ConnectionError};
 use bytes::Bytes;
 use metrics::Histogram;
 use std::collections::VecDeque;
@@ -12,13 +11,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
+use waybill_broker::session::{Caller, ConnectionError, Context};
 use waybill_tasks::{BoxFuture, Tasks};
 
 use crate::api::{self, Begun};
-use crate::broker::Broker;
-use crate::security::sasl::{AuthenticationError, Dialogue};
 use crate::server::{authenticate, handover};
-use crate::session::Context;
+use waybill_auth::sasl::{AuthenticationError, Dialogue};
+use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::QuotaKey;
 use waybill_protocol::wire::frame::{FrameError, REQUEST_BYTES_MAX, RequestHeader, Share};
 use waybill_protocol::wire::request::{DecodeError, Request};

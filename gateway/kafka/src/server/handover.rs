@@ -3,10 +3,10 @@
 //! ApiVersions does not list it. It has a version 1 header and no body, and its response is an error code. After code 0 the
 //! connection belongs to a [`Handler`], and still counts towards the listener's limits.
 
-use crate::session::Context;
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
+use waybill_broker::session::Context;
 use waybill_protocol::wire::frame::{RequestHeader, Share};
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::Socket;

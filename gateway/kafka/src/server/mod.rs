@@ -8,8 +8,8 @@ use waybill_tasks::Tasks;
 use waybill_transport::TcpListener;
 use waybill_transport::descriptors::client_descriptor;
 
-use crate::broker::Broker;
 use handover::Handler;
+use waybill_broker::broker::Broker;
 use waybill_node::listener::{Listener, SecurityProtocol};
 use waybill_protocol::wire::frame::Budget;
 

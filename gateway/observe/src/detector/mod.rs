@@ -21,7 +21,6 @@ mod store;
 
 pub use waybill_detector::{Series, Signal, Subject, Tally};
 
-use crate::security::Principal;
 use parking_lot::Mutex;
 use round::{Active, Rounds};
 use std::path::Path;
@@ -29,6 +28,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Store;
 use tokio::time::sleep;
+use waybill_auth::Principal;
 use waybill_connector::Connector;
 use waybill_detector::{Counters, Standing};
 use waybill_node::names::Naming;

@@ -3,7 +3,7 @@
 use super::ledgers::Tail;
 use super::store::Stamp;
 use super::{Detection, RETRY_PAUSE, Series, Signal, Subject, Tally, failed, findings, import, siblings};
-use crate::observe::alerts::Alerts;
+use crate::alerts::Alerts;
 use waybill_types::access::PartnerOperation;
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The events of new alerts.
 
 use super::GAP;
-use crate::observe::alerts::AlertView;
+use crate::alerts::AlertView;
 use serde_json::json;
 use waybill_ledger::organisation::alerts::Alert;
 use waybill_ledger::organisation::events::{Event, EventLog};

@@ -122,10 +122,10 @@ impl Webhook {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::keystore;
-    use crate::security::tls::TlsFiles;
     use hyper::service::service_fn;
     use hyper_util::rt::TokioIo;
+    use waybill_auth::keystore;
+    use waybill_auth::tls::TlsFiles;
 
     /// The test vector of the Standard Webhooks libraries.
     const KEY: &str = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";

@@ -154,7 +154,7 @@ impl Lag {
     }
 
     /// Keeps the snapshot current until the node stops.
-    pub(crate) async fn follow(self, naming: Naming) {
+    pub async fn follow(self, naming: Naming) {
         let mut tracker = Tracker::new(naming);
         let mut pause = INTERVAL;
         loop {

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
-use waybill_broker::security::oidc::http::{Http, Url};
+use waybill_auth::oidc::http::{Http, Url};
 use waybill_storage::text_file;
 
 /// A token is used again for half of its lifetime, and at most this long.

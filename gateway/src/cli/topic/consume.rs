@@ -11,7 +11,7 @@ use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use std::time::{Duration, Instant};
 use waybill_admin::remote::files::unpack;
 use waybill_admin::remote::records::{Fetched, Obstacle, OpenToRead, Read, Reading, Stretch};
-use waybill_broker::api::direct::{InvalidPosition, Located, Position};
+use waybill_kafka::api::direct::{InvalidPosition, Located, Position};
 use waybill_ledger::receipt::Record;
 use waybill_protocol::batch::{Canonical, Header, read_each};
 use waybill_protocol::text::plain;

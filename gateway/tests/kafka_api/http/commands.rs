@@ -8,10 +8,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use waybill_admin::commands::{CommandError, PartnerCommand, PartnerError, execute};
 use waybill_admin::http::routes;
 use waybill_admin::remote;
+use waybill_auth::Principal;
 use waybill_broker::access::Session;
-use waybill_broker::security::Principal;
-use waybill_broker::server::handover::Handover;
 use waybill_broker::session::Context;
+use waybill_kafka::server::handover::Handover;
 use waybill_protocol::wire::frame::Budget;
 use waybill_tasks::Tasks;
 

@@ -5,12 +5,12 @@ use crate::client::Client;
 use crate::network::{USERS, network, secured};
 use crate::requests::code;
 use std::sync::Arc;
+use waybill_auth::{Principal, derive};
 use waybill_broker::access::{Gate, Permissions, Session};
-use waybill_broker::api::direct::{AdminChange, apply};
 use waybill_broker::audit::Door;
 use waybill_broker::broker::Proof;
-use waybill_broker::security::{Principal, derive};
 use waybill_broker::session::Context;
+use waybill_kafka::api::direct::{AdminChange, apply};
 use waybill_ledger::organisation::{Command, ScramMechanism, SetCredential, UserChange};
 
 const HERE: [u8; 4] = [127, 0, 0, 1];

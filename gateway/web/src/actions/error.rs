@@ -3,8 +3,8 @@
 use crate::request::NotANumber;
 use std::error::Error;
 use waybill_admin::commands::InvitationError;
-use waybill_broker::api::direct::{ChangeError, InvalidPosition};
 use waybill_broker::files::FileError;
+use waybill_kafka::api::direct::{ChangeError, InvalidPosition};
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
 use waybill_types::{DecodeError, OrgId};
 

@@ -5,10 +5,10 @@ use crate::actions::EXPECT;
 use crate::pages::lists::{List, cards, search};
 use crate::pages::widgets::{Tone, ago, badge, date, facts, form, number, section, text, topic_link};
 use maud::{Markup, html};
-use waybill_broker::observe::alerts::{AlertView, rounded};
 use waybill_ledger::findings::Subject;
 use waybill_ledger::organisation::alerts::Alert;
 use waybill_node::holds::HoldScope;
+use waybill_observe::alerts::{AlertView, rounded};
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     visit.viewer.sees_cluster().map_err(Unavailable::Forbidden)?;

@@ -6,8 +6,8 @@ use crate::pages::widgets::{Tone, badge, count, group_link, section, span, text,
 use maud::{Markup, html};
 use std::cmp::Reverse;
 use std::sync::Arc;
-use waybill_broker::observe::lag::{Backlog, Reader, Sample, Trend};
 use waybill_node::health;
+use waybill_observe::lag::{Backlog, Reader, Sample, Trend};
 
 const CHART_MS: u64 = 10 * 60 * 1000;
 const CHART_WIDTH: u64 = 90;

@@ -8,8 +8,8 @@ use crate::pages::widgets::{count, facts, folded, form, number, panel, section, 
 use maud::{Markup, html};
 use waybill_admin::groups::{Group, States};
 use waybill_broker::groups::coordinator::SavedMember;
-use waybill_broker::observe::lag::Reader;
 use waybill_ledger::organisation::AclOperation;
+use waybill_observe::lag::Reader;
 
 pub(super) fn page(visit: &Visit, states: &States) -> Result<Page, Unavailable> {
     let name = visit.query.text("name");

@@ -5,7 +5,7 @@ use crate::pages::lists::{List, search};
 use crate::pages::widgets::{Tone, badge, count, folded, group_link, number, span, text, topic_link};
 use maud::{Markup, html};
 use waybill_admin::groups::{self, Group, States};
-use waybill_broker::observe::lag::Reader;
+use waybill_observe::lag::Reader;
 
 pub(super) fn page(visit: &Visit, states: &States) -> Page {
     let backlogs = backlogs::visible(visit, |backlog| matches!(backlog.reader, Reader::Group(_)));

@@ -12,7 +12,7 @@ mod parts;
 mod tests;
 
 use super::subject;
-use crate::security::keystore;
+use crate::keystore;
 use parts::{Certificate, List};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, TrustAnchor, UnixTime};

@@ -2,7 +2,7 @@
 //!
 //! `x509_cert`'s own types refuse lists of version 1, which `openssl ca` writes by default, and serial numbers that some CAs issue.
 
-use crate::security::certificates::subject;
+use crate::certificates::subject;
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 use std::collections::HashSet;
 use std::ops::Range;

@@ -1,9 +1,9 @@
 //! The settings of this broker, under Kafka's names. A node takes them from its configuration file.
 
 use super::{Refused, Setting, Source};
-use crate::access::Session;
 use crate::api::brokers;
-use crate::settings::Settings;
+use waybill_broker::access::Session;
+use waybill_broker::settings::Settings;
 use waybill_ledger::organisation::{
     AclOperation, Configured, OFFSET_METADATA_BYTES_MAX, TRANSACTIONAL_ID_EXPIRATION_MS,
 };

@@ -1,9 +1,9 @@
 //! The settings of a group.
 
 use super::{Refused, Setting, Source};
-use crate::access::Session;
-use crate::settings::Settings;
 use kafka_protocol::messages::GroupId;
+use waybill_broker::access::Session;
+use waybill_broker::settings::Settings;
 use waybill_groups::group::Limits;
 use waybill_groups::settings::{DEFINITIONS, Values};
 use waybill_ledger::organisation::{AclOperation, Configured};

@@ -9,16 +9,16 @@ mod broker;
 mod group;
 mod topic;
 
-use crate::access::Session;
 use crate::api::together::once;
-use crate::session::Context;
-use crate::settings::Settings;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, GroupId};
 use kafka_protocol::protocol::StrBytes;
+use waybill_broker::access::Session;
+use waybill_broker::session::Context;
+use waybill_broker::settings::Settings;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::policy::settings::Kind;
 use waybill_protocol::error::Refusal;

@@ -1,7 +1,7 @@
 //! The settings of a topic.
 
 use super::{Refused, Setting, Source, Synonym};
-use crate::access::Session;
+use waybill_broker::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::policy;
 use waybill_node::policy::settings::{TOPIC_SETTINGS, default_of, limit, no_effect};

@@ -1,14 +1,14 @@
 //! Places in a partition as people name them, and their offsets by the code of ListOffsets.
 
-use crate::access::{Authorised, Session};
 use crate::api::list_offsets::{self, EARLIEST, LATEST, PAYLOAD_TIMEOUT};
-use crate::broker::Broker;
-use crate::exchange::deliver::{Isolation, internal};
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::str::FromStr;
 use tokio::time::Instant;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::broker::Broker;
+use waybill_broker::exchange::deliver::{Isolation, internal};
 use waybill_node::names::NamedTopic;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::Offset;

@@ -2,19 +2,19 @@
 //! quotas and lines in the audit log. Any node of the organisation serves any partition.
 
 use super::positions::{Located, Position, locate};
-use crate::access::{Authorised, Session};
 use crate::api::{fetch, metadata, produce};
-use crate::broker::Broker;
-use crate::exchange::deliver::Isolation;
-use crate::observe::detector::Signal;
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{FetchRequest, ProduceRequest, TopicName};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::broker::Broker;
+use waybill_broker::exchange::deliver::Isolation;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_node::names::NamedTopic;
+use waybill_observe::detector::Signal;
 use waybill_protocol::error::codes::Retriability;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::fetch::encode::FetchedPartition;

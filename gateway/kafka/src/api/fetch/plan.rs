@@ -1,21 +1,21 @@
 //! Plans a Fetch response from this node's ledgers, which know every batch's size. Payloads are read only once the plan
 //! is worth sending, and partitions are then read independently.
 
-use crate::access::Session;
-use crate::exchange::Exchange;
-use crate::exchange::deliver::{Isolation, Wanted, served_bytes};
-use crate::leaders::Traffic;
-use crate::observe::events;
-use crate::session::Watched;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use std::cell::OnceCell;
 use uuid::Uuid;
+use waybill_broker::access::Session;
+use waybill_broker::exchange::Exchange;
+use waybill_broker::exchange::deliver::{Isolation, Wanted, served_bytes};
+use waybill_broker::leaders::Traffic;
+use waybill_broker::session::Watched;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::delivery::awaiting::FAR;
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
+use waybill_observe::events;
 use waybill_protocol::batch::Stamped;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::fetch::encode::Ends;

@@ -1,8 +1,5 @@
 //! Waits for the batches of a request, and says what has become of each.
 
-use crate::exchange::publish::{Publication, acknowledge};
-use crate::leaders;
-use crate::session::{ConnectionError, Context};
 use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
@@ -11,6 +8,9 @@ use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::Instrument;
+use waybill_broker::exchange::publish::{Publication, acknowledge};
+use waybill_broker::leaders;
+use waybill_broker::session::{ConnectionError, Context};
 use waybill_node::contracts;
 use waybill_node::health::Quorums;
 use waybill_node::ledgers::Partition;

@@ -11,16 +11,6 @@
 mod answer;
 mod records;
 
-use crate::access::{Authorised, Session};
-use crate::exchange::Exchange;
-use crate::exchange::publish::Batch;
-use crate::exchange::starts::{Fate, Start};
-use crate::leaders::Traffic;
-use crate::observe::detector::Signal;
-use crate::schemas::Schemas;
-use crate::session::{ConnectionError, Context};
-use crate::topics::Topics;
-use crate::txns::TxnCoordinator;
 use answer::{Answers, Refused, Taken, Waiting, finish, outcome};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::TopicProduceResponse;
@@ -34,6 +24,15 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::Instrument;
 use uuid::Uuid;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::exchange::Exchange;
+use waybill_broker::exchange::publish::Batch;
+use waybill_broker::exchange::starts::{Fate, Start};
+use waybill_broker::leaders::Traffic;
+use waybill_broker::schemas::Schemas;
+use waybill_broker::session::{ConnectionError, Context};
+use waybill_broker::topics::Topics;
+use waybill_broker::txns::TxnCoordinator;
 use waybill_connector::Acks;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
 use waybill_node::contracts;
@@ -41,6 +40,7 @@ use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
 use waybill_node::policy::settings::min_insync;
 use waybill_node::registry::member_limits;
+use waybill_observe::detector::Signal;
 use waybill_protocol::batch::{self, Codec, Header};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
@@ -341,7 +341,7 @@ async fn take(
     Ok(Box::new(Taken { publication, partition, after }))
 }
 
-/// Waits until the ledger knows a producer: see [`starts`](crate::exchange::starts).
+/// Waits until the ledger knows a producer: see [`starts`](waybill_broker::exchange::starts).
 async fn await_first(
     partition: &Partition,
     mut fate: watch::Receiver<Fate>,

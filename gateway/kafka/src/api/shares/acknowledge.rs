@@ -1,16 +1,16 @@
 //! ShareAcknowledge, versions 1 and 2, and the acknowledgements that ShareFetch carries. They are durable when they are confirmed.
 
 use super::{error, member};
-use crate::access::Session;
-use crate::groups::coordinator::Coordinator;
-use crate::shares::sessions::{CLOSING, Key, OPENING, PARTITIONS_MAX};
-use crate::shares::{Member, Shares};
 use kafka_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, PartitionData, ShareAcknowledgeTopicResponse,
 };
 use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use std::collections::BTreeMap;
 use std::iter::empty;
+use waybill_broker::access::Session;
+use waybill_broker::groups::coordinator::Coordinator;
+use waybill_broker::shares::sessions::{CLOSING, Key, OPENING, PARTITIONS_MAX};
+use waybill_broker::shares::{Member, Shares};
 use waybill_groups::share::{Acknowledgement, Outcome};
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::{Failure, Refusal};

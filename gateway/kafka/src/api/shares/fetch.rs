@@ -6,17 +6,7 @@
 
 use super::acknowledge::{self, Results, Sent};
 use super::{error, member};
-use crate::access::{Authorised, Session};
 use crate::api::fetch::{PULL_WAIT_MIN, READ_AT_ONCE, RESPONSE_BYTES_MAX, WAIT_MAX, is_transient};
-use crate::broker::Broker;
-use crate::exchange::deliver::Isolation;
-use crate::leaders::Traffic;
-use crate::observe::detector::Signal;
-use crate::observe::events;
-use crate::quotas::answer_bytes_max;
-use crate::shares::reading::{self, Delivery, Source};
-use crate::shares::sessions::{CLOSING, Key, OPENING};
-use crate::shares::{Demand, Member, Wanted};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use kafka_protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, PartitionData, ShareFetchableTopicResponse,
@@ -25,10 +15,20 @@ use kafka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::broker::Broker;
+use waybill_broker::exchange::deliver::Isolation;
+use waybill_broker::leaders::Traffic;
+use waybill_broker::quotas::answer_bytes_max;
+use waybill_broker::shares::reading::{Delivery, Source};
+use waybill_broker::shares::sessions::{CLOSING, Key, OPENING};
+use waybill_broker::shares::{Demand, Member, Wanted, reading};
 use waybill_groups::share::{Acquired, Budget, Unserved};
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_node::ledgers::Changes;
 use waybill_node::names::NamedTopic;
+use waybill_observe::detector::Signal;
+use waybill_observe::events;
 use waybill_protocol::batch::Stamped;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::response::{EncodeError, Response, throttle_time_ms};

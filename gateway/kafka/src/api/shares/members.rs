@@ -1,12 +1,9 @@
 //! ShareGroupHeartbeat and ShareGroupDescribe, version 1.
 
 use super::{error, explained, member};
-use crate::access::Session;
 use crate::api::consumer_groups::{by_topic, may_describe};
 use crate::api::operations;
 use crate::api::together::once;
-use crate::groups::coordinator::Coordinator;
-use crate::groups::topics;
 use kafka_protocol::messages::{
     GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse, TopicName, share_group_describe_response as described,
@@ -14,6 +11,9 @@ use kafka_protocol::messages::{
 };
 use std::collections::BTreeSet;
 use uuid::Uuid;
+use waybill_broker::access::Session;
+use waybill_broker::groups::coordinator::Coordinator;
+use waybill_broker::groups::topics;
 use waybill_groups::consumer::{JOINING, LEAVING};
 use waybill_groups::share::{Members, ShareHeartbeat};
 use waybill_ledger::organisation::{AclOperation, NoteTopics};

@@ -1,15 +1,15 @@
-//! Share groups (KIP-932). The state machine is [`waybill_groups::share`], and [`crate::shares`] takes requests to it.
+//! Share groups (KIP-932). The state machine is [`waybill_groups::share`], and [`waybill_broker::shares`] takes requests to it.
 
 pub mod acknowledge;
 pub mod fetch;
 pub mod members;
 pub mod offsets;
 
-use crate::access::{Authorised, Session};
-use crate::shares::Member;
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::shares::Member;
 use waybill_ledger::organisation::{AclOperation, GROUP_NAME_BYTES_MAX};
 use waybill_node::names::NamedTopic;
 use waybill_protocol::error::{Failure, Refusal};

@@ -1,12 +1,7 @@
 //! DescribeShareGroupOffsets, versions 0 and 1, and AlterShareGroupOffsets and DeleteShareGroupOffsets, version 0.
 
 use super::{error, explained};
-use crate::access::{Authorised, Session};
 use crate::api::together::{once, partitions_once};
-use crate::audit::Change;
-use crate::groups::coordinator::Coordinator;
-use crate::groups::topics;
-use crate::observe::lag;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
@@ -16,9 +11,14 @@ use kafka_protocol::messages::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
+use waybill_broker::access::{Authorised, Session};
+use waybill_broker::audit::Change;
+use waybill_broker::groups::coordinator::Coordinator;
+use waybill_broker::groups::topics;
 use waybill_ledger::organisation::{AclOperation, SharePosition};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::NamedTopic;
+use waybill_observe::lag;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::{LedgerId, TopicId};
 

@@ -2,12 +2,9 @@
 
 use super::{Connection, Incoming, Times};
 use crate::api::versions;
-use crate::broker::Broker;
-use crate::security::{Attempt, Mechanism, Principal};
 use crate::server::Acceptor;
 use crate::server::authenticate::authenticate;
 use crate::server::handover::{Handler, Handover};
-use crate::session::{Caller, ConnectionError};
 use rustls::ServerConfig;
 use std::future::{Future, pending};
 use std::io;
@@ -17,6 +14,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
+use waybill_auth::{Attempt, Mechanism, Principal};
+use waybill_broker::broker::Broker;
+use waybill_broker::session::{Caller, ConnectionError};
 use waybill_protocol::wire::frame::{Budget, Share};
 use waybill_tasks::Tasks;
 use waybill_transport::TcpStream;

@@ -1,9 +1,9 @@
 //! Reads a client's frames. A large frame is read only once the node's budget has room for it.
 
-use crate::session::ConnectionError;
 use bytes::{BufMut, Bytes};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
+use waybill_broker::session::ConnectionError;
 use waybill_protocol::wire::frame::{Cutter, FRAME_BYTES_LIMIT, Place, Share};
 use waybill_protocol::wire::request::without_records;
 use waybill_protocol::wire::versions::Api;
