@@ -16,7 +16,7 @@ import dropped_reads
 import tomllib
 
 ROOT = Path(__file__).resolve().parent.parent
-NOT_PRODUCT = {"compat-tests", "compat-tests/checker", "compat-tests/servers", "gateway/sim"}
+NOT_PRODUCT = {"compat-tests", "compat-tests/checker", "compat-tests/servers", "compat-tests/wire", "gateway/sim"}
 NOISE = re.compile(r"""//[^\n]*|\br(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
 TEST_ONLY = re.compile(r"#\[cfg\((test|all\(test, [^)]*\))\)\]")
 MODULE = re.compile(r"\bmod (\w+);")

@@ -28,7 +28,7 @@
 //! - [`conda`] installs programs from conda-forge.
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
 //! - [`suite`] compares the results of a client's own test suite with the expected ones.
-//! - [`wire`] speaks the Kafka protocol byte by byte, for requests that no client would send; [`login`] does SASL.
+//! - [`wire`] sends single requests with the raw Kafka client of [`waybill_test_wire`]; [`login`] does SASL with it.
 //! - [`schemas`] runs Apicurio, and Confluent's serialisers and deserialisers.
 //! - [`browser`] clicks through the web page in Chromium.
 //! - [`events`] reads event streams, and receives webhooks.

@@ -1,21 +1,19 @@
 //! SASL log-in by hand, since the librdkafka of these tests has neither TLS nor SCRAM: they would need OpenSSL.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use ring::{digest, hmac, pbkdf2};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::time_provider::TimeProvider;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-
-use crate::wait::LIMIT;
-use crate::wire::{Fields, api, put_string, request};
+use rustls::{ClientConfig, RootCertStore};
+use waybill_test_wire::Client;
+use waybill_test_wire::requests::text;
 
 /// Who logs in, and how.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +29,7 @@ pub struct Login<'a> {
 impl Login<'_> {
     /// Whether a SASL_PLAINTEXT listener lets the user in.
     pub fn is_accepted(&self, listener: &str) -> bool {
-        self.over(&mut connect(listener)).is_some()
+        self.over(Client::connect(listener)).is_some()
     }
 
     /// Whether a SASL_SSL listener on 127.0.0.1 lets the user in. Its certificate must be from this CA, and valid at `unix_s`.
@@ -42,23 +40,19 @@ impl Login<'_> {
         let (provider, clock) = (Arc::new(rustls::crypto::ring::default_provider()), Arc::new(StoppedClock(unix_s)));
         let tls = ClientConfig::builder_with_details(provider, clock).with_safe_default_protocol_versions();
         let tls = tls.expect("versions of TLS").with_root_certificates(roots).with_no_client_auth();
-        let connection = ClientConnection::new(Arc::new(tls), "127.0.0.1".try_into().expect("an address"));
-        let mut stream = StreamOwned::new(connection.expect("a TLS client"), connect(listener));
-        stream.conn.complete_io(&mut stream.sock).unwrap_or_else(|error| panic!("TLS with {listener}: {error}"));
-        self.over(&mut stream).is_some()
+        let client = Client::connect_tls(listener, Arc::new(tls), "127.0.0.1");
+        self.over(client.unwrap_or_else(|error| panic!("TLS with {listener}: {error}"))).is_some()
     }
 
-    fn over(&self, stream: &mut (impl Read + Write)) -> Option<()> {
-        let mut mechanism = Vec::new();
-        put_string(&mut mechanism, self.mechanism);
-        ask(stream, api::SASL_HANDSHAKE, 1, &mechanism)?;
+    fn over(&self, mut client: Client) -> Option<()> {
+        let handshake = client.ask(1, &SaslHandshakeRequest::default().with_mechanism(text(self.mechanism)));
+        if handshake.error_code != 0 {
+            return None;
+        }
         let mut send = |message: &str| {
-            let body = [&i32::try_from(message.len()).expect("a short message").to_be_bytes(), message.as_bytes()];
-            let response = ask(stream, api::SASL_AUTHENTICATE, 0, &body.concat())?;
-            let mut fields = Fields(&response);
-            let error_message_bytes = usize::try_from(fields.i16()).unwrap_or(0);
-            fields.take(error_message_bytes + 4); // and the length of the rest
-            Some(String::from_utf8(fields.0.to_vec()).expect("text"))
+            let request = SaslAuthenticateRequest::default().with_auth_bytes(message.to_owned().into());
+            let response = client.ask(0, &request);
+            (response.error_code == 0).then(|| String::from_utf8(response.auth_bytes.to_vec()).expect("text"))
         };
         match self.mechanism {
             "PLAIN" => send(&format!("\0{}\0{}", self.user, self.password)).map(drop),
@@ -94,24 +88,6 @@ impl Login<'_> {
         assert_eq!(answer, format!("v={}", STANDARD.encode(expected)), "the server proves that it knows the user");
         Some(())
     }
-}
-
-fn connect(listener: &str) -> TcpStream {
-    let stream = TcpStream::connect(listener).unwrap_or_else(|error| panic!("{listener}: {error}"));
-    stream.set_read_timeout(Some(LIMIT)).expect("a time limit");
-    stream
-}
-
-/// What follows a response's error code, if that is 0.
-fn ask(stream: &mut (impl Read + Write), api_key: i16, version: i16, body: &[u8]) -> Option<Vec<u8>> {
-    let frame = request(api_key, version, 1, body);
-    let mut length = i32::try_from(frame.len()).expect("a small frame").to_be_bytes();
-    stream.write_all(&[&length[..], &frame].concat()).expect("a listener that reads");
-    stream.read_exact(&mut length).expect("a response");
-    let mut response = vec![0; usize::try_from(i32::from_be_bytes(length)).expect("a length")];
-    stream.read_exact(&mut response).expect("a whole response");
-    let mut fields = Fields(&response[4..]); // behind the correlation id
-    (fields.i16() == 0).then(|| fields.0.to_vec())
 }
 
 /// Seconds since 1970.

@@ -2,25 +2,22 @@
 //!
 //! Its calls return errors and do not panic, because the checker kills the nodes that it talks to.
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use bytes::Bytes;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::share_fetch_response::PartitionData;
 use kafka_protocol::messages::{
-    FindCoordinatorRequest, GroupId, IncrementalAlterConfigsRequest, RequestHeader, ResponseHeader,
-    ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, TopicName,
+    FindCoordinatorRequest, GroupId, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, TopicName,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::protocol::StrBytes;
+use waybill_test_wire::Client;
+use waybill_test_wire::requests::{ConfigResource, set_configs_request};
 
-const GROUP_RESOURCE: i8 = 32;
 /// A request fails after this long, so that the caller can leave a node that hangs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -41,7 +38,7 @@ pub struct Group {
 pub struct Member {
     group: GroupId,
     id: StrBytes,
-    gateway: Connection,
+    gateway: Client,
     session_epoch: i32,
     topic: FetchTopic,
 }
@@ -60,15 +57,8 @@ pub enum Acknowledgement {
 impl Group {
     /// Sets some of the group's settings, as `kafka-configs.sh` does.
     pub fn configure(self, broker: &str, settings: &[(&'static str, &'static str)]) -> io::Result<()> {
-        let configs = settings
-            .iter()
-            .map(|&(name, value)| AlterableConfig::default().with_name(name.into()).with_value(Some(value.into())));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(GROUP_RESOURCE)
-            .with_resource_name(self.id.into())
-            .with_configs(configs.collect());
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        check(Connection::to(broker)?.ask(1, &request)?.responses[0].error_code)
+        let request = set_configs_request(ConfigResource::Group, self.id, settings);
+        check(connect(broker)?.try_ask(1, &request)?.responses[0].error_code)
     }
 
     /// Joins the group. This fails until the coordinator assigns the topic.
@@ -77,15 +67,15 @@ impl Group {
     pub fn join(self, broker: &str, member_id: &str) -> io::Result<Member> {
         let group = GroupId(self.id.into());
         let id = StrBytes::from(member_id.to_owned());
-        let mut gateway = Connection::to(broker)?;
-        let coordinator = gateway.ask(3, &FindCoordinatorRequest::default().with_key(self.id.into()))?;
+        let mut gateway = connect(broker)?;
+        let coordinator = gateway.try_ask(3, &FindCoordinatorRequest::default().with_key(self.id.into()))?;
         check(coordinator.error_code)?;
 
         let heartbeat = ShareGroupHeartbeatRequest::default()
             .with_group_id(group.clone())
             .with_member_id(id.clone())
             .with_subscribed_topic_names(Some(vec![TopicName(self.topic.into())]));
-        let response = Connection::to(&format!("{}:{}", coordinator.host, coordinator.port))?.ask(1, &heartbeat)?;
+        let response = connect(&format!("{}:{}", coordinator.host, coordinator.port))?.try_ask(1, &heartbeat)?;
         let assigned = response.assignment.and_then(|mut it| it.topic_partitions.pop());
         let assigned = assigned.ok_or(io::ErrorKind::NotFound)?;
 
@@ -105,7 +95,7 @@ impl Member {
             .with_max_wait_ms(1_000)
             .with_max_records(records_max)
             .with_topics(vec![self.topic.clone()]);
-        let response = self.gateway.ask(2, &request)?;
+        let response = self.gateway.try_ask(2, &request)?;
         check(response.error_code)?;
         Ok(response.responses.into_iter().flat_map(|topic| topic.partitions).collect())
     }
@@ -132,7 +122,7 @@ impl Member {
             .with_member_id(Some(self.id.clone()))
             .with_share_session_epoch(self.next_epoch())
             .with_topics(vec![topic]);
-        let response = self.gateway.ask(2, &request)?;
+        let response = self.gateway.try_ask(2, &request)?;
         check(response.error_code)?;
         check(response.responses[0].partitions[0].error_code)
     }
@@ -148,29 +138,6 @@ pub fn check(code: i16) -> io::Result<()> {
     if code == 0 { Ok(()) } else { Err(io::Error::other(format!("error code {code}"))) }
 }
 
-/// Unlike a [`Wire`](crate::wire::Wire), this connection expects that its node may fail.
-#[derive(Debug)]
-struct Connection(TcpStream);
-
-impl Connection {
-    fn to(broker: &str) -> io::Result<Self> {
-        let stream = TcpStream::connect(broker)?;
-        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-        Ok(Connection(stream))
-    }
-
-    fn ask<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
-        let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
-        let mut frame = Vec::new();
-        header.encode(&mut frame, R::header_version(version)).expect("a header");
-        request.encode(&mut frame, version).expect("a request");
-        self.0.write_all(&[&(frame.len() as u32).to_be_bytes(), &frame[..]].concat())?;
-        let mut length = [0; 4];
-        self.0.read_exact(&mut length)?;
-        let mut response = vec![0; u32::from_be_bytes(length) as usize];
-        self.0.read_exact(&mut response)?;
-        let mut response = Bytes::from(response);
-        ResponseHeader::decode(&mut response, R::Response::header_version(version)).expect("a header");
-        Ok(R::Response::decode(&mut response, version).expect("a response"))
-    }
+fn connect(broker: &str) -> io::Result<Client> {
+    Ok(Client::try_connect(broker)?.with_time_limit(RESPONSE_TIMEOUT))
 }

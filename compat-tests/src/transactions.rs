@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use kafka_protocol::messages::{DescribeTransactionsRequest, FindCoordinatorRequest, TransactionalId};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::producer::{BaseProducer, Producer};
+use waybill_test_wire::requests::text;
 
 use crate::librdkafka::{self, Deliveries, Record};
 use crate::wait::{LIMIT, eventually};
-use crate::wire::{Fields, Wire, api, put_string, request};
+use crate::wire;
 
 /// A producer that has fenced its predecessors. Its transactions do not time out during a test.
 pub fn producer(brokers: &str, id: &str) -> BaseProducer<Deliveries> {
@@ -54,29 +56,15 @@ pub fn retrying(mut call: impl FnMut(Duration) -> KafkaResult<()>) -> KafkaResul
 
 /// The Kafka listener of a transactional id's coordinator, if this broker knows one.
 pub fn coordinator(broker: &str, id: &str) -> Option<String> {
-    let mut body = Vec::new();
-    put_string(&mut body, id);
-    body.push(1); // a transactional id, not a group
-    let response = Wire::ask(broker, &request(api::FIND_COORDINATOR, 1, 1, &body));
-    let mut fields = Fields(&response);
-    fields.take(4 + 4); // correlation id, throttle time
-    (fields.i16() == 0).then(|| {
-        let message_bytes = usize::try_from(fields.i16()).unwrap_or(0);
-        fields.take(message_bytes + 4); // and the node id
-        format!("{}:{}", fields.string(), fields.i32())
-    })
+    const TRANSACTIONAL_ID: i8 = 1;
+    let request = FindCoordinatorRequest::default().with_key(text(id)).with_key_type(TRANSACTIONAL_ID);
+    let found = wire::ask(broker, 1, &request);
+    (found.error_code == 0).then(|| format!("{}:{}", found.host, found.port))
 }
 
-/// The state that DescribeTransactions gives, such as `Ongoing`. `None` for an error. The id has at most 126 bytes.
+/// Returns the state that DescribeTransactions gives, such as `Ongoing`, or `None` if it answers with an error.
 pub fn state(coordinator: &str, id: &str) -> Option<String> {
-    // Even version 0 is flexible: lengths count from 1, and header and body end with tagged fields.
-    let body = [&[0, 2, u8::try_from(id.len() + 1).expect("a short id")], id.as_bytes(), &[0]].concat();
-    let response = Wire::ask(coordinator, &request(api::DESCRIBE_TRANSACTIONS, 0, 1, &body));
-    let mut fields = Fields(&response);
-    fields.take(4 + 1 + 4 + 1); // correlation id, tagged fields, throttle time, count
-    (fields.i16() == 0).then(|| {
-        fields.take(1 + id.len());
-        let length = usize::from(fields.take(1)[0]) - 1;
-        String::from_utf8_lossy(fields.take(length)).into_owned()
-    })
+    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))]);
+    let described = wire::ask(coordinator, 0, &request).transaction_states.remove(0);
+    (described.error_code == 0).then(|| described.transaction_state.to_string())
 }

@@ -1,492 +1,284 @@
-//! A hand-written Kafka protocol client, for bytes that no real client would send or show.
+//! Sends single Kafka requests that librdkafka's Rust client does not offer, or whose answers it hides.
 //!
-//! It writes only old, non-flexible versions, field by field. The stories explain what the bytes mean.
+//! A function that takes a broker's address asks exactly that broker, on a new connection of the raw client
+//! ([`waybill_test_wire`]). The requests have old versions, which every release of Waybill serves.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpStream};
 use std::num::NonZeroU32;
 
-use crate::wait::LIMIT;
-
+use bytes::{Buf, Bytes};
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::{
+    AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest, FetchRequest,
+    FetchResponse, InitProducerIdRequest, ProduceResponse,
+};
+use kafka_protocol::protocol::Request;
 use ring::{pbkdf2, rand};
+pub use waybill_test_wire::batches::Producer;
+use waybill_test_wire::batches::{self, NewRecord};
+use waybill_test_wire::requests::{self, fetch_partition, produce_request, text};
+use waybill_test_wire::{CLIENT_ID, Client};
 
-/// API keys used by the stories.
-pub mod api {
-    /// Produce.
-    pub const PRODUCE: i16 = 0;
-    /// Fetch.
-    pub const FETCH: i16 = 1;
-    /// ListOffsets.
-    pub const LIST_OFFSETS: i16 = 2;
-    /// Metadata.
-    pub const METADATA: i16 = 3;
-    /// InitProducerId.
-    pub const INIT_PRODUCER_ID: i16 = 22;
-    /// ApiVersions.
-    pub const API_VERSIONS: i16 = 18;
-    /// FindCoordinator.
-    pub const FIND_COORDINATOR: i16 = 10;
-    /// SaslHandshake.
-    pub const SASL_HANDSHAKE: i16 = 17;
-    /// SaslAuthenticate.
-    pub const SASL_AUTHENTICATE: i16 = 36;
-    /// AlterClientQuotas.
-    pub const ALTER_CLIENT_QUOTAS: i16 = 49;
-    /// CreateAcls.
-    pub const CREATE_ACLS: i16 = 30;
-    /// DeleteAcls.
-    pub const DELETE_ACLS: i16 = 31;
-    /// AlterUserScramCredentials.
-    pub const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
-    /// DescribeTransactions.
-    pub const DESCRIBE_TRANSACTIONS: i16 = 65;
+/// The oldest version of Produce that carries record batches.
+pub const PRODUCE_VERSION: i16 = 3;
+
+/// The version of Fetch that a consumer of Kafka 2.2 sends. It gets fewer error codes than later versions do.
+pub const FETCH_VERSION: i16 = 10;
+
+/// Returns the response to one request, which is sent on a connection of its own.
+pub fn ask<R: Request>(broker: &str, version: i16, request: &R) -> R::Response {
+    Client::connect(broker).ask(version, request)
 }
 
-/// The client id of all requests.
-const CLIENT_ID: &str = "by hand";
-
-/// A connection that sends what it is told.
-#[derive(Debug)]
-pub struct Wire {
-    stream: TcpStream,
-}
-
-impl Wire {
-    /// Connects to a Kafka listener.
-    pub fn connect(broker: &str) -> Self {
-        let stream = TcpStream::connect(broker).unwrap_or_else(|error| panic!("{broker}: {error}"));
-        stream.set_read_timeout(Some(LIMIT)).expect("a time limit");
-        stream.set_nodelay(true).expect("no delay");
-        Self { stream }
-    }
-
-    /// The response to one request, on a connection of its own.
-    pub fn ask(broker: &str, request: &[u8]) -> Vec<u8> {
-        let mut wire = Self::connect(broker);
-        wire.send(request);
-        wire.receive().expect("a response")
-    }
-
-    /// Sends bytes as they are. A node that has already closed the connection is no failure of the sender.
-    pub fn send_raw(&mut self, bytes: &[u8]) {
-        let _ = self.stream.write_all(bytes);
-    }
-
-    /// Sends a frame: a length and these bytes.
-    pub fn send(&mut self, frame: &[u8]) {
-        self.send_raw(&[&i32::try_from(frame.len()).expect("a small frame").to_be_bytes(), frame].concat());
-    }
-
-    /// Says that nothing more will be sent.
-    pub fn finish(&mut self) {
-        let _ = self.stream.shutdown(Shutdown::Write);
-    }
-
-    /// The next response without its length, or `None` when the node has closed the connection.
-    pub fn receive(&mut self) -> Option<Vec<u8>> {
-        let mut length = [0; 4];
-        match self.stream.read_exact(&mut length) {
-            Ok(()) => {}
-            Err(error) if is_closed(&error) => return None,
-            Err(error) => panic!("neither an answer nor an end of the connection: {error}"),
-        }
-        let mut response = vec![0; usize::try_from(i32::from_be_bytes(length)).expect("a length")];
-        self.stream.read_exact(&mut response).expect("a whole response");
-        Some(response)
-    }
-
-    /// The correlation id of the next response, or `None` at the end of the connection.
-    pub fn receive_correlation(&mut self) -> Option<i32> {
-        self.receive().map(|response| Fields(&response).i32())
-    }
-}
-
-fn is_closed(error: &io::Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe)
-}
-
-/// A request: header version 1 (key, version, correlation id, client id) and a body.
-pub fn request(api_key: i16, version: i16, correlation: i32, body: &[u8]) -> Vec<u8> {
-    let mut frame = Vec::new();
-    frame.extend(api_key.to_be_bytes());
-    frame.extend(version.to_be_bytes());
-    frame.extend(correlation.to_be_bytes());
-    put_string(&mut frame, CLIENT_ID);
-    frame.extend(body);
-    frame
-}
-
-/// A Metadata request, version 1, for one topic.
-pub fn metadata_request(correlation: i32, topic: &str) -> Vec<u8> {
-    let mut body = 1_i32.to_be_bytes().to_vec();
-    put_string(&mut body, topic);
-    request(api::METADATA, 1, correlation, &body)
-}
-
-/// A Fetch request, version 10, of one partition: at least one byte, within `wait_ms_max`.
-pub fn fetch_request(correlation: i32, topic: &str, partition: i32, offset: i64, wait_ms_max: i32) -> Vec<u8> {
-    limited_fetch_request(correlation, (topic, partition, offset), wait_ms_max, 50_000_000)
-}
-
-/// The same with a limit in bytes, of the whole and of the partition.
-pub fn limited_fetch_request(correlation: i32, from: (&str, i32, i64), wait_ms_max: i32, bytes_max: i32) -> Vec<u8> {
-    fetch(correlation, from, wait_ms_max, bytes_max, false)
-}
-
-/// The same for a consumer with `read_committed`.
-pub fn committed_fetch_request(correlation: i32, from: (&str, i32, i64), wait_ms_max: i32) -> Vec<u8> {
-    fetch(correlation, from, wait_ms_max, 50_000_000, true)
-}
-
-fn fetch(
-    correlation: i32,
-    (topic, partition, offset): (&str, i32, i64),
-    wait_ms_max: i32,
-    bytes_max: i32,
-    is_committed: bool,
-) -> Vec<u8> {
-    let mut body = Vec::new();
-    body.extend((-1_i32).to_be_bytes()); // a consumer, not a replica
-    body.extend(wait_ms_max.to_be_bytes());
-    body.extend(1_i32.to_be_bytes()); // min bytes
-    body.extend(bytes_max.to_be_bytes());
-    body.push(is_committed.into());
-    body.extend(0_i32.to_be_bytes()); // no session
-    body.extend((-1_i32).to_be_bytes());
-    body.extend(1_i32.to_be_bytes());
-    put_string(&mut body, topic);
-    body.extend(1_i32.to_be_bytes());
-    body.extend(partition.to_be_bytes());
-    body.extend((-1_i32).to_be_bytes()); // leader epoch not known
-    body.extend(offset.to_be_bytes());
-    body.extend((-1_i64).to_be_bytes()); // log start offset: a consumer has none
-    body.extend(bytes_max.to_be_bytes()); // of the partition
-    body.extend(0_i32.to_be_bytes()); // nothing forgotten
-    request(api::FETCH, 10, correlation, &body)
-}
-
-/// A Produce request, version 3, of one record batch to one partition.
-pub fn produce_request(correlation: i32, acks: i16, topic: &str, partition: i32, batch: &[u8]) -> Vec<u8> {
-    let mut body = Vec::new();
-    body.extend((-1_i16).to_be_bytes()); // no transaction
-    body.extend(acks.to_be_bytes());
-    body.extend(30_000_i32.to_be_bytes());
-    body.extend(1_i32.to_be_bytes());
-    put_string(&mut body, topic);
-    body.extend(1_i32.to_be_bytes());
-    body.extend(partition.to_be_bytes());
-    body.extend(i32::try_from(batch.len()).expect("a small batch").to_be_bytes());
-    body.extend(batch);
-    request(api::PRODUCE, 3, correlation, &body)
-}
-
-/// An InitProducerId request, version 0, of a producer without transactions.
-pub fn init_producer_id_request(correlation: i32) -> Vec<u8> {
-    let mut body = (-1_i16).to_be_bytes().to_vec(); // no transactional id
-    body.extend(60_000_i32.to_be_bytes());
-    request(api::INIT_PRODUCER_ID, 0, correlation, &body)
+/// Asks the broker to let this connection carry HTTP, as Waybill's commands do. Returns the error code.
+///
+/// The request is Waybill's own. It has no body, and its response is only the code.
+pub fn hand_over(client: &mut Client, version: i16) -> i16 {
+    const HANDOVER: i16 = 0x5742;
+    let sent = client.send_body(HANDOVER, version, 1, &[]);
+    let mut response = client.frame().expect("a response to the handover");
+    assert_eq!((response.get_i32(), response.len()), (sent, 2), "the correlation id, and the length of the body");
+    response.get_i16()
 }
 
 /// An id and an epoch for a producer without transactions.
 pub fn new_producer(broker: &str) -> (i64, i16) {
-    let mut wire = Wire::connect(broker);
-    wire.send(&init_producer_id_request(1));
-    let response = wire.receive().expect("a response to InitProducerId");
-    let mut fields = Fields(&response);
-    assert_eq!((fields.i32(), fields.i32(), fields.i16()), (1, 0, 0), "correlation, throttle time, error");
-    (fields.i64(), fields.i16())
+    let request = InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(60_000);
+    let response = ask(broker, 0, &request);
+    assert_eq!((response.throttle_time_ms, response.error_code), (0, 0), "throttle time, error");
+    (response.producer_id.0, response.producer_epoch)
+}
+
+/// Returns a record batch of these values, without keys, headers or compression.
+///
+/// All records have the same fixed timestamp, so a repeated batch has the same bytes.
+pub fn record_batch(producer: Producer, values: &[&str]) -> Bytes {
+    let records = values.iter().map(|value| NewRecord {
+        timestamp_ms: 1_700_000_000_000,
+        value: Some((*value).to_owned()),
+        ..NewRecord::default()
+    });
+    batches::encode(producer, false, records.collect())
+}
+
+/// Produces one record batch, and returns the error code and the base offset.
+pub fn produce_batch(broker: &str, topic: &str, partition: i32, batch: &[u8]) -> (i16, i64) {
+    let request = produce_request(topic, partition, Bytes::copy_from_slice(batch)).with_timeout_ms(30_000);
+    produced(&ask(broker, PRODUCE_VERSION, &request), topic, partition)
+}
+
+/// The error code and the base offset in a response to a Produce of one partition.
+pub fn produced(response: &ProduceResponse, topic: &str, partition: i32) -> (i16, i64) {
+    let answered_topic = only(&response.responses);
+    let answer = only(&answered_topic.partition_responses);
+    assert_eq!((answered_topic.name.as_str(), answer.index), (topic, partition));
+    (answer.error_code, answer.base_offset)
+}
+
+/// Returns a Fetch of one partition that waits up to `wait_ms_max` for a record, and accepts 50 MB.
+pub fn fetch_request(topic: &str, partition: i32, offset: i64, wait_ms_max: i32) -> FetchRequest {
+    limited_fetch_request(topic, partition, offset, wait_ms_max, 50_000_000)
+}
+
+/// Returns a Fetch of one partition in which `bytes_max` limits both the partition and the whole response.
+pub fn limited_fetch_request(
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    wait_ms_max: i32,
+    bytes_max: i32,
+) -> FetchRequest {
+    let partition = fetch_partition(partition, offset).with_partition_max_bytes(bytes_max);
+    requests::fetch_request(topic, vec![partition]).with_max_wait_ms(wait_ms_max).with_max_bytes(bytes_max)
+}
+
+/// The record batches of one partition from `offset` on, or the error code.
+pub fn fetch_batches(broker: &str, topic: &str, partition: i32, offset: i64) -> Result<Bytes, i16> {
+    fetch(broker, &fetch_request(topic, partition, offset, 5_000))
+}
+
+/// Sends a Fetch of one partition, and returns the record batches or the partition's error code.
+pub fn fetch(broker: &str, request: &FetchRequest) -> Result<Bytes, i16> {
+    fetched(&ask(broker, FETCH_VERSION, request))
+}
+
+/// The record batches in a response to a Fetch of one partition, or the partition's error code.
+pub fn fetched(response: &FetchResponse) -> Result<Bytes, i16> {
+    let partition = fetched_partition(response);
+    match partition.error_code {
+        0 => Ok(partition.records.clone().unwrap_or_default()),
+        code => Err(code),
+    }
+}
+
+/// Returns the only partition in a response to a Fetch.
+pub fn fetched_partition(response: &FetchResponse) -> &PartitionData {
+    assert_eq!((response.error_code, response.session_id), (0, 0), "no error of the whole, no session");
+    only(&only(&response.responses).partitions)
+}
+
+/// The base offset and the record count of each batch.
+pub fn extents(records: &Bytes) -> Vec<(i64, i32)> {
+    batches::split(records).iter().map(|batch| (batch.base_offset(), batch.record_count())).collect()
+}
+
+/// The codec (attributes, low three bits) of each batch.
+pub fn codecs(records: &Bytes) -> Vec<u8> {
+    batches::split(records).iter().map(batches::Batch::codec).collect()
 }
 
 /// Creates or deletes the ACL that lets a principal write to a topic: librdkafka's Rust client has no call for it.
 pub fn set_write_acl(broker: &str, principal: &str, topic: &str, allowed: bool) {
-    set_acl(broker, principal, (ACL_TOPIC, topic), 4, allowed);
+    set_acl(broker, acl(principal, Resource::Topic(topic), Operation::Write), allowed);
 }
 
-/// The same for reading.
+/// Creates or deletes the ACL that lets a principal read a topic.
 pub fn set_read_acl(broker: &str, principal: &str, topic: &str, allowed: bool) {
-    set_acl(broker, principal, (ACL_TOPIC, topic), 3, allowed);
+    set_acl(broker, acl(principal, Resource::Topic(topic), Operation::Read), allowed);
 }
 
 /// Lets a principal read as a member of a group.
 pub fn allow_reading_in_group(broker: &str, principal: &str, group: &str) {
-    set_acl(broker, principal, (ACL_GROUP, group), 3, true);
+    set_acl(broker, acl(principal, Resource::Group(group), Operation::Read), true);
 }
 
 /// Lets a principal describe the cluster. As the cluster's first ACL, it shuts out everybody else but super users.
 pub fn allow_describing_the_cluster(broker: &str, principal: &str) {
-    set_acl(broker, principal, (ACL_CLUSTER, "kafka-cluster"), 8, true);
+    set_acl(broker, acl(principal, Resource::Cluster, Operation::Describe), true);
 }
 
-const ACL_TOPIC: u8 = 2;
-const ACL_GROUP: u8 = 3;
-const ACL_CLUSTER: u8 = 4;
+/// Lets a principal alter the cluster.
+pub fn allow_altering_the_cluster(broker: &str, principal: &str) {
+    set_acl(broker, acl(principal, Resource::Cluster, Operation::Alter), true);
+}
 
 /// Why a broker refuses to let a principal read a topic. The test fails if it does not.
 pub fn refusal_of_read_acl(broker: &str, principal: &str, topic: &str) -> String {
-    try_set_acl(broker, principal, (ACL_TOPIC, topic), 3, true).expect_err("a refusal").1
+    let acl = acl(principal, Resource::Topic(topic), Operation::Read);
+    let response = ask(broker, 1, &CreateAclsRequest::default().with_creations(vec![acl]));
+    let result = only(&response.results);
+    assert_ne!(result.error_code, 0, "a refusal");
+    result.error_message.as_ref().expect("a reason").to_string()
 }
 
-fn set_acl(broker: &str, principal: &str, resource: (u8, &str), operation: u8, allowed: bool) {
-    try_set_acl(broker, principal, resource, operation, allowed).expect("no error");
+/// What an ACL protects.
+enum Resource<'a> {
+    Topic(&'a str),
+    Group(&'a str),
+    Cluster,
 }
 
-fn try_set_acl(
-    broker: &str,
-    principal: &str,
-    (kind, name): (u8, &str),
-    operation: u8,
-    allowed: bool,
-) -> Result<(), (i16, String)> {
-    let mut body = 1_i32.to_be_bytes().to_vec();
-    body.push(kind);
-    put_string(&mut body, name);
-    body.push(3); // by its literal name
-    put_string(&mut body, principal);
-    put_string(&mut body, "*");
-    body.extend([operation, 3]); // Allow
-    let response = Wire::ask(broker, &request(if allowed { api::CREATE_ACLS } else { api::DELETE_ACLS }, 1, 1, &body));
-    let mut fields = Fields(&response);
-    fields.take(4 + 4); // correlation id, throttle time
-    assert_eq!(fields.i32(), 1, "one result");
-    match fields.i16() {
-        0 => Ok(()),
-        code => Err((code, fields.string())),
+/// The operations that the stories allow, with Kafka's numbers for them.
+enum Operation {
+    Read = 3,
+    Write = 4,
+    Alter = 7,
+    Describe = 8,
+}
+
+/// Returns the ACL that allows a principal one operation, from any host.
+fn acl(principal: &str, resource: Resource<'_>, operation: Operation) -> AclCreation {
+    const LITERAL_NAME: i8 = 3;
+    const ALLOW: i8 = 3;
+    let (resource_type, name) = match resource {
+        Resource::Topic(name) => (2, name),
+        Resource::Group(id) => (3, id),
+        Resource::Cluster => (4, "kafka-cluster"),
+    };
+    AclCreation::default()
+        .with_resource_type(resource_type)
+        .with_resource_name(text(name))
+        .with_resource_pattern_type(LITERAL_NAME)
+        .with_principal(text(principal))
+        .with_host(text("*"))
+        .with_operation(operation as i8)
+        .with_permission_type(ALLOW)
+}
+
+/// Creates the ACL if `allowed` is true, and otherwise deletes it.
+fn set_acl(broker: &str, acl: AclCreation, allowed: bool) {
+    if allowed {
+        let response = ask(broker, 1, &CreateAclsRequest::default().with_creations(vec![acl]));
+        assert_eq!(only(&response.results).error_code, 0, "{response:?}");
+    } else {
+        let filter = DeleteAclsFilter::default()
+            .with_resource_type_filter(acl.resource_type)
+            .with_resource_name_filter(Some(acl.resource_name))
+            .with_pattern_type_filter(acl.resource_pattern_type)
+            .with_principal_filter(Some(acl.principal))
+            .with_host_filter(Some(acl.host))
+            .with_operation(acl.operation)
+            .with_permission_type(acl.permission_type);
+        let response = ask(broker, 1, &DeleteAclsRequest::default().with_filters(vec![filter]));
+        assert_eq!(only(&response.filter_results).error_code, 0, "{response:?}");
     }
 }
 
 /// Gives a user a SCRAM-SHA-256 password under a new salt, or with `None` deletes the user.
 pub fn set_password(broker: &str, user: &str, password: Option<&str>) {
+    let response = ask(broker, 0, &password_request(user, password));
+    assert_eq!(only(&response.results).error_code, 0, "{response:?}");
+}
+
+/// Returns the request that [`set_password`] sends, for stories that expect a refusal.
+pub fn password_request(user: &str, password: Option<&str>) -> AlterUserScramCredentialsRequest {
+    const SCRAM_SHA_256: i8 = 1;
     const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("not 0");
-    // This API has only flexible versions: a length is one more than it says, and each struct ends with 0 tags.
-    let compact = |bytes: &[u8]| [&[i8::try_from(bytes.len() + 1).expect("one byte") as u8], bytes].concat();
-    let who = [compact(user.as_bytes()), vec![1]].concat();
-    let lists = match password {
-        None => [&[2], &who[..], &[0, 1]].concat(),
-        Some(password) => {
-            let salt: [u8; 16] = rand::generate(&rand::SystemRandom::new()).expect("random bytes").expose();
-            let mut salted = [0; 32];
-            pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, &salt, password.as_bytes(), &mut salted);
-            [&[1, 2], &who[..], &ITERATIONS.get().to_be_bytes(), &compact(&salt), &compact(&salted), &[0]].concat()
-        }
+    let request = AlterUserScramCredentialsRequest::default();
+    let Some(password) = password else {
+        let deletion = ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(SCRAM_SHA_256);
+        return request.with_deletions(vec![deletion]);
     };
-    let body = [&[0], &lists[..], &[0]].concat();
-    let response = Wire::ask(broker, &request(api::ALTER_USER_SCRAM_CREDENTIALS, 0, 1, &body));
-    let mut fields = Fields(&response);
-    fields.take(4 + 1 + 4 + 1 + 1 + user.len()); // correlation id, tags, throttle time, one result, its user
-    assert_eq!(fields.i16(), 0, "no error");
+    let salt: [u8; 16] = rand::generate(&rand::SystemRandom::new()).expect("random bytes").expose();
+    let mut salted = vec![0; 32];
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, &salt, password.as_bytes(), &mut salted);
+    let upsertion = ScramCredentialUpsertion::default()
+        .with_name(text(user))
+        .with_mechanism(SCRAM_SHA_256)
+        .with_iterations(ITERATIONS.get().cast_signed())
+        .with_salt(Bytes::copy_from_slice(&salt))
+        .with_salted_password(salted.into());
+    request.with_upsertions(vec![upsertion])
 }
 
-/// Sets `producer_byte_rate` for the requests of this module, or with `None` removes it.
-pub fn set_producer_quota(broker: &str, bytes_per_second: Option<f64>) {
-    set_producer_quota_of(broker, ("client-id", CLIENT_ID), bytes_per_second);
-}
-
-/// The same for any `user` or `client-id`.
-pub fn set_producer_quota_of(broker: &str, entity: (&str, &str), bytes_per_second: Option<f64>) {
-    set_quota(broker, entity, "producer_byte_rate", bytes_per_second);
-}
-
-/// The same for any quota.
-pub fn set_quota(broker: &str, (kind, name): (&str, &str), key: &str, bytes_per_second: Option<f64>) {
-    let one = 1_i32.to_be_bytes();
-    let mut body = [one, one].concat(); // an entry, whose entity has one part
-    put_string(&mut body, kind);
-    put_string(&mut body, name);
-    body.extend(one);
-    put_string(&mut body, key);
-    body.extend(bytes_per_second.unwrap_or_default().to_be_bytes());
-    body.extend([u8::from(bytes_per_second.is_none()), 0]); // remove, validate only
-    let response = Wire::ask(broker, &request(api::ALTER_CLIENT_QUOTAS, 0, 1, &body));
-    let mut fields = Fields(&response);
-    fields.take(4 + 4); // correlation id, throttle time
-    assert_eq!((fields.i32(), fields.i16()), (1, 0), "one result, no error");
-}
-
-/// Who sends a batch, for the broker to recognise a repetition.
+/// The clients to which a quota applies.
 #[derive(Clone, Copy, Debug)]
-pub struct Producer {
-    /// The producer's id; -1 for none.
-    pub id: i64,
-    /// Its epoch; -1 for none.
-    pub epoch: i16,
-    /// The sequence number of the batch's first record; -1 for none.
-    pub sequence: i32,
+pub enum QuotaOf<'a> {
+    /// The clients that have logged in as this user.
+    User(&'a str),
+    /// The clients that send this client id.
+    ClientId(&'a str),
 }
 
-impl Producer {
-    /// A producer that is not idempotent.
-    pub const NONE: Self = Self { id: -1, epoch: -1, sequence: -1 };
+impl QuotaOf<'_> {
+    /// The raw client itself, and so the requests of this module.
+    pub const RAW_CLIENT: Self = Self::ClientId(CLIENT_ID);
 }
 
-/// A record batch (magic 2) of such records, without keys, headers or compression.
-pub fn record_batch(producer: Producer, values: &[&str]) -> Vec<u8> {
-    let count = i32::try_from(values.len()).expect("a few records");
-    let mut checked = Vec::new();
-    checked.extend(0_i16.to_be_bytes()); // attributes
-    checked.extend((count - 1).to_be_bytes()); // last offset delta
-    checked.extend(1_700_000_000_000_i64.to_be_bytes());
-    checked.extend(1_700_000_000_000_i64.to_be_bytes());
-    checked.extend(producer.id.to_be_bytes());
-    checked.extend(producer.epoch.to_be_bytes());
-    checked.extend(producer.sequence.to_be_bytes());
-    checked.extend(count.to_be_bytes());
-    for (offset_delta, value) in values.iter().enumerate() {
-        // Attributes, timestamp delta, offset delta, null key, value, no headers.
-        let record = [&[0, 0, zigzag(offset_delta), 1, zigzag(value.len())], value.as_bytes(), &[0]].concat();
-        checked.push(zigzag(record.len()));
-        checked.extend(record);
-    }
-
-    let mut batch = 0_i64.to_be_bytes().to_vec();
-    batch.extend(i32::try_from(checked.len() + 9).expect("a small batch").to_be_bytes());
-    batch.extend((-1_i32).to_be_bytes());
-    batch.push(2);
-    batch.extend(crc32c(&checked).to_be_bytes());
-    batch.extend(checked);
-    batch
+/// Sets a quota such as `producer_byte_rate`, or with `None` removes it.
+pub fn set_quota(broker: &str, clients: QuotaOf<'_>, key: &str, bytes_per_second: Option<f64>) {
+    let (kind, name) = match clients {
+        QuotaOf::User(name) => ("user", name),
+        QuotaOf::ClientId(id) => ("client-id", id),
+    };
+    let entity = EntityData::default().with_entity_type(text(kind)).with_entity_name(Some(text(name)));
+    let change = OpData::default()
+        .with_key(text(key))
+        .with_value(bytes_per_second.unwrap_or_default())
+        .with_remove(bytes_per_second.is_none());
+    let entry = EntryData::default().with_entity(vec![entity]).with_ops(vec![change]);
+    let response = ask(broker, 0, &AlterClientQuotasRequest::default().with_entries(vec![entry]));
+    assert_eq!(only(&response.entries).error_code, 0, "{response:?}");
 }
 
-/// A length as a record has it, in one byte.
-fn zigzag(number: usize) -> u8 {
-    assert!(number < 64, "one byte holds this");
-    u8::try_from(number * 2).expect("a small number")
-}
-
-/// Produces one record batch. The error code and the base offset that come back.
-pub fn produce_batch(broker: &str, topic: &str, partition: i32, batch: &[u8]) -> (i16, i64) {
-    let mut wire = Wire::connect(broker);
-    wire.send(&produce_request(1, -1, topic, partition, batch));
-    produced(&wire.receive().expect("a response to Produce"), 1, topic, partition)
-}
-
-/// The error code and the base offset in a response to a Produce of one partition.
-pub fn produced(response: &[u8], correlation: i32, topic: &str, partition: i32) -> (i16, i64) {
-    let mut fields = Fields(response);
-    assert_eq!(fields.i32(), correlation);
-    assert_eq!((fields.i32(), fields.string(), fields.i32(), fields.i32()), (1, topic.into(), 1, partition));
-    (fields.i16(), fields.i64())
-}
-
-/// The record batches of one partition from `offset` on, or the error code.
-pub fn fetch_batches(broker: &str, topic: &str, partition: i32, offset: i64) -> Result<Vec<u8>, i16> {
-    let mut wire = Wire::connect(broker);
-    wire.send(&fetch_request(1, topic, partition, offset, 5_000));
-    fetched(&wire.receive().expect("a response to Fetch"))
-}
-
-/// The record batches in a response to a Fetch of one partition, or the partition's error code.
-pub fn fetched(response: &[u8]) -> Result<Vec<u8>, i16> {
-    let Fetched { error, batches, .. } = fetched_partition(response);
-    if error == 0 { Ok(batches) } else { Err(error) }
-}
-
-/// What a response to a Fetch says of a partition.
-#[derive(Clone, Debug)]
-pub struct Fetched {
-    /// Its error code.
-    pub error: i16,
-    /// The offset after its last record.
-    pub high_watermark: i64,
-    /// Its first offset.
-    pub log_start: i64,
-    /// The producer id and the first offset of each aborted transaction.
-    pub aborted: Vec<(i64, i64)>,
-    /// Its record batches.
-    pub batches: Vec<u8>,
-}
-
-/// All of a response to a Fetch of one partition.
-pub fn fetched_partition(response: &[u8]) -> Fetched {
-    let mut fields = Fields(response);
-    fields.take(4 + 4); // correlation id, throttle time
-    assert_eq!((fields.i16(), fields.i32()), (0, 0), "no error of the whole, no session");
-    assert_eq!(fields.i32(), 1, "one topic");
-    fields.string();
-    assert_eq!(fields.i32(), 1, "one partition");
-    fields.take(4);
-    let error = fields.i16();
-    let high_watermark = fields.i64();
-    let _last_stable = fields.i64();
-    let log_start = fields.i64();
-    let aborted = (0..fields.i32()).map(|_| (fields.i64(), fields.i64())).collect();
-    let bytes = fields.i32().max(0);
-    let batches = fields.take(usize::try_from(bytes).expect("records")).to_vec();
-    Fetched { error, high_watermark, log_start, aborted, batches }
-}
-
-/// The base offset and the record count of each batch.
-pub fn extents(batches: &[u8]) -> Vec<(i64, i32)> {
-    let extent = |batch: &[u8]| (Fields(batch).i64(), Fields(&batch[57..]).i32());
-    split(batches).into_iter().map(extent).collect()
-}
-
-/// The codec (attributes, low three bits) of each batch.
-pub fn codecs(batches: &[u8]) -> Vec<u8> {
-    split(batches).into_iter().map(|batch| batch[22] & 7).collect()
-}
-
-/// The whole batches, one by one.
-pub fn split(mut batches: &[u8]) -> Vec<&[u8]> {
-    let mut whole = Vec::new();
-    while batches.len() >= 61 {
-        let length = 12 + usize::try_from(Fields(&batches[8..]).i32()).expect("a batch length");
-        let Some((batch, rest)) = batches.split_at_checked(length) else { break };
-        whole.push(batch);
-        batches = rest;
-    }
-    whole
-}
-
-/// Reads a response field by field.
-#[derive(Debug)]
-pub struct Fields<'response>(pub &'response [u8]);
-
-impl<'response> Fields<'response> {
-    /// The next bytes.
-    pub fn take(&mut self, count: usize) -> &'response [u8] {
-        let (taken, rest) = self.0.split_at_checked(count).expect("a longer response");
-        self.0 = rest;
-        taken
-    }
-
-    /// A 16-bit number.
-    pub fn i16(&mut self) -> i16 {
-        i16::from_be_bytes(self.take(2).try_into().expect("two bytes"))
-    }
-
-    /// A 32-bit number.
-    pub fn i32(&mut self) -> i32 {
-        i32::from_be_bytes(self.take(4).try_into().expect("four bytes"))
-    }
-
-    /// A 64-bit number.
-    pub fn i64(&mut self) -> i64 {
-        i64::from_be_bytes(self.take(8).try_into().expect("eight bytes"))
-    }
-
-    /// A number as records have them.
-    pub fn varint(&mut self) -> i64 {
-        let length = 1 + self.0.iter().take_while(|byte| **byte >= 0x80).count();
-        let zigzag = self.take(length).iter().rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7f));
-        (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed()
-    }
-
-    /// A text with a 16-bit length.
-    pub fn string(&mut self) -> String {
-        let length = usize::try_from(self.i16()).expect("a text");
-        String::from_utf8(self.take(length).to_vec()).expect("text")
-    }
-}
-
-pub(crate) fn put_string(to: &mut Vec<u8>, text: &str) {
-    to.extend(i16::try_from(text.len()).expect("a short text").to_be_bytes());
-    to.extend(text.as_bytes());
-}
-
-/// CRC-32C bit by bit, so that the check does not come from the code under test.
-fn crc32c(bytes: &[u8]) -> u32 {
-    !bytes.iter().fold(u32::MAX, |sum, &byte| {
-        (0..8).fold(sum ^ u32::from(byte), |sum, _| (sum >> 1) ^ (0x82F6_3B78 & (sum & 1).wrapping_neg()))
-    })
+/// Returns the one result that a request about one thing must get.
+#[track_caller]
+fn only<T>(results: &[T]) -> &T {
+    let [result] = results else { panic!("{} results instead of one", results.len()) };
+    result
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use waybill_checker::groups::{Delivery, SHARE_SETTINGS};
 use waybill_checker::history::Log;
 use waybill_compat_tests::share_groups::{Acknowledgement, Group, Member, check};
-use waybill_compat_tests::wire::split;
+use waybill_test_wire::batches::split;
 
-use super::reading::records;
+use super::reading::identify;
 use super::workload::{lock, now};
 
 /// The topic, and the group's name.
@@ -57,8 +57,8 @@ impl<'a> Worker<'a> {
         for partition in partitions.iter().filter(|partition| !partition.acquired_records.is_empty()) {
             let index = partition.partition_index;
             let acquired = Vec::from_iter(partition.acquired_records.iter().map(|it| it.first_offset..=it.last_offset));
-            let batches = partition.records.clone().unwrap_or_default();
-            let mut seen: Vec<_> = split(&batches).into_iter().flat_map(|batch| records(batch, index)).collect();
+            let records = partition.records.iter().flat_map(split).flat_map(|batch| batch.records());
+            let mut seen: Vec<_> = records.map(|record| identify(&record, index)).collect();
             seen.retain(|record| acquired.iter().any(|offsets| offsets.contains(&record.offset)));
             seen.iter().for_each(|&record| lock(self.log).groups[0].deliver(Delivery { record, asked_at, got_at }));
 

@@ -9,8 +9,9 @@ use waybill_compat_tests::harness::Harness;
 use waybill_compat_tests::login::Login;
 use waybill_compat_tests::network::{Data, ORGANISATIONS};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire::{self, Wire};
 use waybill_compat_tests::{binary, command, disk, http, librdkafka};
+use waybill_test_wire::Client;
+use waybill_test_wire::requests::metadata_request;
 
 #[test]
 fn a_port_in_use_is_one_sentence() {
@@ -192,11 +193,11 @@ fn the_first_mistakes_with_a_running_network_are_explained() {
     librdkafka::create_topic(kafka, "orders", 1, &settings).expect("a new topic");
     logs(&["WARN", "has no effect", "orders", "flush.ms"]);
 
-    Wire::connect(&secured.ssl).send(&wire::metadata_request(1, "orders"));
+    Client::connect(&secured.ssl).send(1, &metadata_request("orders"));
     logs(&[&secured.ssl, "the client does not use TLS: set its security.protocol to SSL"]);
-    Wire::connect(&secured.sasl_plaintext).send(&wire::metadata_request(1, "orders"));
+    Client::connect(&secured.sasl_plaintext).send(1, &metadata_request("orders"));
     logs(&["the client does not log in: set its security.protocol to SASL_PLAINTEXT"]);
-    Wire::connect(kafka).send_raw(&[0x16, 3, 1, 2, 0]);
+    Client::connect(kafka).send_bytes(&[0x16, 3, 1, 2, 0]);
     logs(&["the client uses TLS: set its security.protocol to PLAINTEXT"]);
     // A name that no user has may be a password.
     for (mechanism, user, logged) in [("SCRAM-SHA-256", "alice", r#" user="alice""#), ("PLAIN", "not-the-password", "")]

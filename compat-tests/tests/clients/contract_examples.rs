@@ -9,8 +9,9 @@ use waybill_compat_tests::kcat::{kcat, try_kcat};
 use waybill_compat_tests::librdkafka::{Record, create_shared_topic, keyed, produce, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire::{self, Producer, Wire};
+use waybill_compat_tests::wire::{self, Producer};
 use waybill_compat_tests::{binary, contracts, http, transactions, turn};
+use waybill_test_wire::requests::produce_request;
 
 const CARD: &str = "4111 1111 1111 1111";
 const WITH_FLOATS: &str = r#"
@@ -177,10 +178,13 @@ fn expect_denial(network: &Network, values: &[&str], reason: &str) {
     assert!(code == POLICY_VIOLATION && response.contains(reason), "{code}: {response:?}");
 }
 
-/// Produces by version 8, the first with reasons, which kcat does not show. Its request has the layout of version 3.
+/// Returns the error code and the reasons, which kcat does not show. Version 8 is the first that has reasons.
 fn send(network: &Network, values: &[&str]) -> (i16, String) {
-    let mut request = wire::produce_request(1, -1, "orders", 0, &wire::record_batch(Producer::NONE, values));
-    request[2..4].copy_from_slice(&8_i16.to_be_bytes());
-    let response = Wire::ask(network.kafka("acme"), &request);
-    (wire::produced(&response, 1, "orders", 0).0, String::from_utf8_lossy(&response).into_owned())
+    let request = produce_request("orders", 0, wire::record_batch(Producer::NONE, values));
+    let response = wire::ask(network.kafka("acme"), 8, &request);
+    let (code, _) = wire::produced(&response, "orders", 0);
+    let answer = &response.responses[0].partition_responses[0];
+    let of_records = answer.record_errors.iter().map(|record| &record.batch_index_error_message);
+    let reasons = of_records.chain([&answer.error_message]).flatten().map(|reason| reason.as_str());
+    (code, Vec::from_iter(reasons).join("\n"))
 }

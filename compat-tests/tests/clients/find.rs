@@ -366,7 +366,7 @@ fn quarantines_holds_quotas_and_a_separate_connector_apply_to_a_search() {
     let large = "x".repeat(30_000);
     create_topic(acme, "_notes", 1, &[]).expect("a topic that is not shared");
     produce_together(acme, "_notes", &[], &[keyed("k", Some(&large))]);
-    wire::set_quota(acme, ("client-id", "waybill"), "consumer_byte_rate", Some(2_000.0));
+    wire::set_quota(acme, wire::QuotaOf::ClientId("waybill"), "consumer_byte_rate", Some(2_000.0));
     let began = Instant::now();
     sees(acme, "_notes", &[&large], None);
     assert!(began.elapsed() >= Duration::from_secs(3), "the quota delays it");

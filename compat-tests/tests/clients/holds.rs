@@ -7,7 +7,7 @@ use std::time::Duration;
 use waybill_compat_tests::librdkafka::{self, COMPACTED_AT_ONCE, alter_topic, create_topic, keyed, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire::{self, Wire};
+use waybill_compat_tests::wire;
 use waybill_compat_tests::{events, http, operator};
 
 const LAZY: (&str, &str) = ("waybill.pull", "lazy");
@@ -191,8 +191,7 @@ impl Story<'_> {
 
     fn fetches_get(&self, topic: &str, code: i16) {
         eventually(&format!("globex's fetches get error {code}"), LIMIT, || {
-            (wire::fetched(&Wire::ask(self.0.kafka("globex"), &wire::fetch_request(1, topic, 0, 0, 0))) == Err(code))
-                .then_some(())
+            (wire::fetch(self.0.kafka("globex"), &wire::fetch_request(topic, 0, 0, 0)) == Err(code)).then_some(())
         });
     }
 

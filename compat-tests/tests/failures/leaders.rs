@@ -6,6 +6,8 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use kafka_protocol::messages::ElectLeadersRequest;
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use rdkafka::producer::Producer;
 use waybill_compat_tests::librdkafka::{
     self, Record, create_partitions_on, create_topic, produce, read_all, text, texts,
@@ -14,12 +16,12 @@ use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{http, transactions, turn, wire};
+use waybill_test_wire::requests::{metadata_request, topic_name};
 
 use crate::failures::load::{StopOnDrop, acknowledges_more, assert_all_there, send_until};
 
 /// Acme's first node, which has the replicas of the first partitions of each topic.
 const SLOW: i32 = 1;
-const ELECT_LEADERS: i16 = 43;
 const ELECTION_NOT_NEEDED: i16 = 84;
 
 #[test]
@@ -205,33 +207,15 @@ fn new_topics_avoid_it(broker: &str) {
 
 /// The error code of a preferred election for partition 0.
 fn elect_preferred(broker: &str, topic: &str) -> i16 {
-    let [one, partition, timeout_ms] = [1, 0, 10_000].map(i32::to_be_bytes);
-    let body =
-        [&one[..], &(topic.len() as i16).to_be_bytes(), topic.as_bytes(), &one, &partition, &timeout_ms].concat();
-    let response = wire::Wire::ask(broker, &wire::request(ELECT_LEADERS, 0, 1, &body));
-    let mut fields = wire::Fields(&response);
-    fields.take(4 + 4 + 4 + 2 + topic.len() + 4 + 4); // correlation id, throttle time, one topic, one partition
-    fields.i16()
+    let partitions = TopicPartitions::default().with_topic(topic_name(topic)).with_partitions(vec![0]);
+    let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![partitions])).with_timeout_ms(10_000);
+    wire::ask(broker, 0, &request).replica_election_results[0].partition_result[0].error_code
 }
 
 /// Leader and replicas of each partition, as this gateway names them.
 fn partitions(broker: &str, topic: &str) -> Vec<(i32, BTreeSet<i32>)> {
-    let response = wire::Wire::ask(broker, &wire::metadata_request(1, topic));
-    let mut fields = wire::Fields(&response);
-    fields.take(4); // correlation id
-    for _ in 0..fields.i32() {
-        let _ = (fields.i32(), fields.string(), fields.i32());
-        let rack_bytes = usize::try_from(fields.i16()).unwrap_or(0);
-        fields.take(rack_bytes);
-    }
-    // Controller, number of topics, error, name, and whether the topic is internal.
-    let _ = (fields.i32(), fields.i32(), fields.i16(), fields.string(), fields.take(1));
-    let partitions = (0..fields.i32()).map(|_| {
-        let _error = fields.i16();
-        let _index = fields.i32();
-        let leader = fields.i32();
-        let [replicas, _in_sync] = [(); 2].map(|()| (0..fields.i32()).map(|_| fields.i32()).collect::<BTreeSet<_>>());
-        (leader, replicas)
-    });
-    partitions.collect()
+    let partitions = wire::ask(broker, 1, &metadata_request(topic)).topics.remove(0).partitions.into_iter();
+    partitions
+        .map(|partition| (partition.leader_id.0, partition.replica_nodes.iter().map(|node| node.0).collect()))
+        .collect()
 }

@@ -2,12 +2,15 @@
 
 use std::fs;
 
+use bytes::Buf;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, keyed, produce, read_all};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire::{Wire, metadata_request};
+use waybill_test_wire::frame::Envelope;
+use waybill_test_wire::requests::metadata_request;
+use waybill_test_wire::{CLIENT_ID, Client};
 
 #[test]
 fn a_panic_closes_one_connection_restarts_its_task_or_ends_the_node() {
@@ -22,12 +25,12 @@ fn a_panic_closes_one_connection_restarts_its_task_or_ends_the_node() {
     };
     create_topic(&acme, "orders", 1, &[]).expect("a new topic");
 
-    let ask = |connection: &mut Wire, correlation| {
-        connection.send(&metadata_request(correlation, "orders"));
-        connection.receive_correlation()
+    let ask = |client: &mut Client, correlation_id| {
+        client.send_frame(&Envelope { client_id: CLIENT_ID, correlation_id }.request(1, &metadata_request("orders")));
+        client.frame().map(|mut response| response.get_i32())
     };
-    let mut bystander = Wire::connect(&acme);
-    let mut victim = Wire::connect(&acme);
+    let mut bystander = Client::connect(&acme);
+    let mut victim = Client::connect(&acme);
     assert_eq!(ask(&mut bystander, 1), Some(1));
     organisations.misbehave("acme", "panic-in-requests");
     eventually("the connection is closed", LIMIT, || ask(&mut victim, 666).is_none().then_some(()));

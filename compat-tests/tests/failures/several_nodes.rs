@@ -14,6 +14,7 @@ use waybill_compat_tests::login::Login;
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, free_port, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{http, operator, turn, wire};
+use waybill_test_wire::requests::produce_request;
 
 use crate::failures::load::{PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, numbered, send_until};
 
@@ -107,10 +108,10 @@ fn a_user_is_let_in_until_deleted(broker: &str, listener: &str, user: &str) {
 }
 
 fn a_quota_throttles_until_removed(broker: &str) {
-    let request = wire::produce_request(1, -1, "orders", 0, &wire::record_batch(wire::Producer::NONE, &["v"]));
+    let request = produce_request("orders", 0, wire::record_batch(wire::Producer::NONE, &["v"]));
     for quota in [Some(1.0), None] {
-        wire::set_producer_quota(broker, quota);
-        let is_throttled = !wire::Wire::ask(broker, &request).ends_with(&[0; 4]); // the throttle time comes last
+        wire::set_quota(broker, wire::QuotaOf::RAW_CLIENT, "producer_byte_rate", quota);
+        let is_throttled = wire::ask(broker, wire::PRODUCE_VERSION, &request).throttle_time_ms != 0;
         assert_eq!(is_throttled, quota.is_some(), "at {broker}");
     }
 }

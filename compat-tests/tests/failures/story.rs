@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use serde_json::{Value, json};
 use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::events::Receiver;
@@ -14,7 +15,7 @@ use waybill_compat_tests::librdkafka::{create_topic, keyed, produce};
 use waybill_compat_tests::organisations::{Organisations, Process, free_port};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire::{self, Producer, Wire};
+use waybill_compat_tests::wire::{self, Producer};
 
 use crate::failures::load::StopOnDrop;
 
@@ -94,8 +95,8 @@ fn initech_reads_along(organisations: &Organisations, read: &AtomicUsize, is_ove
         let (error, offset) =
             wire::produce_batch(&acme, "orders", 0, &wire::record_batch(Producer::NONE, &["an order"]));
         assert_eq!(error, 0, "acme's own producer is never refused");
-        let answer = Wire::ask(&initech, &wire::fetch_request(1, "orders", 0, offset, 30_000));
-        assert_eq!(answer[4..8], [0; 4], "no throttle time");
+        let answer = wire::ask(&initech, wire::FETCH_VERSION, &wire::fetch_request("orders", 0, offset, 30_000));
+        assert_eq!(answer.throttle_time_ms, 0);
         assert_eq!(wire::fetched(&answer).map(|batches| wire::extents(&batches)), Ok(vec![(offset, 1)]));
         read.fetch_add(1, Ordering::Relaxed);
         // Paces the orders; nothing is waited for.
@@ -177,23 +178,24 @@ impl Story<'_> {
         let records = vec![keyed("k", Some(&"x".repeat(RECORD_BYTES))); RECORDS as usize];
         produce(&acme, topic, &[("batch.num.messages", "1")], &records);
         for partner in ["globex", "initech"] {
-            let at_end =
-                || Wire::ask(&self.organisations.kafka(partner), &wire::fetch_request(1, topic, 0, RECORDS, 0));
-            eventually("the partner knows the topic", LIMIT, || wire::fetched(&at_end()).ok());
+            let at_end = || wire::fetch(&self.organisations.kafka(partner), &wire::fetch_request(topic, 0, RECORDS, 0));
+            eventually("the partner knows the topic", LIMIT, || at_end().ok());
         }
     }
 
     /// Stops early if globex is held.
     fn copy(&self, topic: &str) {
         for offset in 0..COPIED {
-            eventually("globex gets an answer", LIMIT, || (self.fetch(topic, offset) != Ok(Vec::new())).then_some(()));
+            eventually("globex gets an answer", LIMIT, || {
+                (self.fetch(topic, offset) != Ok(Bytes::new())).then_some(())
+            });
         }
     }
 
     /// One batch, by globex.
-    fn fetch(&self, topic: &str, offset: i64) -> Result<Vec<u8>, i16> {
-        let request = wire::limited_fetch_request(1, (topic, 0, offset), 100, 1);
-        wire::fetched(&Wire::ask(&self.organisations.kafka("globex"), &request))
+    fn fetch(&self, topic: &str, offset: i64) -> Result<Bytes, i16> {
+        let request = wire::limited_fetch_request(topic, 0, offset, 100, 1);
+        wire::fetch(&self.organisations.kafka("globex"), &request)
     }
 
     /// For after the event, which comes only when the hold is in force.

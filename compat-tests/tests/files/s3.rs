@@ -49,7 +49,7 @@ fn an_organisations_nodes_are_one_s3_over_tls() {
     create_topic(&kafka, "guarded", 1, &[("waybill.content", "files")]).expect("a new topic");
     wire::set_write_acl(&kafka, "User:alice", "guarded", true);
     wire::set_read_acl(&kafka, "User:bob", "guarded", true);
-    wire::set_producer_quota_of(&kafka, ("user", "carol"), Some(10_000.0));
+    wire::set_quota(&kafka, wire::QuotaOf::User("carol"), "producer_byte_rate", Some(10_000.0));
     let [alice, bob, carol] = ["alice", "bob", "carol"].map(|user| {
         wire::set_password(&kafka, user, Some("wonderland"));
         Key::create(&kafka, user)

@@ -7,6 +7,7 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use kafka_protocol::messages::FindCoordinatorRequest;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::Value;
 use waybill_compat_tests::companies::Machine;
@@ -244,10 +245,9 @@ fn a_client_is_told_when_its_coordinator_is_out_of_reach() {
     // The two share their users, so neither may make up a password unasked.
     second.refuses("secure", "--password-file");
 
-    // FindCoordinator, version 1: a group's name and the key type. The response has a throttle time, the error and its message.
     let ask = |node: &Machine| {
-        let response = wire::Wire::ask(&node.kafka(), &wire::request(10, 1, 1, b"\0\x07billing\0"));
-        (i16::from_be_bytes([response[8], response[9]]), String::from_utf8_lossy(&response).into_owned())
+        let found = wire::ask(&node.kafka(), 1, &FindCoordinatorRequest::default().with_key("billing".into()));
+        (found.error_code, found.error_message.unwrap_or_default().to_string())
     };
     let message = eventually("the coordinator names itself, and the other node refuses", LIMIT, || {
         let mut answers = [&first, &second].map(ask);

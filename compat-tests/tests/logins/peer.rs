@@ -1,22 +1,19 @@
 //! A client by hand, for what real ones would not do: it keeps its connection, and sends whatever token it is given.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use kafka_protocol::messages::{DescribeAclsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka_protocol::protocol::Request;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
-use waybill_compat_tests::wait::LIMIT;
-use waybill_compat_tests::wire::{Fields, request};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
+use waybill_compat_tests::wire;
+use waybill_test_wire::{Client, socket};
 
 use super::company::Company;
 
-trait Socket: Read + Write + Send {}
-
-impl<T: Read + Write + Send> Socket for T {}
-
-pub struct Peer(Box<dyn Socket>);
+pub struct Peer(Client);
 
 /// With the key and certificate of this file, if any. It resumes sessions where it can.
 pub fn tls(company: &Company, file: Option<&str>, version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {
@@ -33,26 +30,21 @@ pub fn tls(company: &Company, file: Option<&str>, version: &'static SupportedPro
 
 impl Peer {
     pub fn plain(listener: &str) -> Self {
-        Peer(Box::new(connect(listener)))
+        Peer(Client::connect(listener))
     }
 
     pub fn secure(listener: &str, tls: &Arc<ClientConfig>) -> Self {
-        let connection = ClientConnection::new(tls.clone(), "127.0.0.1".try_into().unwrap()).unwrap();
-        Peer(Box::new(StreamOwned::new(connection, connect(listener))))
+        Peer(Client::over(socket::tls(listener, tls.clone(), "127.0.0.1")))
     }
 
     /// The session's lifetime in milliseconds, or `None` for a refusal, which must go as RFC 7628 says.
     pub fn present(&mut self, token: &str) -> Option<i64> {
-        assert_eq!(Fields(&self.ask(17, 1, &string("OAUTHBEARER")).unwrap()).i16(), 0);
+        let handshake = SaslHandshakeRequest::default().with_mechanism("OAUTHBEARER".into());
+        assert_eq!(self.0.ask(1, &handshake).error_code, 0);
         let mut send = |message: &str| {
-            let body = [&(message.len() as u32).to_be_bytes(), message.as_bytes()].concat();
-            let response = self.ask(36, 1, &body).unwrap();
-            let mut fields = Fields(&response);
-            let code = fields.i16();
-            let message_bytes = fields.i16().max(0);
-            fields.take(message_bytes as usize);
-            let reply_bytes = fields.i32();
-            (code, fields.take(reply_bytes as usize).to_vec(), fields.i64())
+            let request = SaslAuthenticateRequest::default().with_auth_bytes(message.to_owned().into());
+            let response = self.0.ask(1, &request);
+            (response.error_code, response.auth_bytes, response.session_lifetime_ms)
         };
         match send(&format!("n,,\x01auth=Bearer {token}\x01\x01")) {
             (0, reply, lifetime_ms) if reply.is_empty() => return Some(lifetime_ms),
@@ -65,60 +57,47 @@ impl Peer {
 
     /// The principal that DescribeAcls is denied to, or `allowed`. `None` if the connection is closed.
     pub fn principal(&mut self) -> Option<String> {
-        let response = self.ask(29, 1, b"\x01\xff\xff\x01\xff\xff\xff\xff\x01\x01")?;
-        let mut fields = Fields(&response[4..]);
-        Some(if fields.i16() == 0 { "allowed".into() } else { fields.string().split_once(" from ").unwrap().0.into() })
+        const ANY: i8 = 1;
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(ANY)
+            .with_resource_name_filter(None)
+            .with_pattern_type_filter(ANY)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        let response = self.ask(1, &request)?;
+        if response.error_code == 0 {
+            return Some("allowed".into());
+        }
+        Some(response.error_message.unwrap().split_once(" from ").unwrap().0.into())
     }
 
-    /// Gives a principal `Alter` on the cluster.
-    pub fn let_alter_the_cluster(&mut self, principal: &str) {
-        let acl = [&b"\0\0\0\x01\x04"[..], &string("kafka-cluster"), b"\x03", &string(principal), b"\0\x01*\x07\x03"];
-        assert_eq!(Fields(&self.ask(30, 1, &acl.concat()).unwrap()[8..]).i16(), 0);
-    }
-
-    /// What is answered to deleting a user's password, as text.
+    /// Tries to delete a user's password, and returns the reason for the refusal.
     pub fn delete_password(&mut self, user: &str) -> String {
-        let body = [&[0, 2, user.len() as u8 + 1], user.as_bytes(), &[1, 0, 1, 0]].concat();
-        String::from_utf8_lossy(&self.ask(51, 0, &body).unwrap()).into_owned()
+        let mut response = self.0.ask(0, &wire::password_request(user, None));
+        response.results.remove(0).error_message.expect("a reason").to_string()
     }
 
     /// Has the connection carry HTTP, as commands do.
     pub fn hand_over(&mut self) {
-        assert_eq!(self.ask(0x5742, 0, &[]), Some(vec![0, 0]));
+        assert_eq!(wire::hand_over(&mut self.0, 0), 0);
     }
 
     pub fn wait_until_closed(&mut self) {
-        assert_eq!(self.receive(), None);
+        assert_eq!(unless_closed(self.0.try_frame()), None);
     }
 
-    fn ask(&mut self, key: i16, version: i16, body: &[u8]) -> Option<Vec<u8>> {
-        self.exchange(&request(key, version, 1, body))
-    }
-
-    /// The response without its correlation id.
-    pub fn exchange(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
-        self.0.write_all(&[&(frame.len() as u32).to_be_bytes(), frame].concat()).ok()?;
-        self.receive()
-    }
-
-    fn receive(&mut self) -> Option<Vec<u8>> {
-        let mut length = [0; 4];
-        if let Err(error) = self.0.read_exact(&mut length) {
-            assert_ne!(error.kind(), ErrorKind::WouldBlock, "neither an answer nor an end of the connection");
-            return None;
-        }
-        let mut response = vec![0; u32::from_be_bytes(length) as usize];
-        self.0.read_exact(&mut response).unwrap();
-        Some(response.split_off(4))
+    /// Returns the response, or `None` if the node has ended the connection.
+    pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> Option<R::Response> {
+        unless_closed(self.0.try_ask(version, request))
     }
 }
 
-fn connect(listener: &str) -> TcpStream {
-    let stream = TcpStream::connect(listener).unwrap();
-    stream.set_read_timeout(Some(LIMIT)).unwrap();
-    stream
-}
-
-fn string(text: &str) -> Vec<u8> {
-    [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
+/// A node may end a connection with a TLS alert, so every error except a timeout counts as the end.
+fn unless_closed<T>(result: io::Result<T>) -> Option<T> {
+    if let Err(error) = &result {
+        assert_ne!(error.kind(), ErrorKind::WouldBlock, "neither an answer nor an end of the connection");
+    }
+    result.ok()
 }

@@ -126,7 +126,7 @@ fn sessions_end_with_their_token(company: &Company, provider: &Provider) {
     assert_eq!(changing.present(&provider.token("root")), None, "as another user");
     command.hand_over();
     // Both would otherwise wait for longer than a peer does.
-    waiting.exchange(&wire::fetch_request(1, "quiet", 0, 0, 600_000)).unwrap();
+    waiting.ask(wire::FETCH_VERSION, &wire::fetch_request("quiet", 0, 0, 600_000)).unwrap();
     command.wait_until_closed();
     eventually("the session ends", LIMIT, || late.principal().is_none().then_some(()));
     renewing.present(&provider.token("brief")).unwrap();
@@ -148,7 +148,12 @@ fn commands_log_in(company: &Company, provider: &Provider) {
         "{url}\nsasl.oauthbearer.client.id=brief\nsasl.oauthbearer.client.secret={SECRET}\nhttps.ca.location=acme/ca.pem"
     );
     // The quota makes the upload outlast its first token.
-    wire::set_producer_quota_of(&company.listener("PLAINTEXT"), ("client-id", "waybill"), Some(2e6));
+    wire::set_quota(
+        &company.listener("PLAINTEXT"),
+        wire::QuotaOf::ClientId("waybill"),
+        "producer_byte_rate",
+        Some(2e6),
+    );
     let content = "0123456789".repeat(2_400_000);
     let before = provider.requests("/token");
     company.write("large", &content);
@@ -174,7 +179,7 @@ fn a_token_gives_no_lasting_login(company: &Company, provider: &Provider) {
     assert!(refused.contains("would outlast your token"), "{refused}");
     let refused = company.command("SASL_SSL", FROM_FILE, "status").stderr;
     assert!(refused.contains("User:oidc:billing from 127.0.0.1 may not Describe the cluster"), "{refused}");
-    Peer::plain(&company.listener("PLAINTEXT")).let_alter_the_cluster("User:oidc:billing");
+    wire::allow_altering_the_cluster(&company.listener("PLAINTEXT"), "User:oidc:billing");
     company.command("SASL_SSL", FROM_FILE, "s3 key create").expect_success("a key");
     let mut peer = Peer::plain(&company.listener("SASL_PLAINTEXT"));
     peer.present(&token).unwrap();

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use waybill_compat_tests::client::Client;
 use waybill_compat_tests::librdkafka::{committed, config, create_topic};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire::{Wire, metadata_request, set_read_acl};
+use waybill_compat_tests::wire::{self, set_read_acl};
+use waybill_test_wire::requests::metadata_request;
 
 use crate::matrix::shared::Partners;
 
@@ -66,7 +67,7 @@ pub fn a_group_that_starts_before_the_grant_gets_every_record(client: &Client, p
             let name = format!("{prefix}{topic}");
             create_topic(acme, &topic, 4, &[]).expect("a new topic");
             // Not every consumer asks for a missing topic to be created, but any other client may have.
-            Wire::ask(globex, &metadata_request(1, &name));
+            wire::ask(globex, 1, &metadata_request(&name));
             let at_acme = topic.clone();
             scope.spawn(move || {
                 let told = run_group(

@@ -1,173 +1,180 @@
-//! A frame-level client, with a time limit on every wait.
+//! One blocking connection to a broker, with a time limit on every wait.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::fmt::Display;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{Shutdown, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// No response should take this long.
-const LIMIT: Duration = Duration::from_secs(60);
+use bytes::Bytes;
+use kafka_protocol::protocol::Request;
+use rustls::ClientConfig;
+
+use crate::frame::{self, Envelope};
+use crate::socket::{self, Socket};
+
+/// The client id of all requests, unless a test [chooses another](Client::with_client_id).
+pub const CLIENT_ID: &str = "raw-client";
 
 /// Longer than a client waits for a response, so a fetch with this wait that is answered has ended early.
 pub const LONG_WAIT_MS: i32 = 300_000;
 
-/// One connection.
+/// A connection that sends exactly what a test tells it to.
+///
+/// The methods panic when the connection fails, which fails the test. Those whose names begin with `try_` are for tests
+/// that expect the broker to go away. A response that does not decode always panics.
+#[derive(Debug)]
 pub struct Client {
-    stream: Stream,
-    correlation_id: i32,
-    client_id: &'static str,
-}
-
-/// The default client id.
-const CLIENT_ID: &str = "kafka-api-test";
-
-enum Stream {
-    Plain(TcpStream),
-    Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
-}
-
-impl Stream {
-    fn read_exact(&mut self, bytes: &mut [u8]) -> std::io::Result<()> {
-        match self {
-            Stream::Plain(stream) => stream.read_exact(bytes),
-            Stream::Tls(stream) => stream.read_exact(bytes),
-        }
-    }
-
-    fn write_all(&mut self, bytes: &[u8]) -> std::io::Result<()> {
-        match self {
-            Stream::Plain(stream) => stream.write_all(bytes),
-            Stream::Tls(stream) => stream.write_all(bytes).and_then(|()| stream.flush()),
-        }
-    }
+    socket: Box<dyn Socket>,
+    /// The header fields of the last request that was sent.
+    envelope: Envelope<'static>,
 }
 
 impl Client {
-    pub fn connect(address: SocketAddr) -> Self {
-        Self::connect_as(CLIENT_ID, address)
+    /// Connects to a listener without TLS.
+    pub fn connect(address: impl ToSocketAddrs + Display) -> Self {
+        Self::over(socket::tcp(address))
     }
 
-    /// The same with another client id.
-    pub fn connect_as(client_id: &'static str, address: SocketAddr) -> Self {
-        Client { stream: Stream::Plain(connected(address)), correlation_id: 100, client_id }
+    /// Connects to a listener without TLS that may be down.
+    pub fn try_connect(address: impl ToSocketAddrs) -> io::Result<Self> {
+        socket::try_tcp(address).map(Self::over)
     }
 
-    /// Connects for a request that may take minutes.
-    pub fn connect_patiently(address: SocketAddr) -> Self {
-        let stream = connected(address);
-        stream.set_read_timeout(Some(10 * LIMIT)).expect("a time limit");
-        Client { stream: Stream::Plain(stream), correlation_id: 100, client_id: CLIENT_ID }
-    }
-
-    /// Connects and makes the TLS handshake; an error is the handshake's.
-    pub fn connect_tls(address: SocketAddr, config: Arc<ClientConfig>, name: &str) -> std::io::Result<Self> {
-        let name = ServerName::try_from(name.to_string()).expect("a server's name");
-        let connection = ClientConnection::new(config, name).expect("a TLS connection");
-        let mut stream = StreamOwned::new(connection, connected(address));
+    /// Connects to a TLS listener whose certificate must be for `name`. An error means that the handshake has failed.
+    pub fn connect_tls(
+        address: impl ToSocketAddrs + Display,
+        config: Arc<ClientConfig>,
+        name: &str,
+    ) -> io::Result<Self> {
+        let mut stream = socket::tls(address, config, name);
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
         }
-        Ok(Client { stream: Stream::Tls(Box::new(stream)), correlation_id: 100, client_id: CLIENT_ID })
+        Ok(Self::over(stream))
+    }
+
+    /// Uses a socket that is already open.
+    pub fn over(socket: impl Socket + 'static) -> Self {
+        Client { socket: Box::new(socket), envelope: Envelope { client_id: CLIENT_ID, correlation_id: 100 } }
+    }
+
+    /// Sends another client id from now on.
+    pub fn with_client_id(mut self, client_id: &'static str) -> Self {
+        self.envelope.client_id = client_id;
+        self
+    }
+
+    /// Waits this long for each response, instead of [`socket::TIME_LIMIT`].
+    pub fn with_time_limit(self, limit: Duration) -> Self {
+        self.socket.tcp().set_read_timeout(Some(limit)).expect("a time limit");
+        self
     }
 
     /// Sends a request and waits for its response, which must decode completely.
     pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        let sent = self.send(version, request);
-        let (received, response) = self.receive::<R>(version);
-        assert_eq!(received, sent, "the answer is of another request");
-        response
+        self.try_ask(version, request).unwrap_or_else(|error| panic!("API {} v{version}: no answer: {error}", R::KEY))
     }
 
-    /// Sends a request and gives its correlation id.
+    /// Sends a request and waits for its response. Returns an error if the connection fails or the time is up.
+    pub fn try_ask<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
+        let envelope = self.next_envelope();
+        self.write(&frame::with_length(&envelope.request(version, request)))?;
+        let (received, response) = frame::response::<R>(version, self.try_frame()?);
+        assert_eq!(received, envelope.correlation_id, "the response belongs to another request");
+        Ok(response)
+    }
+
+    /// Sends a request without waiting for the response, and returns its correlation id.
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
-        let mut body = BytesMut::new();
-        request.encode(&mut body, version).unwrap_or_else(|error| panic!("{} v{version}: {error}", R::KEY));
-        self.send_body(R::KEY, version, R::header_version(version), &body)
+        let envelope = self.next_envelope();
+        self.send_frame(&envelope.request(version, request));
+        envelope.correlation_id
     }
 
-    /// Sends a body that no library writes.
+    /// Sends a valid header with a body that no library writes, and returns its correlation id.
     pub fn send_body(&mut self, api_key: i16, version: i16, header_version: i16, body: &[u8]) -> i32 {
-        self.correlation_id += 1;
-        let header = RequestHeader::default()
-            .with_request_api_key(api_key)
-            .with_request_api_version(version)
-            .with_correlation_id(self.correlation_id)
-            .with_client_id(Some(self.client_id.into()));
-        let mut frame = BytesMut::new();
-        header.encode(&mut frame, header_version).expect("a header");
-        frame.put_slice(body);
-        self.send_frame(&frame);
-        self.correlation_id
+        let envelope = self.next_envelope();
+        self.send_frame(&envelope.raw_request(api_key, version, header_version, body));
+        envelope.correlation_id
     }
 
     /// Sends any bytes behind their length.
     pub fn send_frame(&mut self, frame: &[u8]) {
-        let mut bytes = BytesMut::with_capacity(4 + frame.len());
-        bytes.put_u32(frame.len() as u32);
-        bytes.put_slice(frame);
-        self.send_bytes(&bytes);
+        self.send_bytes(&frame::with_length(frame));
     }
 
     /// Sends bytes as they are.
     pub fn send_bytes(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).expect("the gateway reads");
+        self.write(bytes).expect("the broker reads");
     }
 
-    /// Sends bytes as they are, to a gateway that may have closed the connection already.
+    /// Sends bytes as they are, to a broker that may have closed the connection already.
     pub fn try_send_bytes(&mut self, bytes: &[u8]) {
-        let _ = self.stream.write_all(bytes);
+        let _ = self.write(bytes);
     }
 
-    /// The next response, which must decode completely.
+    /// Returns the next response with its correlation id. The response must decode completely.
     pub fn receive<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
-        let mut frame = self.frame().unwrap_or_else(|| panic!("{} v{version}: connection closed", R::KEY));
-        let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version)).expect("a header");
-        let response =
-            R::Response::decode(&mut frame, version).unwrap_or_else(|error| panic!("{} v{version}: {error}", R::KEY));
-        assert!(frame.is_empty(), "{} v{version}: {} bytes left over", R::KEY, frame.len());
-        (header.correlation_id, response)
+        let frame = self.frame().unwrap_or_else(|| panic!("API {} v{version}: connection closed", R::KEY));
+        frame::response::<R>(version, frame)
     }
 
-    /// The next frame without its length; none when the gateway has closed the connection.
+    /// Returns the next frame without its length, or `None` if the broker has closed the connection instead.
     pub fn frame(&mut self) -> Option<Bytes> {
-        let mut length = [0; 4];
-        match self.stream.read_exact(&mut length) {
-            Ok(()) => {}
-            Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => return None,
-            Err(error) => panic!("no answer: {error}"),
+        match self.read_length() {
+            Ok(length) => Some(self.read(length).expect("a whole frame")),
+            Err(error) if is_closed(&error) => None,
+            Err(error) => panic!("neither an answer nor an end of the connection: {error}"),
         }
-        let mut frame = vec![0; (&length[..]).get_u32() as usize];
-        self.stream.read_exact(&mut frame).expect("a whole frame");
-        Some(frame.into())
+    }
+
+    /// Returns the next frame without its length, or the error that has ended the wait, such as a TLS alert.
+    pub fn try_frame(&mut self) -> io::Result<Bytes> {
+        let length = self.read_length()?;
+        self.read(length)
     }
 
     /// Waits for the end of the connection, whatever comes before it.
     pub fn read_to_end(&mut self) {
-        let mut byte = [0];
-        let ended = loop {
-            if let Err(error) = self.stream.read_exact(&mut byte) {
-                break error;
-            }
-        };
-        let kind = ended.kind();
-        assert!(matches!(kind, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset), "no end: {ended}");
+        if let Err(error) = io::copy(&mut self.socket, &mut io::sink()) {
+            assert!(is_closed(&error), "the connection has not ended: {error}");
+        }
     }
 
-    /// No more requests will come.
+    /// Closes the sending half of the TCP connection. Responses can still be read.
     pub fn finish(&mut self) {
-        let Stream::Plain(stream) = &self.stream else { panic!("TLS closes both ways") };
-        stream.shutdown(std::net::Shutdown::Write).expect("half closed");
+        match self.socket.tcp().shutdown(Shutdown::Write) {
+            // The broker has closed the connection first.
+            Err(error) if error.kind() == ErrorKind::NotConnected => {}
+            result => result.expect("a half-closed connection"),
+        }
+    }
+
+    fn next_envelope(&mut self) -> Envelope<'static> {
+        self.envelope.correlation_id += 1;
+        self.envelope
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.socket.write_all(bytes)?;
+        self.socket.flush()
+    }
+
+    fn read_length(&mut self) -> io::Result<usize> {
+        let mut length = [0; 4];
+        self.socket.read_exact(&mut length)?;
+        Ok(usize::try_from(i32::from_be_bytes(length)).expect("a length that is not negative"))
+    }
+
+    fn read(&mut self, length: usize) -> io::Result<Bytes> {
+        let mut bytes = vec![0; length];
+        self.socket.read_exact(&mut bytes)?;
+        Ok(bytes.into())
     }
 }
 
-fn connected(address: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect(address).expect("connects");
-    stream.set_read_timeout(Some(LIMIT)).expect("a time limit");
-    stream.set_nodelay(true).expect("no delay");
-    stream
+fn is_closed(error: &io::Error) -> bool {
+    use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe)
 }

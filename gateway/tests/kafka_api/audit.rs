@@ -1,13 +1,15 @@
 //! What requests write to acme's audit log. [`crate::table`] and `http::orders` look for the line of each API and order.
 
-use crate::client::Client;
 use crate::network::{USERS, acme, network, secured};
-use crate::requests::{acme_with_topic, append, batch, fetch_partition, fetch_request, fetched, named, text};
+use crate::requests::{
+    acme_with_topic, append, batch, fetch_partition, fetch_request, fetched, metadata_request, text,
+};
 use crate::security::log_in;
 use kafka_protocol::messages::CreateAclsRequest;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use serde_json::{Value, json};
 use waybill_protocol::wire::versions::Api;
+use waybill_test_wire::Client;
 
 const MANUAL: &str = include_str!("../../../docs/reference/audit-log.md");
 
@@ -117,8 +119,8 @@ fn reads_writes_and_denials_name_their_user_and_a_listing_is_none_of_them() {
 
     let mut bob = Client::connect(secured().sasl_plaintext);
     assert_eq!(log_in(&mut bob, "PLAIN", user, password).error_code, 0);
-    bob.ask(12, &named(name).with_include_topic_authorized_operations(true));
-    Client::connect(acme()).ask(12, &named(name).with_topics(None));
+    bob.ask(12, &metadata_request(name).with_include_topic_authorized_operations(true));
+    Client::connect(acme()).ask(12, &metadata_request(name).with_topics(None));
     assert_eq!(lines(&json!({"name": name, "event": "denied"})), [] as [Value; 0]);
     for _ in 0..3 {
         append(&mut bob, name, batch(&["a private payload"]));

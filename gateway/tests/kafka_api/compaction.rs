@@ -1,11 +1,11 @@
 //! Compaction keeps each key's last record at its offset, whoever sent it. No organisation stores more than that.
 
-use crate::client::Client;
 use crate::permissions::{ALLOW, READ, WRITE, add, creation};
 use crate::requests::*;
 use bytes::Bytes;
 use waybill_protocol::batch::build::{Builder, gzip};
 use waybill_protocol::batch::{self, Codec, WholeRecords};
+use waybill_test_wire::Client;
 
 const NAME: &str = "retention-compacted";
 

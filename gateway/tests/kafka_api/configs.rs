@@ -1,12 +1,12 @@
 //! DescribeConfigs beyond its versions: every key, where its value comes from, and what is asked for by name.
 
-use crate::client::Client;
 use crate::network::{acme, network};
 use crate::requests::*;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use waybill_node::policy::settings::TOPIC_SETTINGS;
+use waybill_test_wire::Client;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

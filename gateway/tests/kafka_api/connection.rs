@@ -1,6 +1,5 @@
 //! Behaviour common to all requests on a connection: ordering, silence, and closing.
 
-use crate::client::Client;
 use crate::network::{acme, globex};
 use crate::requests::*;
 use bytes::Buf;
@@ -10,6 +9,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Request};
 use std::time::{Duration, Instant};
 use waybill_protocol::wire::versions::TABLE;
+use waybill_test_wire::Client;
 
 #[test]
 fn a_too_new_api_versions_is_answered_with_the_list_in_version_0() {

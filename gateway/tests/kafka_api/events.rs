@@ -1,6 +1,5 @@
 //! `__waybill_events`, on a network of its own: the other tests run without events.
 
-use crate::client::Client;
 use crate::permissions::{ALLOW, DENY, READ, add, creation};
 use crate::requests::*;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteTopicsRequest};
@@ -11,6 +10,7 @@ use tokio::time::Instant;
 use waybill_admin::telemetry;
 use waybill_broker::topics::install::install;
 use waybill_gateway::dev::{Dev, Options};
+use waybill_test_wire::Client;
 
 const EVENTS: &str = "__waybill_events";
 /// Denies every record, and quotes its value.
@@ -119,7 +119,7 @@ fn nobody_changes_or_shares_it(acme: &mut Client) {
 }
 
 fn delete(client: &mut Client, name: &str) -> i16 {
-    let request = DeleteTopicsRequest::default().with_topic_names(vec![topic(name)]).with_timeout_ms(30_000);
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![topic_name(name)]).with_timeout_ms(30_000);
     client.ask(5, &request).responses[0].error_code
 }
 

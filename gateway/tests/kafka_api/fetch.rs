@@ -1,6 +1,5 @@
 //! Fetch beyond its versions: waiting, limits, and what ends a wait.
 
-use crate::client::{Client, LONG_WAIT_MS};
 use crate::network::{acme, globex};
 use crate::requests::*;
 use crate::table::zstd;
@@ -9,6 +8,7 @@ use kafka_protocol::messages::fetch_request::FetchTopic;
 use kafka_protocol::messages::{DeleteTopicsRequest, FetchRequest};
 use std::time::{Duration, Instant};
 use waybill_protocol::batch::Codec;
+use waybill_test_wire::{Client, LONG_WAIT_MS};
 
 #[test]
 fn an_empty_answer_comes_when_the_time_is_up() {
@@ -135,7 +135,7 @@ fn a_fetch_that_waits_is_told_when_its_topic_is_deleted() {
     for reader in &mut readers {
         reader.send(12, &wait);
     }
-    let delete = DeleteTopicsRequest::default().with_topic_names(vec![topic(name)]).with_timeout_ms(30_000);
+    let delete = DeleteTopicsRequest::default().with_topic_names(vec![topic_name(name)]).with_timeout_ms(30_000);
     assert_eq!(client.ask(5, &delete).responses[0].error_code, 0);
     for reader in &mut readers {
         let (_, answer) = reader.receive::<FetchRequest>(12);
@@ -174,7 +174,7 @@ fn one_answer_holds_several_topics_and_one_error_spoils_no_other() {
     for (name, batch) in names.iter().zip(&values) {
         append(&mut client, name, batch.clone());
     }
-    let part = |name| FetchTopic::default().with_topic(topic(name)).with_partitions(vec![fetch_partition(0, 0)]);
+    let part = |name| FetchTopic::default().with_topic(topic_name(name)).with_partitions(vec![fetch_partition(0, 0)]);
     let topics = vec![part(names[0]), part("fetch-several-unknown"), part(names[1])];
     let answer =
         client.ask(12, &fetch_request(names[0], Vec::new()).with_topics(topics).with_max_wait_ms(LONG_WAIT_MS));

@@ -1,10 +1,10 @@
 //! Fetch sessions (KIP-227). A connection has one at a time.
 
-use crate::client::Client;
 use crate::network::acme;
 use crate::requests::*;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::ForgottenTopic;
+use waybill_test_wire::Client;
 
 #[test]
 fn a_session_remembers_its_partitions_and_answers_those_that_have_news() {
@@ -17,7 +17,8 @@ fn a_session_remembers_its_partitions_and_answers_those_that_have_news() {
         let opened = client.ask(version, &from(0, 0).with_session_epoch(0));
         assert!(opened.session_id > 0 && opened.responses.len() == 1);
         let same = FetchRequest::default;
-        let forgotten = ForgottenTopic::default().with_topic(topic(name)).with_topic_id(id).with_partitions(vec![0]);
+        let forgotten =
+            ForgottenTopic::default().with_topic(topic_name(name)).with_topic_id(id).with_partitions(vec![0]);
         // Whether partition 0 grows first, and the partitions that are answered.
         let steps: [(&str, bool, FetchRequest, &[i32]); 8] = [
             ("nothing new", false, same(), &[]),

@@ -1,6 +1,5 @@
 //! Consumer groups over the wire: two members, a static one, rebalances, commits, and groups that are deleted.
 
-use crate::client::Client;
 use crate::network::{acme, globex};
 use crate::requests::*;
 use bytes::Bytes;
@@ -19,6 +18,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::sync::atomic::{AtomicI32, AtomicU8, Ordering};
 use std::time::Duration;
+use waybill_test_wire::Client;
 
 /// A member of a group, as its client knows itself.
 pub struct Member {
@@ -32,7 +32,7 @@ pub fn join_request(name: &str, version: i16) -> JoinGroupRequest {
     let protocol =
         JoinGroupRequestProtocol::default().with_name(text("range")).with_metadata(Bytes::from_static(b"subscription"));
     let request = JoinGroupRequest::default()
-        .with_group_id(group(name))
+        .with_group_id(group_id(name))
         .with_session_timeout_ms(30_000)
         .with_protocol_type(text("consumer"))
         .with_protocols(vec![protocol]);
@@ -40,7 +40,7 @@ pub fn join_request(name: &str, version: i16) -> JoinGroupRequest {
 }
 
 pub fn leave_request(version: i16, name: &str, member_id: &str) -> LeaveGroupRequest {
-    let request = LeaveGroupRequest::default().with_group_id(group(name));
+    let request = LeaveGroupRequest::default().with_group_id(group_id(name));
     if version < 3 {
         return request.with_member_id(text(member_id));
     }
@@ -80,7 +80,7 @@ impl Member {
                 .with_assignment(Bytes::copy_from_slice(assignment.as_bytes()))
         });
         SyncGroupRequest::default()
-            .with_group_id(group(&self.group))
+            .with_group_id(group_id(&self.group))
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone())
             .with_group_instance_id(self.instance.clone())
@@ -97,7 +97,7 @@ impl Member {
 
     pub fn heartbeat(&self, client: &mut Client) -> i16 {
         let request = HeartbeatRequest::default()
-            .with_group_id(group(&self.group))
+            .with_group_id(group_id(&self.group))
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone())
             .with_group_instance_id(self.instance.clone());
@@ -124,9 +124,9 @@ impl Member {
 pub fn commit_noted(client: &mut Client, member: &Member, name: &str, offset: i64, note: &str) -> i16 {
     let partition =
         OffsetCommitRequestPartition::default().with_committed_offset(offset).with_committed_metadata(Some(text(note)));
-    let topic = OffsetCommitRequestTopic::default().with_name(topic(name)).with_partitions(vec![partition]);
+    let topic = OffsetCommitRequestTopic::default().with_name(topic_name(name)).with_partitions(vec![partition]);
     let request = OffsetCommitRequest::default()
-        .with_group_id(group(&member.group))
+        .with_group_id(group_id(&member.group))
         .with_generation_id_or_member_epoch(member.generation)
         .with_member_id(member.id.clone())
         .with_topics(vec![topic]);
@@ -136,19 +136,20 @@ pub fn commit_noted(client: &mut Client, member: &Member, name: &str, offset: i6
 /// Commits for partition 0, without a member.
 pub fn commit_request(group_name: &str, name: &str, offset: i64) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-    let topic = OffsetCommitRequestTopic::default().with_name(topic(name)).with_partitions(vec![partition]);
-    OffsetCommitRequest::default().with_group_id(group(group_name)).with_topics(vec![topic])
+    let topic = OffsetCommitRequestTopic::default().with_name(topic_name(name)).with_partitions(vec![partition]);
+    OffsetCommitRequest::default().with_group_id(group_id(group_name)).with_topics(vec![topic])
 }
 
 /// Deletes the offset of partition 0.
 pub fn forget_request(group_name: &str, name: &str) -> OffsetDeleteRequest {
-    let topic = OffsetDeleteRequestTopic::default().with_name(topic(name)).with_partitions(vec![Default::default()]);
-    OffsetDeleteRequest::default().with_group_id(group(group_name)).with_topics(vec![topic])
+    let topic =
+        OffsetDeleteRequestTopic::default().with_name(topic_name(name)).with_partitions(vec![Default::default()]);
+    OffsetDeleteRequest::default().with_group_id(group_id(group_name)).with_topics(vec![topic])
 }
 
 /// All that a group has committed, with the notes.
 pub fn committed_noted(client: &mut Client, name: &str) -> Vec<(String, i64, String)> {
-    let wanted = OffsetFetchRequestGroup::default().with_group_id(group(name)).with_topics(None);
+    let wanted = OffsetFetchRequestGroup::default().with_group_id(group_id(name)).with_topics(None);
     let response = client.ask(8, &OffsetFetchRequest::default().with_groups(vec![wanted]));
     let topics = response.groups[0].topics.iter();
     let entry = |topic: &OffsetFetchResponseTopics| {
@@ -161,9 +162,9 @@ pub fn committed_noted(client: &mut Client, name: &str) -> Vec<(String, i64, Str
 
 fn commit(client: &mut Client, group_name: &str, generation: i32, member_id: StrBytes, name: &str, offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-    let topic = OffsetCommitRequestTopic::default().with_name(topic(name)).with_partitions(vec![partition]);
+    let topic = OffsetCommitRequestTopic::default().with_name(topic_name(name)).with_partitions(vec![partition]);
     let request = OffsetCommitRequest::default()
-        .with_group_id(group(group_name))
+        .with_group_id(group_id(group_name))
         .with_generation_id_or_member_epoch(generation)
         .with_member_id(member_id)
         .with_topics(vec![topic]);
@@ -277,7 +278,7 @@ fn a_static_member_comes_back_to_its_assignment_and_fences_its_former_self() {
     // An administrator removes it by its name alone.
     let gone = MemberIdentity::default().with_group_instance_id(Some(text("desk-1")));
     let nobody = MemberIdentity::default().with_group_instance_id(Some(text("desk-2")));
-    let request = LeaveGroupRequest::default().with_group_id(group(name)).with_members(vec![gone, nobody]);
+    let request = LeaveGroupRequest::default().with_group_id(group_id(name)).with_members(vec![gone, nobody]);
     let left = before.ask(5, &request);
     let codes: Vec<i16> = left.members.iter().map(|member| member.error_code).collect();
     assert_eq!((left.error_code, codes), (0, vec![0, code::UNKNOWN_MEMBER_ID]));
@@ -293,7 +294,7 @@ fn a_group_that_was_deleted_begins_anew_at_once() {
     assert_eq!(member.sync(&mut client, &[(member.id.clone(), "all")]).0, 0);
     assert_eq!(member.commit(&mut client, 1, topic, 7), 0);
     member.leave(&mut client);
-    let delete = DeleteGroupsRequest::default().with_groups_names(vec![group(name)]);
+    let delete = DeleteGroupsRequest::default().with_groups_names(vec![group_id(name)]);
     assert_eq!(client.ask(2, &delete).results[0].error_code, 0);
     assert_eq!(committed(&mut client, name), []);
     let mut member = Member::join(&mut client, name);
@@ -310,7 +311,7 @@ fn offsets_without_members_make_a_group_that_can_be_deleted() {
     assert_eq!(commit(&mut client, name, -1, text(""), topic, 3), 0);
     assert_eq!(commit(&mut client, name, -1, text(""), topic, 2), 0, "a reset goes back");
     assert_eq!(committed(&mut client, name), [(topic.to_string(), 2)]);
-    let delete = DeleteGroupsRequest::default().with_groups_names(vec![group(name)]);
+    let delete = DeleteGroupsRequest::default().with_groups_names(vec![group_id(name)]);
     assert_eq!(client.ask(2, &delete).results[0].error_code, 0);
     assert_eq!(committed(&mut client, name), []);
 }
@@ -348,7 +349,7 @@ fn offsets_go_with_their_topic_at_every_organisation() {
         }
         assert_eq!(commit(client, "groups-of-nothing", -1, text(""), topic, 0), 0);
     }
-    let delete = DeleteTopicsRequest::default().with_topic_names(vec![crate::requests::topic(topic)]);
+    let delete = DeleteTopicsRequest::default().with_topic_names(vec![crate::requests::topic_name(topic)]);
     assert_eq!(owner.ask(5, &delete.with_timeout_ms(30_000)).responses[0].error_code, 0);
     for client in [&mut owner, &mut reader] {
         eventually("the group is gone", || {
@@ -374,7 +375,7 @@ fn metadata_and_assignments_are_opaque_and_groups_need_not_be_consumers() {
     let assignment =
         SyncGroupRequestAssignment::default().with_member_id(id.clone()).with_assignment(backwards.clone());
     let sync = SyncGroupRequest::default()
-        .with_group_id(group(name))
+        .with_group_id(group_id(name))
         .with_generation_id(joined.generation_id)
         .with_member_id(id)
         .with_protocol_type(Some(text("connect")))
@@ -382,7 +383,8 @@ fn metadata_and_assignments_are_opaque_and_groups_need_not_be_consumers() {
         .with_assignments(vec![assignment]);
     let synced = client.ask(5, &sync);
     assert_eq!((synced.error_code, &synced.assignment), (0, &backwards));
-    let described = client.ask(5, &DescribeGroupsRequest::default().with_groups(vec![group(name)])).groups[0].clone();
+    let described =
+        client.ask(5, &DescribeGroupsRequest::default().with_groups(vec![group_id(name)])).groups[0].clone();
     assert_eq!((described.protocol_type.as_str(), described.protocol_data.as_str()), ("connect", "sessioned"));
     let shown = &described.members[0];
     assert_eq!((&shown.member_metadata, &shown.member_assignment), (&opaque, &backwards));

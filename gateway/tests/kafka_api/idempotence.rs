@@ -1,9 +1,9 @@
 //! Idempotent producers (KIP-98, KIP-360) over the wire: a repetition gets its first offset, a gap is refused.
 
-use crate::client::Client;
 use crate::requests::*;
 use bytes::Bytes;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
+use waybill_test_wire::Client;
 
 /// A fresh id.
 pub fn producer_id(client: &mut Client) -> i64 {

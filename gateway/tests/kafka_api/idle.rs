@@ -1,6 +1,5 @@
 //! Clients that stop sending or stop reading lose their connections, and unused consumer groups expire.
 
-use crate::client::Client;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, MetadataRequest, OffsetCommitRequest, TopicName};
@@ -11,6 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options};
+use waybill_test_wire::Client;
 
 /// Short enough to wait for.
 const IDLE_MAX: Duration = Duration::from_secs(5);

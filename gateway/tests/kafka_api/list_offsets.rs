@@ -1,12 +1,12 @@
 //! ListOffsets by timestamp: the first *record*, found inside batches whatever their codec.
 
-use crate::client::Client;
 use crate::network::globex;
 use crate::requests::*;
 use crate::table::zstd;
 use std::io::Write;
 use waybill_protocol::batch::Codec;
 use waybill_protocol::batch::build::Builder;
+use waybill_test_wire::Client;
 
 /// Not in order: the first record at or after a time is not the one with the smallest such time.
 const TIMES: [i64; 5] = [1_000, 1_010, 1_005, 1_020, 1_015];

@@ -47,7 +47,6 @@
 
 mod audit;
 mod both_names;
-mod client;
 mod compaction;
 mod configs;
 mod connection;

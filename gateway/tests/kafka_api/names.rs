@@ -1,19 +1,19 @@
 //! Each organisation has its own topic names. `access::names` tests the rules, and this module tests them through
 //! clients.
 
-use crate::client::Client;
 use crate::network::{acme, globex};
 use crate::requests::*;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{DeleteTopicsRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest};
+use waybill_test_wire::Client;
 
 fn private(name: &str) -> kafka_protocol::messages::create_topics_request::CreatableTopic {
     creatable(name).with_configs(vec![config("cleanup.policy", "compact")])
 }
 
 fn delete(client: &mut Client, name: &str) -> i16 {
-    let state = DeleteTopicState::default().with_name(Some(topic(name)));
+    let state = DeleteTopicState::default().with_name(Some(topic_name(name)));
     client.ask(6, &DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topics(vec![state])).responses[0]
         .error_code
 }
@@ -40,7 +40,7 @@ fn a_consumer_that_comes_first_reads_what_a_partner_sends_later() {
     let name = "names-early";
     let mut sender = Client::connect(acme());
     let mut reader = Client::connect(globex());
-    let awaited = reader.ask(12, &named(name)).topics[0].clone();
+    let awaited = reader.ask(12, &metadata_request(name)).topics[0].clone();
     assert_eq!((awaited.error_code, awaited.partitions.len(), awaited.partitions[0].error_code), (0, 1, 0));
     assert_eq!(listed(&mut reader, 7, &list_offsets_request(name, 0, -1)).offset, 0);
     assert_eq!(records_from(&mut reader, name, 0).len(), 0);
@@ -69,18 +69,18 @@ fn the_first_batch_makes_an_awaited_topic_ones_own_with_what_groups_have_committ
     let name = "names-awaited";
     let mut client = Client::connect(acme());
     let mut partner = Client::connect(globex());
-    let awaited = client.ask(12, &named(name)).topics[0].clone();
+    let awaited = client.ask(12, &metadata_request(name)).topics[0].clone();
     let position = OffsetCommitRequestPartition::default().with_committed_offset(0);
-    let positions = OffsetCommitRequestTopic::default().with_name(topic(name)).with_partitions(vec![position]);
+    let positions = OffsetCommitRequestTopic::default().with_name(topic_name(name)).with_partitions(vec![position]);
     let commit = OffsetCommitRequest::default()
-        .with_group_id(group(name))
+        .with_group_id(group_id(name))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![positions]);
     assert_eq!(client.ask(8, &commit).topics[0].partitions[0].error_code, 0);
     assert_eq!(described(&mut partner, name).error_code, code::UNKNOWN_TOPIC_OR_PARTITION, "nobody else knows of it");
     append(&mut client, name, batch(&["first"]));
     assert_eq!(described(&mut client, name).topic_id, awaited.topic_id);
-    let fetch = OffsetFetchRequest::default().with_group_id(group(name)).with_topics(None);
+    let fetch = OffsetFetchRequest::default().with_group_id(group_id(name)).with_topics(None);
     let stored = client.ask(7, &fetch).topics;
     assert_eq!((stored.len(), stored[0].name.as_str(), stored[0].partitions[0].committed_offset), (1, name, 0));
     assert_eq!(delete(&mut client, name), 0);
@@ -122,7 +122,7 @@ fn a_topic_that_is_deleted_and_comes_back_is_never_a_partners() {
     assert_eq!(create(&mut ours, creatable(name)).error_code, 0);
     assert_eq!(delete(&mut ours, name), 0);
     assert_eq!(described(&mut ours, name).error_code, code::UNKNOWN_TOPIC_OR_PARTITION);
-    assert_eq!(ours.ask(12, &named(name)).topics[0].error_code, 0, "created by use, as in Kafka");
+    assert_eq!(ours.ask(12, &metadata_request(name)).topics[0].error_code, 0, "created by use, as in Kafka");
     assert_eq!(append(&mut ours, name, batch(&["first"])), 0);
     assert_eq!(described(&mut ours, &format!("acme.{name}")).error_code, 0);
 }

@@ -1,6 +1,5 @@
 //! OffsetDelete for groups that have members (KIP-496).
 
-use crate::client::Client;
 use crate::groups::{Member, commit_noted, committed_noted, join_request};
 use crate::requests::*;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -8,6 +7,7 @@ use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use kafka_protocol::messages::{ConsumerProtocolSubscription, OffsetDeleteRequest};
 use kafka_protocol::protocol::Encodable;
+use waybill_test_wire::Client;
 
 /// What a consumer says about itself: a version, and the topics it subscribes to.
 fn subscription(topics: &[&str]) -> Bytes {
@@ -31,9 +31,9 @@ fn joined(client: &mut Client, name: &str, protocol_type: &str, metadata: Bytes)
 fn forget(client: &mut Client, name: &str, topics: &[&str]) -> (i16, Vec<i16>) {
     let topics = topics.iter().map(|name| {
         let partitions = vec![OffsetDeleteRequestPartition::default()];
-        OffsetDeleteRequestTopic::default().with_name(topic(name)).with_partitions(partitions)
+        OffsetDeleteRequestTopic::default().with_name(topic_name(name)).with_partitions(partitions)
     });
-    let request = OffsetDeleteRequest::default().with_group_id(group(name)).with_topics(topics.collect());
+    let request = OffsetDeleteRequest::default().with_group_id(group_id(name)).with_topics(topics.collect());
     let response = client.ask(0, &request);
     (response.error_code, response.topics.iter().map(|topic| topic.partitions[0].error_code).collect())
 }

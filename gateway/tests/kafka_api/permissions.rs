@@ -1,6 +1,5 @@
 //! ACLs in force: what users of acme may do, and what acme lets globex do, while both go on.
 
-use crate::client::{Client, LONG_WAIT_MS};
 use crate::network::{USERS, acme, globex, secured};
 use crate::requests::*;
 use crate::security::log_in;
@@ -9,6 +8,7 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, MetadataRequest, OffsetFetchRequest,
 };
+use waybill_test_wire::{Client, LONG_WAIT_MS};
 
 pub const ANY: i8 = 1;
 pub const TOPIC: i8 = 2;
@@ -146,7 +146,7 @@ fn a_group_is_its_users_alone() {
     let mut bob = user(1);
     add(&mut operator, creation("User:alice", name, READ, ALLOW).with_resource_type(GROUP));
     let positions = |client: &mut Client| {
-        let request = OffsetFetchRequest::default().with_group_id(group(name)).with_topics(Some(Vec::new()));
+        let request = OffsetFetchRequest::default().with_group_id(group_id(name)).with_topics(Some(Vec::new()));
         client.ask(7, &request).error_code
     };
     assert_eq!((positions(&mut alice), positions(&mut bob)), (0, 30), "GROUP_AUTHORIZATION_FAILED");

@@ -1,6 +1,5 @@
 //! Produce beyond its versions: the topic's own limit, what only brokers may claim, order over partitions.
 
-use crate::client::Client;
 use crate::network::{acme, globex};
 use crate::requests::*;
 use crate::table::zstd;
@@ -10,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use waybill_protocol::batch::build::Builder;
 use waybill_protocol::batch::{self, Canonical, Codec, WholeRecords};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
+use waybill_test_wire::Client;
 
 #[test]
 fn a_topic_can_limit_the_size_of_a_record_after_decompression() {
@@ -212,7 +212,7 @@ fn partitions_of_one_request_stand_each_for_itself() {
     let data = |index: i32, records| PartitionProduceData::default().with_index(index).with_records(records);
     let request = |round: i32| {
         let partitions = (0..3).map(|index| data(index, Some(batch(&[&format!("{round} {index}")])))).collect();
-        let topic = TopicProduceData::default().with_name(topic(name)).with_partition_data(partitions);
+        let topic = TopicProduceData::default().with_name(topic_name(name)).with_partition_data(partitions);
         ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic])
     };
     for round in 0..20 {

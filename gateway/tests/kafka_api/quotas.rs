@@ -1,19 +1,19 @@
 //! Clients above their quota get a throttle time, and their connection is not read until it has passed.
 
-use crate::client::{Client, LONG_WAIT_MS};
 use crate::network::acme;
 use crate::requests::*;
 use crate::shares::Worker;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest};
 use std::time::Instant;
+use waybill_test_wire::{Client, LONG_WAIT_MS};
 
 const GREEDY: &str = "greedy";
 const BYTES_PER_SECOND: usize = 100_000;
 
 #[test]
 fn who_sends_or_gets_more_than_the_quota_waits_and_nobody_else_does() {
-    let mut greedy = Client::connect_as(GREEDY, acme());
+    let mut greedy = Client::connect(acme()).with_client_id(GREEDY);
     assert_eq!(create(&mut greedy, creatable("quotas")).error_code, 0);
     let limits = ["producer_byte_rate", "consumer_byte_rate"];
     let limits = limits.map(|key| OpData::default().with_key(text(key)).with_value(BYTES_PER_SECOND as f64));

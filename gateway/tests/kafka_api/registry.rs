@@ -1,12 +1,12 @@
 //! Plays an organisation's own schema registry.
 
-use crate::client::Client;
 use crate::http::read_until;
 use crate::requests::{config, creatable, create, eventually, produce};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpListener;
 use waybill_protocol::batch::build::Builder;
+use waybill_test_wire::Client;
 
 /// The topic whose values have the registry's only schema.
 pub const TOPIC: &str = "with-schema";

@@ -1,29 +1,19 @@
-//! Requests as tests write them, and what they ask for most often.
+//! Sends the requests that these tests need most often. The builders of the raw client are re-exported here.
 
-use crate::client::Client;
 use crate::network::acme;
 use bytes::Bytes;
-use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
-use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, FetchRequest, GroupId, IncrementalAlterConfigsRequest,
-    ListOffsetsRequest, MetadataRequest, ProduceRequest, TopicName,
-};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 use waybill_protocol::batch::build::Builder;
+use waybill_test_wire::Client;
+pub use waybill_test_wire::requests::*;
 
 /// Kafka's codes, as they stand in answers.
 pub mod code {
@@ -105,18 +95,6 @@ pub mod code {
 /// The leader epoch of every partition here.
 pub const EPOCH: i32 = 1;
 
-pub fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_string())
-}
-
-pub fn topic(name: &str) -> TopicName {
-    TopicName(text(name))
-}
-
-pub fn group(name: &str) -> GroupId {
-    GroupId(text(name))
-}
-
 /// A batch with a record for each value, one millisecond apart.
 pub fn batch(values: &[&str]) -> Bytes {
     batch_from(1_000, values).build()
@@ -130,12 +108,6 @@ pub fn batch_from(time_ms: i64, values: &[&str]) -> Builder {
     })
 }
 
-pub fn produce_request(name: &str, partition: i32, records: Bytes) -> ProduceRequest {
-    let data = PartitionProduceData::default().with_index(partition).with_records(Some(records));
-    let topic = TopicProduceData::default().with_name(topic(name)).with_partition_data(vec![data]);
-    ProduceRequest::default().with_acks(-1).with_timeout_ms(60_000).with_topic_data(vec![topic])
-}
-
 /// What became of one batch.
 pub fn produce(client: &mut Client, name: &str, records: Bytes) -> PartitionProduceResponse {
     let response = client.ask(9, &produce_request(name, 0, records));
@@ -147,19 +119,6 @@ pub fn append(client: &mut Client, name: &str, records: Bytes) -> i64 {
     let produced = produce(client, name, records);
     assert_eq!(produced.error_code, 0, "{name}: {:?}", produced.error_message);
     produced.base_offset
-}
-
-pub fn fetch_partition(partition: i32, offset: i64) -> FetchPartition {
-    FetchPartition::default().with_partition(partition).with_fetch_offset(offset).with_partition_max_bytes(1 << 20)
-}
-
-pub fn fetch_request(name: &str, partitions: Vec<FetchPartition>) -> FetchRequest {
-    FetchRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_max_wait_ms(0)
-        .with_min_bytes(1)
-        .with_max_bytes(50 << 20)
-        .with_topics(vec![FetchTopic::default().with_topic(topic(name)).with_partitions(partitions)])
 }
 
 /// Versions from 13 on send the id, earlier ones the name.
@@ -190,53 +149,24 @@ pub fn at_offset(offset: i64, batch: &Bytes) -> Bytes {
     bytes.into()
 }
 
-pub fn list_offsets_request(name: &str, partition: i32, timestamp: i64) -> ListOffsetsRequest {
-    let partition = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(timestamp);
-    let topic = ListOffsetsTopic::default().with_name(topic(name)).with_partitions(vec![partition]);
-    ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic])
-}
-
-pub fn delete_records_request(name: &str, partition: i32, offset: i64) -> DeleteRecordsRequest {
-    let partition = DeleteRecordsPartition::default().with_partition_index(partition).with_offset(offset);
-    let topic = DeleteRecordsTopic::default().with_name(topic(name)).with_partitions(vec![partition]);
-    DeleteRecordsRequest::default().with_timeout_ms(30_000).with_topics(vec![topic])
-}
-
 pub fn listed(client: &mut Client, version: i16, request: &ListOffsetsRequest) -> ListOffsetsPartitionResponse {
     client.ask(version, request).topics[0].partitions[0].clone()
 }
 
-pub fn creatable(name: &str) -> CreatableTopic {
-    CreatableTopic::default().with_name(topic(name)).with_num_partitions(1).with_replication_factor(-1)
-}
-
-pub fn config(name: &str, value: &str) -> CreatableTopicConfig {
-    CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
-}
-
 /// Gives a topic another setting.
 pub fn set_config(client: &mut Client, name: &str, setting: &str, value: &str) {
-    configure(client, 2, name, setting, value);
+    configure(client, ConfigResource::Topic, name, setting, value);
 }
 
 /// The same for a group.
 pub fn set_group_config(client: &mut Client, name: &str, setting: &str, value: &str) {
-    configure(client, 32, name, setting, value);
+    configure(client, ConfigResource::Group, name, setting, value);
 }
 
-fn configure(client: &mut Client, resource_type: i8, name: &str, setting: &str, value: &str) {
-    let changed = AlterableConfig::default().with_name(text(setting)).with_value(Some(text(value)));
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(resource_type)
-        .with_resource_name(text(name))
-        .with_configs(vec![changed]);
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+fn configure(client: &mut Client, kind: ConfigResource, name: &str, setting: &str, value: &str) {
+    let request = set_configs_request(kind, name, &[(setting, value)]);
     let answer = &client.ask(1, &request).responses[0];
     assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
-}
-
-pub fn create_request(topics: Vec<CreatableTopic>) -> CreateTopicsRequest {
-    CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(120_000)
 }
 
 pub fn create(client: &mut Client, topic: CreatableTopic) -> CreatableTopicResult {
@@ -251,23 +181,14 @@ pub fn acme_with(topic: CreatableTopic) -> Client {
     client
 }
 
-/// A topic that is to have so many partitions in all.
-pub fn enlarged(name: &str, count: i32) -> CreatePartitionsTopic {
-    CreatePartitionsTopic::default().with_name(topic(name)).with_count(count).with_assignments(None)
-}
-
 /// Creates a topic of acme with one partition and gives a connection there.
 pub fn acme_with_topic(name: &str) -> Client {
     acme_with(creatable(name))
 }
 
-pub fn named(name: &str) -> MetadataRequest {
-    MetadataRequest::default().with_topics(Some(vec![MetadataRequestTopic::default().with_name(Some(topic(name)))]))
-}
-
 /// The topic as it is, without creating it.
 pub fn described(client: &mut Client, name: &str) -> MetadataResponseTopic {
-    client.ask(12, &named(name).with_allow_auto_topic_creation(false)).topics[0].clone()
+    client.ask(12, &metadata_request(name).with_allow_auto_topic_creation(false)).topics[0].clone()
 }
 
 /// What one organisation has created reaches the others a moment later. A partition has no leader epoch until a node serves it.

@@ -1,16 +1,16 @@
 //! What survives a restart of every node: names, producer sequences, generations, offsets and transactions.
 
-use crate::client::Client;
 use crate::consumer_groups::{Consumer, join_topic, settle};
 use crate::groups::{Member, commit_noted, committed_noted, join_request};
 use crate::idempotence::{numbered, producer_id};
 use crate::requests::*;
-use crate::txns::{ABORT, COMMIT, Producer, READ_COMMITTED, consumed, ends, position};
+use crate::txns::{ABORT, COMMIT, Producer, consumed, ends, position};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use tokio::runtime::Runtime;
 use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options};
+use waybill_test_wire::Client;
 
 /// How the nodes stop.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,7 @@ impl Network {
 /// Cluster, node, topic and leader epoch, as clients are told.
 fn names(client: &mut Client, name: &str) -> (Option<String>, i32, uuid::Uuid, i32) {
     wait_until_known(client, name);
-    let response = client.ask(12, &named(name).with_allow_auto_topic_creation(false));
+    let response = client.ask(12, &metadata_request(name).with_allow_auto_topic_creation(false));
     let topic = &response.topics[0];
     let epoch = topic.partitions[0].leader_epoch;
     (response.cluster_id.map(|id| id.to_string()), response.brokers[0].node_id.0, topic.topic_id, epoch)

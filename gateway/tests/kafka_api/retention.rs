@@ -1,7 +1,6 @@
 //! Retention deletes batches for everyone, and each organisation removes its copies. The test has its own network, so
 //! that nothing else is in the stores.
 
-use crate::client::Client;
 use crate::compaction;
 use crate::idempotence::{numbered, producer_id};
 use crate::requests::*;
@@ -13,6 +12,7 @@ use waybill_connector::store::Store;
 use waybill_connector::store::disk::{DiskOptions, DiskStore};
 use waybill_gateway::dev::{Dev, Options};
 use waybill_storage::table::Resources;
+use waybill_test_wire::Client;
 
 const BATCHES: usize = 20;
 /// So many of them one topic is to keep.
@@ -133,6 +133,6 @@ fn a_deleted_topic_keeps_nothing(clients: &mut Clients, batch: &Bytes) {
     let name = "retention-deleted";
     fill(clients, batch, name);
     assert_eq!(append(&mut clients[0], name, batch.clone()), BATCHES as i64);
-    let delete = DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topic_names(vec![topic(name)]);
+    let delete = DeleteTopicsRequest::default().with_timeout_ms(30_000).with_topic_names(vec![topic_name(name)]);
     assert_eq!(clients[0].ask(5, &delete).responses[0].error_code, 0);
 }

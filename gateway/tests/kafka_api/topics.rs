@@ -1,6 +1,5 @@
 //! CreateTopics, CreatePartitions and DeleteTopics beyond their versions: every way to be refused, and what a name used again means.
 
-use crate::client::Client;
 use crate::network::{acme, globex};
 use crate::requests::*;
 use kafka_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
@@ -8,6 +7,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use uuid::Uuid;
+use waybill_test_wire::Client;
 
 #[test]
 fn replication_factors_are_those_of_pbft() {
@@ -44,7 +44,7 @@ fn the_topics_of_one_request_come_and_go_together_and_are_answered_in_its_order(
     let wanted = names.iter().map(String::as_str).chain(["topics-together_0"]).map(creatable).collect();
     let mut created = client.ask(7, &CreateTopicsRequest::default().with_topics(wanted).with_timeout_ms(60_000)).topics;
     assert_eq!(created.pop().map(|colliding| colliding.error_code), Some(code::INVALID_TOPIC));
-    let names: Vec<_> = names.iter().map(|name| topic(name)).collect();
+    let names: Vec<_> = names.iter().map(|name| topic_name(name)).collect();
     assert!(created.iter().map(|result| (&result.name, result.error_code)).eq(names.iter().map(|name| (name, 0))));
     let deleted = client.ask(5, &DeleteTopicsRequest::default().with_topic_names(names).with_timeout_ms(60_000));
     assert_eq!(deleted.responses.iter().filter(|result| result.error_code == 0).count(), 100);
@@ -65,7 +65,7 @@ fn a_topic_can_have_hundreds_of_partitions() {
     let described = described(&mut client, "topics-hundreds");
     assert!(described.partitions.iter().all(|partition| partition.error_code == 0));
     assert_eq!(described.partitions.len(), COUNT as usize);
-    let names = vec![topic("topics-hundreds")];
+    let names = vec![topic_name("topics-hundreds")];
     let delete = DeleteTopicsRequest::default().with_topic_names(names).with_timeout_ms(60_000);
     assert_eq!(client.ask(5, &delete).responses[0].error_code, 0);
 }
@@ -192,7 +192,7 @@ fn deleted(client: &mut Client, topics: Vec<DeleteTopicState>) -> Vec<i16> {
 }
 
 fn by_name(name: &str) -> DeleteTopicState {
-    DeleteTopicState::default().with_name(Some(topic(name)))
+    DeleteTopicState::default().with_name(Some(topic_name(name)))
 }
 
 fn by_id(id: Uuid) -> DeleteTopicState {

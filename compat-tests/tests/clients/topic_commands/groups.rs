@@ -5,8 +5,7 @@ use std::time::Duration;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, ApiKey, GroupId, TopicName};
-use kafka_protocol::protocol::Encodable;
+use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, GroupId, TopicName};
 use rdkafka::consumer::Consumer;
 use serde_json::{Value, json};
 use waybill_compat_tests::librdkafka::{
@@ -15,7 +14,7 @@ use waybill_compat_tests::librdkafka::{
 use waybill_compat_tests::network::Data;
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire::{self, Wire};
+use waybill_compat_tests::wire;
 
 use super::{User, has_row};
 
@@ -24,10 +23,7 @@ fn create_share_group(broker: &str, group: &'static str, topic: &'static str) {
     let partition = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(1);
     let topic = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(TopicName(topic.into()));
     let request = AlterShareGroupOffsetsRequest::default().with_group_id(GroupId(group.into()));
-    // The header has no tagged fields.
-    let mut body = vec![0];
-    request.with_topics(vec![topic.with_partitions(vec![partition])]).encode(&mut body, 0).unwrap();
-    Wire::ask(broker, &wire::request(ApiKey::AlterShareGroupOffsets as i16, 0, 1, &body));
+    wire::ask(broker, 0, &request.with_topics(vec![topic.with_partitions(vec![partition])]));
 }
 
 #[test]

@@ -74,8 +74,8 @@ fn a_user_may_do_what_the_acls_allow_within_their_quota() {
     logged(json!({ "event": "change", "user": "User:rita", "action": "reset-offsets", "name": "billing" }));
 
     // A second's worth comes at once, so four take three.
-    wire::set_quota(broker, ("user", "wendy"), "producer_byte_rate", Some(10_000.0));
-    wire::set_quota(broker, ("user", "rita"), "consumer_byte_rate", Some(10_000.0));
+    wire::set_quota(broker, wire::QuotaOf::User("wendy"), "producer_byte_rate", Some(10_000.0));
+    wire::set_quota(broker, wire::QuotaOf::User("rita"), "consumer_byte_rate", Some(10_000.0));
     let started = Instant::now();
     wendy.sends("orders --whole", [b'x'; 40_000]);
     assert!(started.elapsed() >= Duration::from_secs(3));

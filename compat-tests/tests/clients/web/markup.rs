@@ -4,7 +4,7 @@ use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::librdkafka::{commit, create_shared_topic, create_topic, keyed, produce};
 use waybill_compat_tests::network::Data;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire::{self, Wire};
+use waybill_compat_tests::wire;
 use waybill_compat_tests::{binary, http, turn};
 
 use super::{PASSWORD, hold_every_batch, run};
@@ -88,7 +88,7 @@ fn markup_stays_text() {
     create_shared_topic(globex, "late", 1, &[("waybill.delivery.deadline.ms", "1000")]);
     produce(globex, "late", &[], &[keyed("k", Some("one"))]);
     eventually("acme claims the batch", LIMIT, || {
-        Wire::ask(acme, &wire::limited_fetch_request(1, ("late", 0, 0), 100, 1));
+        wire::ask(acme, wire::FETCH_VERSION, &wire::limited_fetch_request("late", 0, 0, 100, 1));
         http::get(network.http("globex"), "/v1/delivery/late")?.1.contains("acme has made claims").then_some(())
     });
     let claim = ["delivery", "answer", "--topic", "late", "--partition", "0", "--offsets", "0", "--reader", "acme"];

@@ -1,13 +1,12 @@
 //! Commands and nodes are killed in the middle of a file, and connections go idle.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Write;
 
 use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire::{self, Wire};
-use waybill_compat_tests::{http, turn};
+use waybill_compat_tests::{http, turn, wire};
+use waybill_test_wire::Client;
 
 use super::valve::Valve;
 use super::{MIB, User, content};
@@ -100,20 +99,16 @@ fn transfers_go_on_where_they_stopped() {
 }
 
 fn idle_connections_are_closed(user: &User, operators: &str) {
-    const HANDOVER: i16 = 0x5742;
-    assert_eq!(Wire::ask(&user.server, &wire::request(HANDOVER, 1, 7, &[])), [0, 0, 0, 7, 0, 35]);
+    const UNSUPPORTED_VERSION: i16 = 35;
+    assert_eq!(wire::hand_over(&mut Client::connect(&user.server), 1), UNSUPPORTED_VERSION);
     let read = format!(r#"{{"topic":"drop","offset":{},"from":0}}"#, user.list("drop big")[0]["offset"]);
     let head = format!("POST /v1/files/read HTTP/1.1\r\ncontent-length: {}\r\n\r\n", read.len());
     // One says nothing, one stops in its request, and one never reads the answer.
     let _stuck = [String::new(), head.clone(), head + &read].map(|request| {
-        let mut socket = TcpStream::connect(&user.server).unwrap();
-        let frame = wire::request(HANDOVER, 0, 7, &[]);
-        socket.write_all(&[&(frame.len() as u32).to_be_bytes()[..], &frame].concat()).unwrap();
-        let mut response = [0; 10];
-        socket.read_exact(&mut response).unwrap();
-        assert_eq!(response[8..], [0, 0]);
-        socket.write_all(request.as_bytes()).unwrap();
-        socket
+        let mut client = Client::connect(&user.server);
+        assert_eq!(wire::hand_over(&mut client, 0), 0);
+        client.send_bytes(request.as_bytes());
+        client
     });
     eventually("the node to close them", LIMIT, || {
         (http::metric(operators, "waybill_kafka_connections")? == 0.0).then_some(())

@@ -1,7 +1,7 @@
 //! A member of a consumer group that is subscribed to one topic, with `auto.offset.reset=earliest`. It stays with one
 //! gateway until that fails, whichever leads.
 
-use super::{Client, Consumed, Fetched, KafkaError, check, text, topic_name};
+use super::{Client, Consumed, Fetched, KafkaError, check};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
@@ -17,6 +17,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_test_wire::requests::{group_id, text, topic_name};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
 /// Less than this client waits for a response, since a join is answered only when the rebalance is over.
@@ -229,7 +230,7 @@ impl Member {
     }
 
     fn group_id(&self) -> GroupId {
-        GroupId(text(&self.group))
+        group_id(&self.group)
     }
 }
 

@@ -1,4 +1,7 @@
-//! A small Kafka client. It has one request under way at a time, and repeats requests as real clients do.
+//! Gives the raw Kafka client of [`waybill_test_wire`] the habits of a real one, on the simulated network.
+//!
+//! This client finds leaders and coordinators, and repeats requests that have failed. It has one request under way at a
+//! time.
 
 mod admin;
 mod consumer;
@@ -12,13 +15,10 @@ pub use member::{Member, Protocol};
 pub use producer::{Batch, Producer};
 pub use worker::{Delivered, Verdict, Worker};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{
-    FindCoordinatorRequest, MetadataRequest, MetadataResponse, RequestHeader, ResponseHeader, TopicName,
-};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use kafka_protocol::protocol::Request;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
@@ -33,6 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// What a request allows the broker.
 const BROKER_TIMEOUT_MS: i32 = 10_000;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// A connection has only one request under way, so all requests can have the same correlation id.
+const ENVELOPE: Envelope<'static> = Envelope { client_id: "sim", correlation_id: 0 };
 
 /// Why a request has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,8 +82,8 @@ impl Client {
 
     /// Asks the next broker for one topic's metadata, or for all that it shows.
     pub async fn metadata(&mut self, topic: Option<&str>) -> Result<MetadataResponse, KafkaError> {
-        let topics = topic.map(|topic| vec![MetadataRequestTopic::default().with_name(Some(topic_name(topic)))]);
-        self.ask_any(9, &MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false)).await
+        let request = topic.map_or_else(|| MetadataRequest::default().with_topics(None), metadata_request);
+        self.ask_any(9, &request.with_allow_auto_topic_creation(false)).await
     }
 
     async fn leader(&mut self, topic: &str, partition: i32) -> Result<String, KafkaError> {
@@ -111,17 +113,10 @@ impl Client {
     }
 
     async fn ask<R: Request>(&mut self, broker: &str, version: i16, request: &R) -> Result<R::Response, KafkaError> {
-        let header = RequestHeader::default()
-            .with_request_api_key(R::KEY)
-            .with_request_api_version(version)
-            .with_client_id(Some(text("sim")));
-        let mut body = BytesMut::new();
-        header.encode(&mut body, R::header_version(version)).expect("a header");
-        request.encode(&mut body, version).expect("a request of this version");
-        let exchanged = self.exchange(broker, &body).await;
-        let mut response = exchanged.map_err(|error| KafkaError::NoAnswer(broker.into(), error.kind()))?;
-        ResponseHeader::decode(&mut response, R::Response::header_version(version)).expect("a response's header");
-        Ok(R::Response::decode(&mut response, version).expect("a response of this version"))
+        let exchanged = self.exchange(broker, &ENVELOPE.request(version, request)).await;
+        let answer = exchanged.map_err(|error| KafkaError::NoAnswer(broker.into(), error.kind()))?;
+        let (_, response) = frame::response::<R>(version, answer);
+        Ok(response)
     }
 
     /// A connection is kept only after a whole response, so none is mistaken for a later request's.
@@ -130,11 +125,8 @@ impl Client {
             Some(stream) => stream,
             None => timeout(CONNECT_TIMEOUT, TcpStream::connect(broker)).await??,
         };
-        let mut frame = BytesMut::new();
-        frame.put_u32(request.len() as u32);
-        frame.put_slice(request);
         let exchanging = async {
-            stream.write_all(&frame).await?;
+            stream.write_all(&frame::with_length(request)).await?;
             let mut response = vec![0; stream.read_u32().await? as usize];
             stream.read_exact(&mut response).await.map(|_| response)
         };
@@ -179,15 +171,9 @@ macro_rules! retrying {
     }};
 }
 use retrying;
+use waybill_test_wire::frame::{self, Envelope};
+use waybill_test_wire::requests::{metadata_request, text};
 
 fn check(error_code: i16) -> Result<(), KafkaError> {
     ResponseError::try_from_code(error_code).map_or(Ok(()), |error| Err(KafkaError::Refused(error)))
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
-
-fn topic_name(name: &str) -> TopicName {
-    TopicName(text(name))
 }

@@ -1,25 +1,22 @@
 //! An idempotent producer, with or without transactions.
 
-use super::{BROKER_TIMEOUT_MS, Client, KafkaError, check, retrying, text, topic_name};
-use bytes::{Bytes, BytesMut};
+use super::{BROKER_TIMEOUT_MS, Client, KafkaError, check, retrying};
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest, InitProducerIdRequest, ProduceRequest,
     ProducerId, TransactionalId,
 };
-use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
+use waybill_test_wire::batches::{self, NewRecord};
+use waybill_test_wire::requests::{produce_request, text, topic_name};
 
 /// Longer than any fault, so that only a producer ends its transaction.
 const TRANSACTION_TIMEOUT_MS: i32 = 600_000;
 /// What real producers allow a broker. This client gives up sooner, so a broker must refuse a batch before its time is up.
 const USUAL_TIMEOUT_MS: i32 = 30_000;
-
-/// A batch's producer id, producer epoch and first sequence number.
-type Numbering = (i64, i16, i32);
 
 /// Records for one partition.
 #[derive(Clone, Debug)]
@@ -89,8 +86,8 @@ impl Producer {
         self.id.0
     }
 
-    pub(crate) fn numbering(&self, first_sequence: i32) -> Numbering {
-        (self.id.0, self.epoch, first_sequence)
+    pub(crate) fn numbering(&self, first_sequence: i32) -> batches::Producer {
+        batches::Producer { id: self.id.0, epoch: self.epoch, sequence: first_sequence }
     }
 
     /// Returns the first offset, unless the broker only knows that it has the batch already.
@@ -149,9 +146,9 @@ impl Client {
         &mut self,
         batch: &Batch,
         acks: i16,
-        numbering: Option<Numbering>,
+        numbering: Option<batches::Producer>,
     ) -> Result<i64, KafkaError> {
-        let records = encode(batch, numbering.unwrap_or((-1, -1, -1)), false);
+        let records = encode(batch, numbering.unwrap_or(batches::Producer::NONE), false);
         let response = self.ask_any(9, &request(batch, records, acks).with_timeout_ms(USUAL_TIMEOUT_MS)).await?;
         let answer = &response.responses[0].partition_responses[0];
         check(answer.error_code).map(|()| answer.base_offset)
@@ -175,33 +172,18 @@ impl Client {
 }
 
 fn request(batch: &Batch, records: Bytes, acks: i16) -> ProduceRequest {
-    let partition = PartitionProduceData::default().with_index(batch.partition).with_records(Some(records));
-    let topic = TopicProduceData::default().with_name(topic_name(&batch.topic)).with_partition_data(vec![partition]);
-    ProduceRequest::default().with_acks(acks).with_timeout_ms(BROKER_TIMEOUT_MS).with_topic_data(vec![topic])
+    produce_request(&batch.topic, batch.partition, records).with_acks(acks).with_timeout_ms(BROKER_TIMEOUT_MS)
 }
 
-fn encode(batch: &Batch, (producer_id, producer_epoch, first_sequence): Numbering, transactional: bool) -> Bytes {
+fn encode(batch: &Batch, numbering: batches::Producer, is_transactional: bool) -> Bytes {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_millis() as i64;
-    let timestamp = batch.timestamp_ms.unwrap_or(now_ms);
-    let record = |(index, (key, value, number)): (i32, &(String, Option<String>, usize))| Record {
-        transactional,
-        control: false,
-        delete_horizon: false,
-        partition_leader_epoch: -1,
-        producer_id,
-        producer_epoch,
-        timestamp_type: TimestampType::Creation,
-        offset: index.into(),
-        sequence: first_sequence + index,
-        // Each differs, so that a search by time can end within a batch.
-        timestamp: timestamp + i64::from(index),
-        key: Some(key.clone().into()),
-        value: value.clone().map(Bytes::from),
-        headers: [(text("number"), Some(number.to_string().into()))].into_iter().collect(),
-    };
-    let records: Vec<_> = (0..).zip(&batch.records).map(record).collect();
-    let mut bytes = BytesMut::new();
-    let options = RecordEncodeOptions { version: 2, compression: Compression::None };
-    RecordBatchEncoder::encode(&mut bytes, &records, &options).expect("records of one batch");
-    bytes.freeze()
+    // Each record has another timestamp, so that a search by time can end within a batch.
+    let timestamps = batch.timestamp_ms.unwrap_or(now_ms)..;
+    let records = timestamps.zip(&batch.records).map(|(timestamp_ms, (key, value, number))| NewRecord {
+        timestamp_ms,
+        key: Some(key.clone()),
+        value: value.clone(),
+        headers: vec![("number", number.to_string())],
+    });
+    batches::encode(numbering, is_transactional, records.collect())
 }

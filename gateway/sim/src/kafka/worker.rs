@@ -1,16 +1,16 @@
 //! A member of a share group that is named like its topic. It stays with one gateway until that fails, whichever leads.
 
-use super::consumer::decode;
-use super::{Client, Consumed, KafkaError, check, retrying, text, topic_name};
-use bytes::Buf;
+use super::{Client, Consumed, KafkaError, check, retrying};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{GroupId, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest};
+use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest};
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_test_wire::batches;
+use waybill_test_wire::requests::{group_id, text, topic_name};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -70,7 +70,7 @@ impl Worker {
             self.heartbeat().await?;
         }
         let request = ShareFetchRequest::default()
-            .with_group_id(Some(GroupId(text(&self.topic))))
+            .with_group_id(Some(group_id(&self.topic)))
             .with_member_id(Some(text(&self.id)))
             .with_share_session_epoch(self.session_epoch)
             .with_max_wait_ms(2_000)
@@ -82,11 +82,8 @@ impl Worker {
         let mut error = Ok(());
         for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
             error = error.and(check(partition.error_code));
-            let mut batches = partition.records.unwrap_or_default();
-            let mut records = Vec::new();
-            while !batches.is_empty() {
-                records.extend(decode(batches.split_to(12 + (&batches[8..]).get_i32() as usize)));
-            }
+            let batches = partition.records.iter().flat_map(batches::split);
+            let records: Vec<_> = batches.flat_map(|batch| batch.records()).collect();
             for acquired in partition.acquired_records {
                 for offset in acquired.first_offset..=acquired.last_offset {
                     let record = records.iter().find(|record| record.offset == offset).expect("no gap is acquired");
@@ -111,7 +108,7 @@ impl Worker {
         let topic =
             AcknowledgeTopic::default().with_topic_id(self.assigned[0].topic_id).with_partitions(vec![partition]);
         let request = ShareAcknowledgeRequest::default()
-            .with_group_id(Some(GroupId(text(&self.topic))))
+            .with_group_id(Some(group_id(&self.topic)))
             .with_member_id(Some(text(&self.id)))
             .with_share_session_epoch(self.session_epoch)
             .with_is_renew_ack(verdicts.iter().any(|(_, verdict)| *verdict == Verdict::Renew))
@@ -134,7 +131,7 @@ impl Worker {
             self.client.alter_group(&self.topic, &self.settings).await?;
         }
         let request = ShareGroupHeartbeatRequest::default()
-            .with_group_id(GroupId(text(&self.topic)))
+            .with_group_id(group_id(&self.topic))
             .with_member_id(text(&self.id))
             .with_member_epoch(member.map_or(0, |(epoch, _)| epoch))
             .with_subscribed_topic_names(Some(vec![topic_name(&self.topic)]));

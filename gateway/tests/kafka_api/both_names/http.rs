@@ -1,7 +1,6 @@
 //! Routes, pages, commands, S3 and the schema registry's API.
 
 use super::{both, shared};
-use crate::client::Client;
 use crate::http::ask;
 use crate::network::{acme, globex, network};
 use crate::registry;
@@ -9,6 +8,7 @@ use crate::requests::*;
 use std::net::SocketAddr;
 use std::process::Command;
 use waybill_admin::http::routes;
+use waybill_test_wire::Client;
 
 #[test]
 fn every_route_and_page_takes_both_names_at_the_reader_and_at_the_owner() {

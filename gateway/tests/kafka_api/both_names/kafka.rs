@@ -1,7 +1,6 @@
 //! Kafka's APIs.
 
 use super::shared;
-use crate::client::Client;
 use crate::consumer_groups::{Consumer, describe, join_topic, settle};
 use crate::groups::{commit_request, committed_noted, forget_request};
 use crate::network::globex;
@@ -14,6 +13,7 @@ use kafka_protocol::protocol::Request;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use waybill_protocol::wire::versions::{Api, TABLE};
+use waybill_test_wire::Client;
 
 #[test]
 fn every_api_answers_under_the_name_that_was_asked_for() {
@@ -46,7 +46,7 @@ fn a_group_has_one_position_and_lists_it_under_the_name_that_it_uses() {
 
         let mut members = [Consumer::join(client, join_topic(id, "member", used))];
         settle(client, &mut members, 1);
-        assert_eq!(describe(client, 1, id).members[0].assignment.topic_partitions[0].topic_name, topic(used));
+        assert_eq!(describe(client, 1, id).members[0].assignment.topic_partitions[0].topic_name, topic_name(used));
         assert_eq!(committed_noted(client, id), listed(used, 1), "tools match it with the member's partition");
         let deleted = client.ask(0, &forget_request(id, other));
         assert_eq!(deleted.topics[0].partitions[0].error_code, code::GROUP_SUBSCRIBED_TO_TOPIC);
@@ -70,24 +70,25 @@ fn a_share_group_has_one_position_and_lists_it_under_the_name_that_it_has_used()
     let client = &mut Client::connect(globex());
     for (used, other) in [(&names[0], &names[1]), (&names[1], &names[0])] {
         let id = &format!("works-on-{used}");
-        let start = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic(other));
-        let reset = AlterShareGroupOffsetsRequest::default().with_group_id(group(id));
+        let start = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(other));
+        let reset = AlterShareGroupOffsetsRequest::default().with_group_id(group_id(id));
         let reset = client.ask(0, &reset.with_topics(vec![start.with_partitions(vec![Default::default()])]));
-        assert_eq!(reset.responses[0].topic_name, topic(other));
+        assert_eq!(reset.responses[0].topic_name, topic_name(other));
 
         let mut worker = Worker::join_with(Client::connect(globex()), id, "member", used);
         assert_eq!((*worker.fetch(1)[0].0.start(), worker.acknowledge(&[(0..=0, ACCEPT)])), (0, 0));
-        let described = client.ask(1, &ShareGroupDescribeRequest::default().with_group_ids(vec![group(id)]));
-        assert_eq!(described.groups[0].members[0].assignment.topic_partitions[0].topic_name, topic(used));
+        let described = client.ask(1, &ShareGroupDescribeRequest::default().with_group_ids(vec![group_id(id)]));
+        assert_eq!(described.groups[0].members[0].assignment.topic_partitions[0].topic_name, topic_name(used));
         worker.leave();
-        let all = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group(id)).with_topics(None);
+        let all = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(id)).with_topics(None);
         let listed = client.ask(1, &DescribeShareGroupOffsetsRequest::default().with_groups(vec![all]));
-        assert_eq!((&listed.groups[0].topics[0].topic_name, worker.position(other).0), (&topic(used), 1));
+        assert_eq!((&listed.groups[0].topics[0].topic_name, worker.position(other).0), (&topic_name(used), 1));
 
-        let deletion = DeleteShareGroupOffsetsRequest::default().with_group_id(group(id));
+        let deletion = DeleteShareGroupOffsetsRequest::default().with_group_id(group_id(id));
         client.ask(
             0,
-            &deletion.with_topics(vec![DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic(other))]),
+            &deletion
+                .with_topics(vec![DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(other))]),
         );
         assert_eq!(worker.position(used), (-1, -1));
     }
@@ -104,7 +105,7 @@ fn a_commit_by_id_counts_as_one_under_the_name_that_has_this_id() {
         request.topics[0].topic_id = id;
         assert_eq!(client.ask(10, &request).topics[0].partitions[0].error_code, 0);
         assert_eq!(committed_noted(client, group_name), [(name.clone(), offset, String::new())]);
-        let all = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group(group_name));
+        let all = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group_id(group_name));
         let response = client.ask(10, &OffsetFetchRequest::default().with_groups(vec![all.with_topics(None)]));
         assert_eq!(Vec::from_iter(response.groups[0].topics.iter().map(|topic| topic.topic_id)), [id]);
     }
@@ -114,12 +115,12 @@ fn a_commit_by_id_counts_as_one_under_the_name_that_has_this_id() {
 fn ask(api: Api, client: &mut Client, name: &str) -> Option<(i16, String)> {
     const GROUP: &str = "both-apis-group";
     const DENIED: i16 = code::TOPIC_AUTHORIZATION_FAILED;
-    let it = topic(name);
+    let it = topic_name(name);
     Some(match api {
         Api::Produce => (0, shown(client, 9, produce_request(name, 0, batch(&["more"])))),
         Api::Fetch => (0, shown(client, 12, fetch_request(name, vec![fetch_partition(0, 0)]))),
         Api::ListOffsets => (0, shown(client, 7, list_offsets_request(name, 0, -1))),
-        Api::Metadata => (0, shown(client, 12, named(name))),
+        Api::Metadata => (0, shown(client, 12, metadata_request(name))),
         Api::OffsetCommit => (0, shown(client, 8, commit_request(GROUP, name, 1))),
         Api::OffsetDelete => (0, shown(client, 0, forget_request(GROUP, name))),
         Api::DeleteRecords => (DENIED, shown(client, 2, delete_records_request(name, 0, 0))),
@@ -130,7 +131,7 @@ fn ask(api: Api, client: &mut Client, name: &str) -> Option<(i16, String)> {
         Api::OffsetFetch => {
             let asked = offset_fetch_request::OffsetFetchRequestTopic::default().with_name(it);
             let request = OffsetFetchRequest::default().with_topics(Some(vec![asked.with_partition_indexes(vec![0])]));
-            (0, shown(client, 7, request.with_group_id(group(GROUP))))
+            (0, shown(client, 7, request.with_group_id(group_id(GROUP))))
         }
         Api::OffsetForLeaderEpoch => {
             let asked = offset_for_leader_epoch_request::OffsetForLeaderTopic::default().with_topic(it);

@@ -3,10 +3,10 @@
 mod http;
 mod kafka;
 
-use crate::client::Client;
 use crate::network::globex;
 use crate::permissions::{ALLOW, WRITE, add, creation};
 use crate::requests::*;
+use waybill_test_wire::Client;
 
 /// Creates a topic of acme's in which globex has written a record. Returns what globex calls it.
 fn shared(name: &str) -> [String; 2] {

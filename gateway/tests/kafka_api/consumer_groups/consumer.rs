@@ -1,6 +1,5 @@
 //! A member that takes and gives up partitions as soon as it is told to.
 
-use crate::client::Client;
 use crate::requests::*;
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
@@ -10,6 +9,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 use uuid::Uuid;
+use waybill_test_wire::Client;
 
 pub struct Consumer {
     group: GroupId,
@@ -21,15 +21,15 @@ pub struct Consumer {
 
 pub fn join_topic(group_name: &str, id: &str, name: &str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
-        .with_group_id(group(group_name))
+        .with_group_id(group_id(group_name))
         .with_member_id(text(id))
         .with_rebalance_timeout_ms(60_000)
-        .with_subscribed_topic_names(Some(vec![topic(name)]))
+        .with_subscribed_topic_names(Some(vec![topic_name(name)]))
         .with_topic_partitions(Some(Vec::new()))
 }
 
 pub fn describe(client: &mut Client, version: i16, name: &str) -> DescribedGroup {
-    client.ask(version, &ConsumerGroupDescribeRequest::default().with_group_ids(vec![group(name)])).groups.remove(0)
+    client.ask(version, &ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(name)])).groups.remove(0)
 }
 
 /// Sends heartbeats for all members until the group is stable with this many partitions. Checks that no partition ever
@@ -60,7 +60,7 @@ impl Consumer {
     pub fn joined(name: &str, response: ConsumerGroupHeartbeatResponse) -> Self {
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
         let id = response.member_id.clone().expect("an id");
-        let mut consumer = Consumer { group: group(name), id, epoch: 0, owned: Vec::new() };
+        let mut consumer = Consumer { group: group_id(name), id, epoch: 0, owned: Vec::new() };
         consumer.take(response);
         consumer
     }

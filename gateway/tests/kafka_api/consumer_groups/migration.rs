@@ -1,7 +1,6 @@
 //! A group changes its protocol while it has members.
 
 use super::{Consumer, describe, join_topic, settle};
-use crate::client::Client;
 use crate::groups::{Member, join_request};
 use crate::network::acme;
 use crate::requests::*;
@@ -10,6 +9,7 @@ use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription, ListGroupsRequest};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use waybill_test_wire::Client;
 
 const NAME: &str = "consumers-migration";
 
@@ -27,7 +27,7 @@ fn rejoin(client: &mut Client, id: StrBytes) -> (Member, Vec<i32>) {
     let member = Member::joined(NAME, None, &joined);
     let mut sync = member.sync_request(&[]);
     if joined.leader == id {
-        let both = TopicPartition::default().with_topic(topic(NAME)).with_partitions(vec![0, 1]);
+        let both = TopicPartition::default().with_topic(topic_name(NAME)).with_partitions(vec![0, 1]);
         let both = in_version_0(&ConsumerProtocolAssignment::default().with_assigned_partitions(vec![both]));
         sync.assignments.push(SyncGroupRequestAssignment::default().with_member_id(id).with_assignment(both));
     }

@@ -5,7 +5,6 @@ mod migration;
 
 pub use consumer::{Consumer, describe, join_topic, settle};
 
-use crate::client::Client;
 use crate::network::acme;
 use crate::permissions::{ALLOW, GROUP, READ, add, creation, user};
 use crate::requests::*;
@@ -16,6 +15,7 @@ use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, CreatePartitionsRequest, DeleteGroupsRequest, DescribeConfigsRequest,
     IncrementalAlterConfigsRequest, OffsetCommitRequest,
 };
+use waybill_test_wire::Client;
 
 #[test]
 fn members_share_partitions_as_they_come_and_go_and_as_the_topic_grows() {
@@ -41,16 +41,16 @@ fn a_member_commits_in_its_epoch_only_and_keeps_its_group_from_being_deleted() {
     let client = &mut acme_with_topic(name);
     let member = Consumer::join(client, join_topic(name, "a", name));
     let offsets = OffsetCommitRequestTopic::default()
-        .with_name(topic(name))
+        .with_name(topic_name(name))
         .with_partitions(vec![OffsetCommitRequestPartition::default()]);
-    let commit = OffsetCommitRequest::default().with_group_id(group(name)).with_topics(vec![offsets]);
+    let commit = OffsetCommitRequest::default().with_group_id(group_id(name)).with_topics(vec![offsets]);
     for (id, epoch, expected) in
         [("a", member.epoch, 0), ("a", member.epoch - 1, code::STALE_MEMBER_EPOCH), ("", -1, code::UNKNOWN_MEMBER_ID)]
     {
         let request = commit.clone().with_member_id(text(id)).with_generation_id_or_member_epoch(epoch);
         assert_eq!(client.ask(9, &request).topics[0].partitions[0].error_code, expected, "{id} {epoch}");
     }
-    let delete = DeleteGroupsRequest::default().with_groups_names(vec![group(name)]);
+    let delete = DeleteGroupsRequest::default().with_groups_names(vec![group_id(name)]);
     assert_eq!(client.ask(2, &delete).results[0].error_code, code::NON_EMPTY_GROUP);
     member.leave(client);
     assert_eq!(client.ask(2, &delete).results[0].error_code, 0);

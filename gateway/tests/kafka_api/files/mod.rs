@@ -4,7 +4,6 @@ mod contracts;
 mod ends;
 mod transfers;
 
-use crate::client::Client;
 use crate::network::{globex, network};
 use crate::requests::{eventually, records_from};
 use bytes::Bytes;
@@ -15,6 +14,7 @@ use waybill_broker::broker::Broker;
 use waybill_broker::files::{Commit, Delivery, Description, File, FileError, FileTopic, Listing};
 use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_protocol::batch;
+use waybill_test_wire::Client;
 
 const MIB: usize = 1 << 20;
 

@@ -1,7 +1,6 @@
 //! The HTTP port: its routes, its refusals, its limits and its stop.
 
 use super::{ask, connect, exchange, is_closed, read_until};
-use crate::client::Client;
 use crate::network::{acme, network};
 use crate::requests::{append, batch, creatable, create, eventually};
 use serde_json::{Value, json};
@@ -11,6 +10,7 @@ use std::time::{Duration, Instant};
 use waybill_admin::http::routes;
 use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options};
+use waybill_test_wire::Client;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";

@@ -1,7 +1,6 @@
 //! The same bound for the S3 endpoint, the schema registry's API and the web page, with requests at their limits.
 
-use super::Node;
-use crate::client::Client;
+use super::{Node, PATIENCE};
 use crate::http::{self, Page};
 use crate::network::USERS;
 use crate::registry;
@@ -13,6 +12,7 @@ use std::process::Command;
 use waybill_gateway::dev::Endpoints;
 use waybill_protocol::batch::Codec;
 use waybill_protocol::batch::build::{Builder, lz4};
+use waybill_test_wire::Client;
 
 /// A little below the largest XML, and the largest lookup of a schema.
 const BODY_BYTES: usize = 4_000_000;
@@ -105,7 +105,7 @@ fn of_page(node: &Node) -> Vec<Case> {
 
 /// The receipt, with content, of a new topic that has this batch in compressed form.
 fn receipt(node: &Node, topic: &str, batch: Builder) -> Vec<u8> {
-    let mut client = Client::connect_patiently(node.kafka);
+    let mut client = Client::connect(node.kafka).with_time_limit(PATIENCE);
     assert_eq!(create(&mut client, creatable(topic)).error_code, 0);
     append(&mut client, topic, batch.compress(Codec::Lz4, lz4).build());
     let file = node.dir.join(format!("{topic}.receipt"));

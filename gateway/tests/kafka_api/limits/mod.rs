@@ -2,8 +2,7 @@
 
 mod listeners;
 
-use crate::client::Client;
-use crate::requests::{code, creatable, create, create_request, eventually, group, text, topic};
+use crate::requests::{code, creatable, create, create_request, eventually, group_id, text, topic_name};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -16,12 +15,16 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 use waybill_gateway::dev::Endpoints;
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_protocol::wire::request::swollen::{self, Filling};
 use waybill_protocol::wire::request::{ELEMENTS_MAX, TEXT_BYTES_MAX};
 use waybill_protocol::wire::versions::{self, Api};
+use waybill_test_wire::Client;
 
+/// The largest requests may take minutes.
+const PATIENCE: Duration = Duration::from_secs(600);
 /// A request may take this much for each of its bytes, …
 const BYTES_PER_BYTE: usize = 4;
 /// … and this much besides, for the elements of its arrays.
@@ -76,7 +79,7 @@ fn send_to_every_api(divisor: usize) {
     let topics = (0..50_000 / divisor).map(|number| creatable(&format!("valid-{number}")));
     let validated = create_request(topics.collect()).with_validate_only(true);
     over.extend(node.excess(Api::CreateTopics, 7, &encoded(&validated, 7), "valid topics"));
-    let joining = ConsumerGroupHeartbeatRequest::default().with_group_id(group("g")).with_member_id(text("m"));
+    let joining = ConsumerGroupHeartbeatRequest::default().with_group_id(group_id("g")).with_member_id(text("m"));
     for pattern in ["(a|b)".repeat(4_000_000 / divisor), r"\pL".repeat(10_000), "(a{1000})".repeat(3_000)] {
         let joining = joining.clone().with_rebalance_timeout_ms(1).with_subscribed_topic_regex(Some(text(&pattern)));
         over.extend(node.excess(Api::ConsumerGroupHeartbeat, 1, &encoded(&joining, 1), "a pattern"));
@@ -89,17 +92,17 @@ fn send_to_every_api(divisor: usize) {
 fn prepare(client: &mut Client) -> [u8; 16] {
     let created = create(client, creatable(NAME).with_num_partitions(50));
     let note = OffsetCommitRequestPartition::default().with_committed_metadata(Some(text(&"n".repeat(4_000))));
-    let offsets = OffsetCommitRequestTopic::default().with_name(topic(NAME)).with_partitions(vec![note]);
-    let commit = OffsetCommitRequest::default().with_group_id(group(NAME)).with_topics(vec![offsets]);
+    let offsets = OffsetCommitRequestTopic::default().with_name(topic_name(NAME)).with_partitions(vec![note]);
+    let commit = OffsetCommitRequest::default().with_group_id(group_id(NAME)).with_topics(vec![offsets]);
     eventually("the offset is committed", || client.ask(8, &commit).topics[0].partitions[0].error_code == 0);
 
     let protocol = JoinGroupRequestProtocol::default().with_name(text("p")).with_metadata(vec![0; 50_000].into());
     let join = JoinGroupRequest::default()
-        .with_group_id(group(NAME))
+        .with_group_id(group_id(NAME))
         .with_protocol_type(text("p"))
         .with_protocols(vec![protocol]);
     let joined = client.ask(3, &join.with_session_timeout_ms(1_800_000).with_rebalance_timeout_ms(60_000));
-    let sync = SyncGroupRequest::default().with_group_id(group(NAME)).with_generation_id(joined.generation_id);
+    let sync = SyncGroupRequest::default().with_group_id(group_id(NAME)).with_generation_id(joined.generation_id);
     let own = SyncGroupRequestAssignment::default().with_member_id(joined.member_id.clone());
     let synced = client.ask(3, &sync.with_member_id(joined.member_id).with_assignments(vec![own]));
     assert_eq!([created.error_code, joined.error_code, synced.error_code], [0; 3]);
@@ -145,7 +148,7 @@ impl Node {
     /// Sends a request, and says so if it takes more memory than it may.
     fn excess(&self, api: Api, version: i16, body: &[u8], what: &str) -> Option<String> {
         self.excess_of(&format!("{api:?} ({what})"), body.len(), || {
-            let mut client = Client::connect_patiently(self.kafka);
+            let mut client = Client::connect(self.kafka).with_time_limit(PATIENCE);
             client.send_body(api.key(), version, 1 + i16::from(versions::is_flexible(api, version)), body);
             assert!(client.frame().is_some(), "{api:?} is not answered: {what}");
         })

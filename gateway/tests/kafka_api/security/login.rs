@@ -1,7 +1,6 @@
 //! Each mechanism with right and wrong passwords, raw tokens, re-authentication, and changes of users.
 
 use super::{Exchange, Hash, MECHANISMS, handshake, log_in, plain_token, token};
-use crate::client::Client;
 use crate::network::{USERS, globex, network, secured};
 use crate::requests::*;
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, ApiVersionsRequest, BrokerId, DescribeClusterRequest, FindCoordinatorRequest,
     MetadataRequest,
 };
+use waybill_test_wire::Client;
 
 fn connect() -> Client {
     Client::connect(secured().sasl_plaintext)

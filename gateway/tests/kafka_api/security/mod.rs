@@ -9,10 +9,10 @@ mod tls;
 
 pub use scram::{Exchange, Hash};
 
-use crate::client::Client;
 use crate::requests::text;
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
+use waybill_test_wire::Client;
 
 pub const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 

@@ -1,11 +1,11 @@
 //! Users, certificates and ports are the same after a restart that names no users.
 
 use super::{MECHANISMS, log_in};
-use crate::client::Client;
 use crate::requests::code;
 use std::path::{Path, PathBuf};
 use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options, Secured};
+use waybill_test_wire::Client;
 
 /// Runs a network of its own until the visit to acme's listeners is over.
 fn visited(dir: &Path, user: Option<&str>, visit: impl FnOnce(&Secured)) -> Secured {

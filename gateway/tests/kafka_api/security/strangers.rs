@@ -1,12 +1,12 @@
 //! Unauthenticated clients send anything but a login to a SASL listener. Other clients must not be affected.
 
 use super::{MECHANISMS, handshake, log_in, plain_token, token};
-use crate::client::Client;
 use crate::network::{AUTHENTICATION_TIMEOUT, USERS, secured};
 use crate::requests::*;
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, ProduceRequest};
 use kafka_protocol::protocol::{Decodable, Request};
 use std::time::Instant;
+use waybill_test_wire::Client;
 
 fn connect() -> Client {
     Client::connect(secured().sasl_plaintext)

@@ -1,7 +1,6 @@
 //! Nobody becomes a super user by setting a password.
 
 use super::{MECHANISMS, log_in};
-use crate::client::Client;
 use crate::network::{USERS, network, secured};
 use crate::requests::code;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use waybill_broker::broker::Proof;
 use waybill_broker::session::Context;
 use waybill_kafka::api::direct::{AdminChange, apply};
 use waybill_ledger::organisation::{Command, ScramMechanism, SetCredential, UserChange};
+use waybill_test_wire::Client;
 
 const HERE: [u8; 4] = [127, 0, 0, 1];
 const ELSEWHERE: [u8; 4] = [192, 0, 2, 1];

@@ -1,7 +1,6 @@
 //! TLS on listeners: versions, host names, CAs, and clients that do not speak TLS.
 
 use super::log_in;
-use crate::client::Client;
 use crate::network::{USERS, network, secured};
 use crate::requests::*;
 use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
@@ -11,6 +10,7 @@ use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use waybill_test_wire::Client;
 
 fn config(ca: &Path, versions: &[&'static SupportedProtocolVersion]) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();

@@ -4,7 +4,6 @@ mod worker;
 
 pub use worker::*;
 
-use crate::client::{Client, LONG_WAIT_MS};
 use crate::groups::{self, commit_request, committed_noted, forget_request};
 use crate::http::ask;
 use crate::network::{LOG, acme, globex, network};
@@ -17,6 +16,7 @@ use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest, ListG
 use serde_json::json;
 use waybill_protocol::batch::build::Builder;
 use waybill_protocol::batch::read_for_receipt;
+use waybill_test_wire::{Client, LONG_WAIT_MS};
 
 #[test]
 fn workers_at_a_partner_divide_one_partition_and_their_progress_is_evidence() {
@@ -85,7 +85,7 @@ fn a_group_begins_at_the_end_unless_it_was_there_before_the_topic() {
     assert_eq!(worker.fetch(500), [(1..=1, 1)]);
 
     let mut client = Client::connect(globex());
-    assert_eq!(client.ask(12, &named(early_name)).topics[0].error_code, 0);
+    assert_eq!(client.ask(12, &metadata_request(early_name)).topics[0].error_code, 0);
     let mut early = Worker::join_with(client, early_name, "a", early_name);
     assert_eq!((early.poll().error_code, early.position(early_name)), (0, (-1, -1)));
     append(&mut acme_with_topic(early_name), early_name, batch(&["first"]));
@@ -195,15 +195,15 @@ fn a_name_belongs_to_one_kind_of_group_until_that_is_deleted() {
         client.ask(1, &consumer_groups::join_topic(name, "a", name)).error_code,
         client.ask(8, &commit_request(name, name, 1)).topics[0].partitions[0].error_code,
         client.ask(0, &forget_request(name, name)).error_code,
-        client.ask(6, &DescribeGroupsRequest::default().with_groups(vec![group(name)])).groups[0].error_code,
+        client.ask(6, &DescribeGroupsRequest::default().with_groups(vec![group_id(name)])).groups[0].error_code,
     ];
     assert_eq!(refusals[0], code::INCONSISTENT_GROUP_PROTOCOL);
     assert_eq!((&refusals[1..], committed_noted(client, name)), (&[code::GROUP_ID_NOT_FOUND; 4][..], vec![]));
     let listed = client.ask(5, &ListGroupsRequest::default().with_types_filter(vec![text("Share")])).groups;
-    let listed = listed.iter().find(|it| it.group_id == group(name)).expect("it is listed");
+    let listed = listed.iter().find(|it| it.group_id == group_id(name)).expect("it is listed");
     assert_eq!([listed.protocol_type.as_str(), &listed.group_state], ["share", "Stable"]);
 
-    let deletion = DeleteGroupsRequest::default().with_groups_names(vec![group(name)]);
+    let deletion = DeleteGroupsRequest::default().with_groups_names(vec![group_id(name)]);
     assert_eq!(client.ask(2, &deletion).results[0].error_code, code::NON_EMPTY_GROUP);
     worker.leave();
     assert_eq!(worker.acknowledge(&[(0..=0, ACCEPT)]), 0, "clients may acknowledge after they have left");

@@ -1,6 +1,5 @@
 //! A member of a share group, with its own connection and share session.
 
-use crate::client::Client;
 use crate::requests::*;
 use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
@@ -13,6 +12,7 @@ use kafka_protocol::messages::{
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use uuid::Uuid;
+use waybill_test_wire::Client;
 
 pub const ACCEPT: i8 = 1;
 pub const RELEASE: i8 = 2;
@@ -33,15 +33,16 @@ pub struct Worker {
 }
 
 pub fn join_request(group_name: &str, id: &str, name: &str) -> ShareGroupHeartbeatRequest {
-    let request = ShareGroupHeartbeatRequest::default().with_group_id(group(group_name)).with_member_id(text(id));
-    request.with_subscribed_topic_names(Some(vec![topic(name)]))
+    let request = ShareGroupHeartbeatRequest::default().with_group_id(group_id(group_name)).with_member_id(text(id));
+    request.with_subscribed_topic_names(Some(vec![topic_name(name)]))
 }
 
 /// A group's start offset and lag in partition 0.
 pub fn position(client: &mut Client, version: i16, group_name: &str, name: &str) -> (i64, i64) {
-    let wanted = DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic(name)).with_partitions(vec![0]);
+    let wanted =
+        DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(name)).with_partitions(vec![0]);
     let wanted = DescribeShareGroupOffsetsRequestGroup::default()
-        .with_group_id(group(group_name))
+        .with_group_id(group_id(group_name))
         .with_topics(Some(vec![wanted]));
     let response = client.ask(version, &DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted]));
     let partition = &response.groups[0].topics[0].partitions[0];
@@ -81,7 +82,7 @@ impl Worker {
         });
         let partition = fetching::FetchPartition::default().with_acknowledgement_batches(batches.collect());
         ShareFetchRequest::default()
-            .with_group_id(Some(group(&self.group)))
+            .with_group_id(Some(group_id(&self.group)))
             .with_member_id(Some(text(&self.id)))
             .with_share_session_epoch(self.next_epoch())
             .with_max_records(records_max)
@@ -126,7 +127,7 @@ impl Worker {
         let topic =
             acknowledging::AcknowledgeTopic::default().with_topic_id(self.topic_id).with_partitions(vec![partition]);
         ShareAcknowledgeRequest::default()
-            .with_group_id(Some(group(&self.group)))
+            .with_group_id(Some(group_id(&self.group)))
             .with_member_id(Some(text(&self.id)))
             .with_share_session_epoch(self.next_epoch())
             .with_is_renew_ack(self.version >= 2 && acknowledged.iter().any(|(_, outcome)| *outcome == RENEW))

@@ -1,13 +1,13 @@
 //! ApiVersions, FindCoordinator, InitProducerId, DescribeCluster.
 
 use super::Clients;
-use crate::client::Client;
 use crate::network::{acme, network};
 use crate::requests::*;
 use kafka_protocol::messages::{
     ApiVersionsRequest, BrokerId, DescribeClusterRequest, FindCoordinatorRequest, InitProducerIdRequest, ProducerId,
 };
 use waybill_protocol::wire::versions::TABLE;
+use waybill_test_wire::Client;
 
 pub(super) fn api_versions(version: i16, clients: &mut Clients) {
     let request = ApiVersionsRequest::default();

@@ -42,9 +42,9 @@ pub(super) fn consumer_group_describe(version: i16, Clients { owner, .. }: &mut 
     assert_eq!((found.error_code, found.assignor_name.as_str(), found.authorized_operations), (0, "uniform", i32::MIN));
     let [member] = &found.members[..] else { panic!("one member") };
     assert_eq!([found.group_epoch, found.assignment_epoch, member.member_epoch], [members[0].epoch; 3]);
-    assert_eq!((member.member_id.as_str(), member.client_id.as_str()), ("a", "kafka-api-test"));
+    assert_eq!((member.member_id.as_str(), member.client_id.as_str()), ("a", waybill_test_wire::CLIENT_ID));
     assert_eq!((member.member_type, &member.target_assignment), (if version < 1 { -1 } else { 1 }, &member.assignment));
-    assert_eq!(member.subscribed_topic_names, [topic(data.name)]);
+    assert_eq!(member.subscribed_topic_names, [topic_name(data.name)]);
     let owned = &member.assignment.topic_partitions[0];
     assert_eq!((owned.topic_id, owned.topic_name.as_str(), &owned.partitions[..]), (data.id, data.name, &[0][..]));
 }

@@ -1,7 +1,6 @@
 //! Produce, Fetch, ListOffsets, OffsetForLeaderEpoch, DeleteRecords, DescribeLogDirs.
 
 use super::Clients;
-use crate::client::Client;
 use crate::requests::*;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
@@ -10,6 +9,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{BrokerId, DescribeLogDirsRequest, OffsetForLeaderEpochRequest, ProduceRequest};
 use uuid::Uuid;
 use waybill_protocol::batch::Codec;
+use waybill_test_wire::Client;
 
 const UNKNOWN: &str = "table-unknown";
 const UNKNOWN_ID: Uuid = Uuid::from_u128(77);
@@ -61,11 +61,11 @@ pub(super) fn produce(version: i16, clients: &mut Clients) {
     let good = batch(&["one", "two"]);
     let topics = vec![
         TopicProduceData::default()
-            .with_name(topic(UNKNOWN))
+            .with_name(topic_name(UNKNOWN))
             .with_topic_id(UNKNOWN_ID)
             .with_partition_data(vec![data(0, &good)]),
         TopicProduceData::default()
-            .with_name(topic(name))
+            .with_name(topic_name(name))
             .with_topic_id(id)
             .with_partition_data(vec![data(7, &good), data(0, &good)]),
     ];
@@ -238,7 +238,7 @@ pub(super) fn list_offsets(version: i16, clients: &mut Clients, data: &Topic) {
 pub(super) fn offset_for_leader_epoch(version: i16, clients: &mut Clients, data: &Topic) {
     let request = |name: &str, current: i32, epoch: i32| {
         let partition = OffsetForLeaderPartition::default().with_current_leader_epoch(current).with_leader_epoch(epoch);
-        let topic = OffsetForLeaderTopic::default().with_topic(topic(name)).with_partitions(vec![partition]);
+        let topic = OffsetForLeaderTopic::default().with_topic(topic_name(name)).with_partitions(vec![partition]);
         OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(-2)).with_topics(vec![topic])
     };
     for (name, current, epoch, expected) in [
@@ -313,7 +313,7 @@ pub(super) fn describe_log_dirs(version: i16, clients: &mut Clients, data: &Topi
         sizes.collect::<Vec<_>>()
     };
     let bytes = data.batches.iter().map(Bytes::len).sum::<usize>() as i64;
-    let asked = DescribableLogDirTopic::default().with_topic(topic(data.name)).with_partitions(vec![0, 7]);
+    let asked = DescribableLogDirTopic::default().with_topic(topic_name(data.name)).with_partitions(vec![0, 7]);
     let expected = (data.name.to_string(), 0, bytes);
     for client in [&mut clients.owner, &mut clients.reader] {
         assert_eq!(sizes(client, Some(vec![asked.clone()])), std::slice::from_ref(&expected));

@@ -1,7 +1,6 @@
 //! JoinGroup, SyncGroup, Heartbeat, LeaveGroup, DescribeGroups, ListGroups, DeleteGroups.
 
 use super::Clients;
-use crate::client::Client;
 use crate::groups::{Member, join_request, leave_request};
 use crate::network::acme;
 use crate::requests::*;
@@ -11,6 +10,7 @@ use kafka_protocol::messages::{
     DeleteGroupsRequest, DescribeGroupsRequest, HeartbeatRequest, LeaveGroupRequest, ListGroupsRequest,
     SyncGroupRequest,
 };
+use waybill_test_wire::Client;
 
 pub(super) fn join_group(version: i16, clients: &mut Clients) {
     let name = format!("table-join-{version}");
@@ -32,7 +32,7 @@ pub(super) fn join_group(version: i16, clients: &mut Clients) {
     for (what, request, expected) in [
         ("stranger", request.clone().with_member_id(text("nobody")), code::UNKNOWN_MEMBER_ID),
         ("session", request.clone().with_session_timeout_ms(1), code::INVALID_SESSION_TIMEOUT),
-        ("group", request.clone().with_group_id(group("")), code::INVALID_GROUP_ID),
+        ("group", request.clone().with_group_id(group_id("")), code::INVALID_GROUP_ID),
         ("type", request.clone().with_protocol_type(text("connect")), code::INCONSISTENT_GROUP_PROTOCOL),
     ] {
         let refused = clients.owner.ask(version, &request);
@@ -47,7 +47,7 @@ pub(super) fn sync_group(version: i16, clients: &mut Clients) {
         .with_member_id(member.id.clone())
         .with_assignment(Bytes::from_static(b"all of it"));
     let request = SyncGroupRequest::default()
-        .with_group_id(group(&member.group))
+        .with_group_id(group_id(&member.group))
         .with_generation_id(member.generation)
         .with_member_id(member.id.clone())
         .with_assignments(vec![assignment]);
@@ -63,7 +63,7 @@ pub(super) fn sync_group(version: i16, clients: &mut Clients) {
     let mut refused = vec![
         (request.clone().with_generation_id(9), code::ILLEGAL_GENERATION),
         (request.clone().with_member_id(text("nobody")), code::UNKNOWN_MEMBER_ID),
-        (request.clone().with_group_id(group("")), code::INVALID_GROUP_ID),
+        (request.clone().with_group_id(group_id("")), code::INVALID_GROUP_ID),
     ];
     if version >= 5 {
         refused.push((request.with_protocol_name(Some(text("sticky"))), code::INCONSISTENT_GROUP_PROTOCOL));
@@ -77,15 +77,15 @@ pub(super) fn sync_group(version: i16, clients: &mut Clients) {
 pub(super) fn heartbeat(version: i16, clients: &mut Clients) {
     let member = Member::join(&mut clients.owner, &format!("table-heartbeat-{version}"));
     let request = HeartbeatRequest::default()
-        .with_group_id(group(&member.group))
+        .with_group_id(group_id(&member.group))
         .with_generation_id(member.generation)
         .with_member_id(member.id.clone());
     for (request, expected) in [
         (request.clone(), 0),
         (request.clone().with_generation_id(9), code::ILLEGAL_GENERATION),
         (request.clone().with_member_id(text("nobody")), code::UNKNOWN_MEMBER_ID),
-        (request.clone().with_group_id(group("table-nobody")), code::UNKNOWN_MEMBER_ID),
-        (request.with_group_id(group("")), code::INVALID_GROUP_ID),
+        (request.clone().with_group_id(group_id("table-nobody")), code::UNKNOWN_MEMBER_ID),
+        (request.with_group_id(group_id("")), code::INVALID_GROUP_ID),
     ] {
         assert_eq!(clients.owner.ask(version, &request).error_code, expected);
     }
@@ -113,8 +113,11 @@ pub(super) fn leave_group(version: i16, clients: &mut Clients) {
 pub(super) fn describe_groups(version: i16, clients: &mut Clients) {
     let mut member = Member::join(&mut clients.owner, &format!("table-describe-{version}"));
     assert_eq!(member.sync(&mut clients.owner, &[(member.id.clone(), "mine")]), (0, "mine".into()));
-    let request =
-        DescribeGroupsRequest::default().with_groups(vec![group(&member.group), group("table-nobody"), group("")]);
+    let request = DescribeGroupsRequest::default().with_groups(vec![
+        group_id(&member.group),
+        group_id("table-nobody"),
+        group_id(""),
+    ]);
     let request = if version < 3 { request } else { request.with_include_authorized_operations(true) };
     let response = clients.owner.ask(version, &request);
     let [known, unknown, invalid] = &response.groups[..] else { panic!("three groups") };
@@ -126,7 +129,7 @@ pub(super) fn describe_groups(version: i16, clients: &mut Clients) {
     let operations = if version < 3 { i32::MIN } else { 1 << 3 | 1 << 6 | 1 << 8 };
     assert_eq!(known.authorized_operations, operations);
     let [shown] = &known.members[..] else { panic!("one member") };
-    assert_eq!((&shown.member_id, shown.client_id.as_str()), (&member.id, "kafka-api-test"));
+    assert_eq!((&shown.member_id, shown.client_id.as_str()), (&member.id, waybill_test_wire::CLIENT_ID));
     assert_eq!(shown.client_host.as_str(), "/127.0.0.1");
     assert_eq!((&shown.member_metadata[..], &shown.member_assignment[..]), (&b"subscription"[..], &b"mine"[..]));
     let expected = if version < 6 { 0 } else { code::GROUP_ID_NOT_FOUND };
@@ -163,8 +166,11 @@ pub(super) fn list_groups(version: i16, clients: &mut Clients) {
 
 pub(super) fn delete_groups(version: i16, clients: &mut Clients) {
     let member = Member::join(&mut clients.owner, &format!("table-gone-{version}"));
-    let request =
-        DeleteGroupsRequest::default().with_groups_names(vec![group(&member.group), group("table-nobody"), group("")]);
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![
+        group_id(&member.group),
+        group_id("table-nobody"),
+        group_id(""),
+    ]);
     let mut codes = || {
         let results = clients.owner.ask(version, &request).results;
         results.iter().map(|result| result.error_code).collect::<Vec<_>>()

@@ -15,10 +15,10 @@ mod shares;
 mod topics;
 mod txns;
 
-use crate::client::Client;
 use crate::network::{acme, globex, notary};
 pub(crate) use data::zstd;
 use waybill_protocol::wire::versions::{Api, TABLE};
+use waybill_test_wire::Client;
 
 /// One connection to each kind of organisation.
 struct Clients {

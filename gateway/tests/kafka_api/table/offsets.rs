@@ -2,7 +2,6 @@
 
 use super::Clients;
 use super::data::Topic;
-use crate::client::Client;
 use crate::groups::Member;
 use crate::requests::*;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -12,6 +11,7 @@ use kafka_protocol::messages::offset_fetch_request::{
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest};
 use uuid::Uuid;
+use waybill_test_wire::Client;
 
 type Stored = Vec<(String, i32, i64, i32, String)>;
 
@@ -30,10 +30,10 @@ fn commit_request(version: i16, group_name: &str, topics: &[(&str, i32, i64, &st
             .with_committed_offset(*offset)
             .with_committed_metadata(Some(text(note)));
         let partition = if version < 6 { partition } else { partition.with_committed_leader_epoch(EPOCH) };
-        OffsetCommitRequestTopic::default().with_name(topic(name)).with_partitions(vec![partition])
+        OffsetCommitRequestTopic::default().with_name(topic_name(name)).with_partitions(vec![partition])
     });
     OffsetCommitRequest::default()
-        .with_group_id(group(group_name))
+        .with_group_id(group_id(group_name))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(topics.collect())
 }
@@ -67,8 +67,8 @@ pub(super) fn offset_commit(version: i16, clients: &mut Clients, data: &Topic) {
     }
     assert_eq!(code_of(&good.clone().with_member_id(text("nobody"))), 0, "as in Kafka: nobody else is there");
     assert_eq!(code_of(&good.clone().with_generation_id_or_member_epoch(3)), code::UNKNOWN_MEMBER_ID);
-    assert_eq!(code_of(&good.clone().with_group_id(group(""))), code::INVALID_GROUP_ID);
-    assert_eq!(code_of(&good.clone().with_group_id(group(&"g".repeat(1025)))), code::INVALID_GROUP_ID);
+    assert_eq!(code_of(&good.clone().with_group_id(group_id(""))), code::INVALID_GROUP_ID);
+    assert_eq!(code_of(&good.clone().with_group_id(group_id(&"g".repeat(1025)))), code::INVALID_GROUP_ID);
     let denied = clients.witness.ask(version, &good);
     assert_eq!(denied.topics[0].partitions[0].error_code, unknown);
 }
@@ -78,11 +78,11 @@ fn stored(version: i16, clients: &mut Clients, name: &str, wanted: Option<&[(&st
     if version < 8 {
         let topics = wanted.map(|wanted| {
             let topics = wanted.iter().map(|(name, partition)| {
-                OffsetFetchRequestTopic::default().with_name(topic(name)).with_partition_indexes(vec![*partition])
+                OffsetFetchRequestTopic::default().with_name(topic_name(name)).with_partition_indexes(vec![*partition])
             });
             topics.collect()
         });
-        let request = OffsetFetchRequest::default().with_group_id(group(name)).with_topics(topics);
+        let request = OffsetFetchRequest::default().with_group_id(group_id(name)).with_topics(topics);
         let response = clients.owner.ask(version, &request);
         let partitions = response.topics.into_iter().flat_map(|topic| {
             topic.partitions.into_iter().map(move |partition| {
@@ -97,12 +97,12 @@ fn stored(version: i16, clients: &mut Clients, name: &str, wanted: Option<&[(&st
     }
     let topics = wanted.map(|wanted| {
         let topics = wanted.iter().map(|(name, partition)| {
-            OffsetFetchRequestTopics::default().with_name(topic(name)).with_partition_indexes(vec![*partition])
+            OffsetFetchRequestTopics::default().with_name(topic_name(name)).with_partition_indexes(vec![*partition])
         });
         topics.collect()
     });
-    let other = OffsetFetchRequestGroup::default().with_group_id(group("table-nobody")).with_topics(None);
-    let asked = OffsetFetchRequestGroup::default().with_group_id(group(name)).with_topics(topics);
+    let other = OffsetFetchRequestGroup::default().with_group_id(group_id("table-nobody")).with_topics(None);
+    let asked = OffsetFetchRequestGroup::default().with_group_id(group_id(name)).with_topics(topics);
     let response = clients.owner.ask(version, &OffsetFetchRequest::default().with_groups(vec![other, asked]));
     let [other, asked] = &response.groups[..] else { panic!("two groups") };
     assert_eq!((other.group_id.as_str(), other.error_code, other.topics.len()), ("table-nobody", 0, 0));
@@ -145,7 +145,7 @@ fn offset_fetch_by_id(version: i16, client: &mut Client, name: &str, id: Uuid) {
             OffsetFetchRequestTopics::default().with_topic_id(*id).with_partition_indexes(vec![*index])
         };
         let topics = wanted.map(|wanted| wanted.iter().map(asked).collect());
-        let asked = OffsetFetchRequestGroup::default().with_group_id(group(name)).with_topics(topics);
+        let asked = OffsetFetchRequestGroup::default().with_group_id(group_id(name)).with_topics(topics);
         let answer = client.ask(version, &OffsetFetchRequest::default().with_groups(vec![asked])).groups.remove(0);
         assert_eq!(answer.error_code, 0);
         Vec::from_iter(answer.topics.iter().flat_map(|topic| {
@@ -166,8 +166,9 @@ pub(super) fn offset_delete(version: i16, clients: &mut Clients, data: &Topic) {
     let committed = clients.owner.ask(8, &commit_request(8, &name, &[(data.name, 0, 2, "")]));
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
     let partitions = [0, 5].map(|index| OffsetDeleteRequestPartition::default().with_partition_index(index));
-    let forget = OffsetDeleteRequestTopic::default().with_name(topic(data.name)).with_partitions(partitions.to_vec());
-    let request = OffsetDeleteRequest::default().with_group_id(group(&name)).with_topics(vec![forget]);
+    let forget =
+        OffsetDeleteRequestTopic::default().with_name(topic_name(data.name)).with_partitions(partitions.to_vec());
+    let request = OffsetDeleteRequest::default().with_group_id(group_id(&name)).with_topics(vec![forget]);
     let response = clients.owner.ask(version, &request);
     assert_eq!(response.error_code, 0);
     let codes: Vec<i16> = response.topics[0].partitions.iter().map(|partition| partition.error_code).collect();

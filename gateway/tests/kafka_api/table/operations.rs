@@ -2,7 +2,6 @@
 
 use super::Clients;
 use super::data::Topic;
-use crate::client::Client;
 use crate::network::network;
 use crate::requests::*;
 use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
@@ -14,11 +13,12 @@ use kafka_protocol::messages::{
     AlterReplicaLogDirsRequest, DescribeDelegationTokenRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
     DescribeTopicPartitionsRequest, ElectLeadersRequest, ListConfigResourcesRequest, UpdateFeaturesRequest,
 };
+use waybill_test_wire::Client;
 
 pub(super) fn alter_replica_log_dirs(version: i16, Clients { owner, .. }: &mut Clients, data: &Topic) {
     let only = owner.ask(4, &DescribeLogDirsRequest::default()).results.remove(0).log_dir;
     for (path, expected) in [(only, 0), (text("/elsewhere"), code::LOG_DIR_NOT_FOUND)] {
-        let moved = AlterReplicaLogDirTopic::default().with_name(topic(data.name)).with_partitions(vec![0]);
+        let moved = AlterReplicaLogDirTopic::default().with_name(topic_name(data.name)).with_partitions(vec![0]);
         let dir = AlterReplicaLogDir::default().with_path(path).with_topics(vec![moved]);
         let result = owner.ask(version, &AlterReplicaLogDirsRequest::default().with_dirs(vec![dir])).results.remove(0);
         assert_eq!((result.topic_name.as_str(), result.partitions[0].error_code), (data.name, expected));
@@ -26,7 +26,7 @@ pub(super) fn alter_replica_log_dirs(version: i16, Clients { owner, .. }: &mut C
 }
 
 pub(super) fn elect_leaders(version: i16, Clients { owner, .. }: &mut Clients, data: &Topic) {
-    let some = vec![TopicPartitions::default().with_topic(topic(data.name)).with_partitions(vec![0, 7])];
+    let some = vec![TopicPartitions::default().with_topic(topic_name(data.name)).with_partitions(vec![0, 7])];
     for (asked, expected) in
         [(Some(some), vec![code::ELECTION_NOT_NEEDED, code::UNKNOWN_TOPIC_OR_PARTITION]), (None, Vec::new())]
     {
@@ -38,7 +38,8 @@ pub(super) fn elect_leaders(version: i16, Clients { owner, .. }: &mut Clients, d
 
 pub(super) fn describe_quorum(version: i16, Clients { owner, .. }: &mut Clients) {
     let [quorum, other] = ["__cluster_metadata", "table-unknown"].map(|name| {
-        let asked = TopicData::default().with_topic_name(topic(name)).with_partitions(vec![PartitionData::default()]);
+        let asked =
+            TopicData::default().with_topic_name(topic_name(name)).with_partitions(vec![PartitionData::default()]);
         owner.ask(version, &DescribeQuorumRequest::default().with_topics(vec![asked])).topics[0].partitions[0].clone()
     });
     assert_eq!((quorum.error_code, other.error_code), (0, code::UNKNOWN_TOPIC_OR_PARTITION));
@@ -65,7 +66,7 @@ pub(super) fn describe_topic_partitions(version: i16, Clients { owner, witness, 
     let paged = "table-paged";
     assert_eq!(create(owner, creatable(paged).with_num_partitions(3)).error_code, 0);
     let of = |names: &[&str]| {
-        let topics = names.iter().map(|name| TopicRequest::default().with_name(topic(name)));
+        let topics = names.iter().map(|name| TopicRequest::default().with_name(topic_name(name)));
         DescribeTopicPartitionsRequest::default().with_topics(topics.collect())
     };
     let mut request = of(&[paged, data.name]).with_response_partition_limit(2);

@@ -1,7 +1,6 @@
 //! DescribeAcls, CreateAcls, DeleteAcls, AlterConfigs, IncrementalAlterConfigs.
 
 use super::Clients;
-use crate::client::Client;
 use crate::network::network;
 use crate::permissions::{ALLOW, ANY, DESCRIBE, LITERAL, MATCH, READ, TOPIC, creation, filter, found};
 use crate::requests::*;
@@ -10,6 +9,7 @@ use kafka_protocol::messages::{
     AlterConfigsRequest, CreateAclsRequest, DeleteAclsRequest, IncrementalAlterConfigsRequest, alter_configs_request,
     incremental_alter_configs_request,
 };
+use waybill_test_wire::Client;
 
 pub(super) fn create_acls(version: i16, clients: &mut Clients) {
     let name = format!("table-created-{version}");

@@ -2,7 +2,6 @@
 //! AlterUserScramCredentials.
 
 use super::Clients;
-use crate::client::Client;
 use crate::network::{USERS, secured};
 use crate::requests::*;
 use crate::security::{MECHANISMS, handshake, plain_token};
@@ -17,6 +16,7 @@ use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest, DescribeClientQuotasRequest,
     DescribeUserScramCredentialsRequest,
 };
+use waybill_test_wire::Client;
 
 pub(super) fn sasl_handshake(version: i16, clients: &mut Clients) {
     assert_eq!(clients.owner.ask(version, &handshake("PLAIN")).error_code, code::ILLEGAL_SASL_STATE);

@@ -2,7 +2,6 @@
 
 use super::Clients;
 use super::data::Topic;
-use crate::client::{Client, LONG_WAIT_MS};
 use crate::network::acme;
 use crate::requests::*;
 use crate::shares::{ACCEPT, RENEW, Worker, acquired, join_request, position};
@@ -16,15 +15,16 @@ use kafka_protocol::messages::{
     ShareGroupDescribeRequest,
 };
 use uuid::Uuid;
+use waybill_test_wire::{Client, LONG_WAIT_MS};
 
 fn reset_request(group_name: &str, name: &str, starts: &[(i32, i64)]) -> AlterShareGroupOffsetsRequest {
     let partitions = starts.iter().map(|(index, start)| {
         AlterShareGroupOffsetsRequestPartition::default().with_partition_index(*index).with_start_offset(*start)
     });
     let wanted = AlterShareGroupOffsetsRequestTopic::default()
-        .with_topic_name(topic(name))
+        .with_topic_name(topic_name(name))
         .with_partitions(partitions.collect());
-    AlterShareGroupOffsetsRequest::default().with_group_id(group(group_name)).with_topics(vec![wanted])
+    AlterShareGroupOffsetsRequest::default().with_group_id(group_id(group_name)).with_topics(vec![wanted])
 }
 
 /// The only member of a new group that begins at offset 0.
@@ -50,7 +50,7 @@ pub(super) fn heartbeat(version: i16, Clients { owner, .. }: &mut Clients, data:
         (beat(0), code::INVALID_REQUEST),
         (beat(-2), code::INVALID_REQUEST),
         (join().with_member_id(text("")), code::INVALID_REQUEST),
-        (join().with_group_id(group("")), code::INVALID_REQUEST),
+        (join().with_group_id(group_id("")), code::INVALID_REQUEST),
         (join().with_rack_id(Some(text(""))), code::INVALID_REQUEST),
         (beat(-1), 0),
     ] {
@@ -60,14 +60,14 @@ pub(super) fn heartbeat(version: i16, Clients { owner, .. }: &mut Clients, data:
 
 pub(super) fn describe(version: i16, Clients { owner, .. }: &mut Clients, data: &Topic) {
     let name = "table-share-described";
-    let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group(name)]);
+    let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
     assert_eq!(owner.ask(version, &request).groups[0].error_code, code::GROUP_ID_NOT_FOUND);
     let mut worker = worker(name, 1, data);
     let found = owner.ask(version, &request).groups.remove(0);
     assert_eq!([found.group_state.as_str(), &found.assignor_name], ["Stable", "simple"]);
     let [member] = &found.members[..] else { panic!("one member") };
     assert_eq!((member.member_id.as_str(), member.member_epoch), ("a", found.group_epoch));
-    assert_eq!(member.subscribed_topic_names, [topic(data.name)]);
+    assert_eq!(member.subscribed_topic_names, [topic_name(data.name)]);
     let owned = &member.assignment.topic_partitions[0];
     assert_eq!((owned.topic_id, owned.topic_name.as_str(), &owned.partitions[..]), (data.id, data.name, &[0][..]));
     worker.leave();
@@ -138,7 +138,7 @@ pub(super) fn describe_offsets(version: i16, Clients { owner, .. }: &mut Clients
     assert_eq!(position(owner, version, &name, data.name), (-1, -1));
     owner.ask(0, &reset_request(&name, data.name, &[(0, 1)]));
     assert_eq!(position(owner, version, &name, data.name), (1, if version >= 1 { 4 } else { -1 }));
-    let all = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group(&name)).with_topics(None);
+    let all = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(&name)).with_topics(None);
     let topics =
         owner.ask(version, &DescribeShareGroupOffsetsRequest::default().with_groups(vec![all])).groups.remove(0).topics;
     assert_eq!(Vec::from_iter(topics.iter().map(|it| (it.topic_name.as_str(), it.topic_id))), [(data.name, data.id)]);
@@ -158,8 +158,8 @@ pub(super) fn alter_offsets(version: i16, Clients { owner, .. }: &mut Clients, d
 
 pub(super) fn delete_offsets(version: i16, Clients { owner, .. }: &mut Clients, data: &Topic) {
     let name = "table-share-deleted";
-    let wanted = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic(data.name));
-    let request = DeleteShareGroupOffsetsRequest::default().with_group_id(group(name)).with_topics(vec![wanted]);
+    let wanted = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(data.name));
+    let request = DeleteShareGroupOffsetsRequest::default().with_group_id(group_id(name)).with_topics(vec![wanted]);
     assert_eq!(owner.ask(version, &request).error_code, code::GROUP_ID_NOT_FOUND);
     let mut worker = worker(name, 2, data);
     assert_eq!(owner.ask(version, &request).error_code, code::NON_EMPTY_GROUP);

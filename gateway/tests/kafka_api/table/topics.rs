@@ -2,7 +2,6 @@
 
 use super::Clients;
 use super::data::Topic;
-use crate::client::Client;
 use crate::network::{network, secured};
 use crate::requests::*;
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -17,12 +16,13 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 use waybill_gateway::dev::Secured;
+use waybill_test_wire::Client;
 
 const NOT_ASKED: i32 = i32::MIN;
 
 pub(super) fn metadata(version: i16, clients: &mut Clients, data: &Topic) {
     let endpoint = &network().acme;
-    let response = clients.owner.ask(version, &named(data.name));
+    let response = clients.owner.ask(version, &metadata_request(data.name));
     let [broker] = &response.brokers[..] else { panic!("one gateway") };
     assert_eq!(broker.node_id, BrokerId(endpoint.node as i32));
     assert_eq!((broker.host.as_str(), broker.port), ("127.0.0.1", i32::from(endpoint.kafka.port())));
@@ -40,13 +40,13 @@ pub(super) fn metadata(version: i16, clients: &mut Clients, data: &Topic) {
     assert_eq!(partition.isr_nodes, partition.replica_nodes);
     assert!(partition.replica_nodes.contains(&broker.node_id) && partition.offline_replicas.is_empty());
 
-    let reader = clients.reader.ask(version, &named(data.name));
+    let reader = clients.reader.ask(version, &metadata_request(data.name));
     let shared = &reader.topics[0].partitions[0];
     let own = BrokerId(network().globex.node as i32);
     assert_eq!((shared.leader_id, shared.replica_nodes[0], partition.replica_nodes[0]), (own, own, broker.node_id));
-    let denied = clients.witness.ask(version, &named(data.name));
+    let denied = clients.witness.ask(version, &metadata_request(data.name));
     assert_eq!(denied.topics[0].error_code, code::TOPIC_AUTHORIZATION_FAILED);
-    let invalid = clients.owner.ask(version, &named("no/name"));
+    let invalid = clients.owner.ask(version, &metadata_request("no/name"));
     assert_eq!(invalid.topics[0].error_code, code::INVALID_TOPIC);
     metadata_of_all(version, clients, data);
     metadata_creates(version, clients);
@@ -75,13 +75,13 @@ fn metadata_of_all(version: i16, clients: &mut Clients, data: &Topic) {
 fn metadata_creates(version: i16, clients: &mut Clients) {
     if version >= 4 {
         let name = format!("table-never-{version}");
-        let request = named(&name).with_allow_auto_topic_creation(false);
+        let request = metadata_request(&name).with_allow_auto_topic_creation(false);
         let unknown = clients.owner.ask(version, &request);
         assert_eq!(unknown.topics[0].error_code, code::UNKNOWN_TOPIC_OR_PARTITION);
         assert_eq!(described(&mut clients.owner, &name).error_code, code::UNKNOWN_TOPIC_OR_PARTITION);
     }
     let name = format!("table-auto-{version}");
-    let created = clients.owner.ask(version, &named(&name));
+    let created = clients.owner.ask(version, &metadata_request(&name));
     assert_eq!((created.topics[0].error_code, created.topics[0].partitions.len()), (0, 1));
     assert_eq!(created.topics[0].partitions[0].error_code, 0, "it can be written to at once");
     assert_eq!(append(&mut clients.owner, &name, batch(&["first"])), 0);
@@ -91,7 +91,7 @@ fn authorised_operations(version: i16, clients: &mut Clients, data: &Topic) {
     const DESCRIBES: i32 = 1 << 8 | 1 << 10;
     const ALTERS: i32 = 1 << 7 | 1 << 11;
     const CLUSTER_ACTION: i32 = 1 << 9;
-    let request = named(data.name).with_include_topic_authorized_operations(true);
+    let request = metadata_request(data.name).with_include_topic_authorized_operations(true);
     let request = if version <= 10 { request.with_include_cluster_authorized_operations(true) } else { request };
     for (client, of_cluster, of_topic) in [
         (
@@ -114,7 +114,7 @@ fn authorised_operations(version: i16, clients: &mut Clients, data: &Topic) {
 fn metadata_by_id(version: i16, clients: &mut Clients, data: &Topic) {
     let id = described(&mut clients.owner, data.name).topic_id;
     let by_id = |id| {
-        let name = (version < 12).then(|| topic(""));
+        let name = (version < 12).then(|| topic_name(""));
         let wanted = MetadataRequestTopic::default().with_topic_id(id).with_name(name);
         MetadataRequest::default().with_topics(Some(vec![wanted]))
     };
@@ -186,9 +186,9 @@ pub(super) fn delete_topics(version: i16, clients: &mut Clients) {
     let request = |name: &str| {
         let request = DeleteTopicsRequest::default().with_timeout_ms(30_000);
         if version < 6 {
-            return request.with_topic_names(vec![topic(name)]);
+            return request.with_topic_names(vec![topic_name(name)]);
         }
-        request.with_topics(vec![DeleteTopicState::default().with_name(Some(topic(name)))])
+        request.with_topics(vec![DeleteTopicState::default().with_name(Some(topic_name(name)))])
     };
     wait_until_known(&mut clients.reader, &name);
     let refused = clients.reader.ask(version, &request(&name)).responses[0].clone();
@@ -212,7 +212,7 @@ pub(super) fn alter_partition_reassignments(version: i16, clients: &mut Clients)
     let alter_if = |client: &mut Client, name: &str, replicas: Option<&[i32]>, may_resize: bool| {
         let replicas = replicas.map(|replicas| replicas.iter().copied().map(BrokerId).collect());
         let partition = ReassignablePartition::default().with_partition_index(0).with_replicas(replicas);
-        let moved = ReassignableTopic::default().with_name(topic(name)).with_partitions(vec![partition]);
+        let moved = ReassignableTopic::default().with_name(topic_name(name)).with_partitions(vec![partition]);
         let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(30_000).with_topics(vec![moved]);
         let response = client.ask(version, &request.with_allow_replication_factor_change(may_resize));
         assert_eq!((response.error_code, response.allow_replication_factor_change), (0, may_resize));
@@ -247,7 +247,8 @@ pub(super) fn alter_partition_reassignments(version: i16, clients: &mut Clients)
 /// What is under way is looked at while a partition moves, above.
 pub(super) fn list_partition_reassignments(version: i16, clients: &mut Clients, data: &Topic) {
     let partitions = ListPartitionReassignmentsTopics::default().with_partition_indexes(vec![0, 7]);
-    let asked = vec![partitions.clone().with_name(topic(data.name)), partitions.with_name(topic("table-unknown"))];
+    let asked =
+        vec![partitions.clone().with_name(topic_name(data.name)), partitions.with_name(topic_name("table-unknown"))];
     let request = ListPartitionReassignmentsRequest::default().with_topics(Some(asked));
     let response = clients.owner.ask(version, &request);
     assert_eq!((response.error_code, response.error_message, response.topics), (0, None, Vec::new()));

@@ -1,10 +1,9 @@
 //! The APIs of transactions, and those that describe them.
 
 use super::Clients;
-use crate::client::Client;
 use crate::consumer_groups::{Consumer, join_topic};
 use crate::requests::*;
-use crate::txns::{ABORT, COMMIT, Producer, READ_COMMITTED, consumed, init_request, position};
+use crate::txns::{ABORT, COMMIT, Producer, consumed, init_request, position};
 use kafka_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -12,6 +11,7 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, DescribeProducersRequest, ListTransactionsRequest, ProducerId, TransactionalId,
     WriteTxnMarkersRequest,
 };
+use waybill_test_wire::Client;
 
 const UNKNOWN: &str = "table-unknown";
 
@@ -48,7 +48,7 @@ pub(super) fn add_partitions_to_txn(version: i16, Clients { owner, .. }: &mut Cl
     let name = "table-txns";
     let [old, mut producer] = producers(owner, name);
     if version >= 4 {
-        let topics = vec![AddPartitionsToTxnTopic::default().with_name(topic(name)).with_partitions(vec![0])];
+        let topics = vec![AddPartitionsToTxnTopic::default().with_name(topic_name(name)).with_partitions(vec![0])];
         let txn = AddPartitionsToTxnTransaction::default()
             .with_transactional_id(producer.name.clone())
             .with_producer_id(producer.id)
@@ -128,7 +128,8 @@ pub(super) fn write_txn_markers(version: i16, Clients { owner, reader, .. }: &mu
     let [_, mut producer] = producers(owner, name);
     producer.append(owner, name);
     let abort = |client: &mut Client, name: &str| {
-        let topics = vec![WritableTxnMarkerTopic::default().with_name(topic(name)).with_partition_indexes(vec![0])];
+        let topics =
+            vec![WritableTxnMarkerTopic::default().with_name(topic_name(name)).with_partition_indexes(vec![0])];
         let marker = WritableTxnMarker::default().with_producer_id(producer.id).with_producer_epoch(producer.epoch);
         let marker = marker.with_transaction_version(if version < 2 { 0 } else { 2 });
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker.with_topics(topics)]);
@@ -144,7 +145,7 @@ pub(super) fn write_txn_markers(version: i16, Clients { owner, reader, .. }: &mu
 pub(super) fn describe_producers(version: i16, Clients { owner, witness, .. }: &mut Clients) {
     let name = "table-producers";
     let [_, mut producer] = producers(owner, name);
-    let asked = TopicRequest::default().with_name(topic(name)).with_partition_indexes(vec![0, 7]);
+    let asked = TopicRequest::default().with_name(topic_name(name)).with_partition_indexes(vec![0, 7]);
     let request = DescribeProducersRequest::default().with_topics(vec![asked]);
     let found = |client: &mut Client| {
         let partitions = client.ask(version, &request).topics.remove(0).partitions;

@@ -4,7 +4,6 @@ mod producer;
 
 pub use producer::{ABORT, COMMIT, Producer, init_request};
 
-use crate::client::Client;
 use crate::groups::Member;
 use crate::idempotence::numbered;
 use crate::network::{acme, globex};
@@ -14,9 +13,9 @@ use bytes::Buf;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{FetchRequest, ListTransactionsRequest, OffsetFetchRequest};
 use waybill_protocol::batch::{self, WholeRecords};
+use waybill_test_wire::Client;
 
 pub const READ_UNCOMMITTED: i8 = 0;
-pub const READ_COMMITTED: i8 = 1;
 
 /// The offsets of the batches with records that one Fetch gives, and where its consumer goes on.
 fn read(client: &mut Client, request: &FetchRequest) -> (Vec<i64>, i64) {
@@ -72,8 +71,8 @@ pub fn ends(client: &mut Client, name: &str) -> [i64; 2] {
 
 /// The code and the offset of a group that is named like its topic.
 pub fn position(client: &mut Client, name: &str, require_stable: bool) -> (i16, i64) {
-    let wanted = OffsetFetchRequestTopic::default().with_name(topic(name)).with_partition_indexes(vec![0]);
-    let request = OffsetFetchRequest::default().with_group_id(group(name)).with_topics(Some(vec![wanted]));
+    let wanted = OffsetFetchRequestTopic::default().with_name(topic_name(name)).with_partition_indexes(vec![0]);
+    let request = OffsetFetchRequest::default().with_group_id(group_id(name)).with_topics(Some(vec![wanted]));
     let found = &client.ask(7, &request.with_require_stable(require_stable)).topics[0].partitions[0];
     (found.error_code, found.committed_offset)
 }

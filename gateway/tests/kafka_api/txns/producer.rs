@@ -1,6 +1,5 @@
 //! A transactional producer, request by request.
 
-use crate::client::Client;
 use crate::requests::*;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
@@ -12,6 +11,7 @@ use kafka_protocol::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProducerId, TransactionalId, TxnOffsetCommitRequest,
 };
 use std::collections::BTreeMap;
+use waybill_test_wire::Client;
 
 pub const COMMIT: bool = true;
 pub const ABORT: bool = false;
@@ -57,8 +57,9 @@ impl Producer {
 
     /// The code of each topic.
     pub fn add_partitions(&self, client: &mut Client, version: i16, names: &[&str]) -> Vec<i16> {
-        let topics =
-            names.iter().map(|name| AddPartitionsToTxnTopic::default().with_name(topic(name)).with_partitions(vec![0]));
+        let topics = names
+            .iter()
+            .map(|name| AddPartitionsToTxnTopic::default().with_name(topic_name(name)).with_partitions(vec![0]));
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(self.name.clone())
             .with_v3_and_below_producer_id(self.id)
@@ -73,7 +74,7 @@ impl Producer {
             .with_transactional_id(self.name.clone())
             .with_producer_id(self.id)
             .with_producer_epoch(self.epoch)
-            .with_group_id(group(group_name));
+            .with_group_id(group_id(group_name));
         client.ask(version, &request).error_code
     }
 
@@ -107,9 +108,9 @@ impl Producer {
             .with_transactional_id(self.name.clone())
             .with_producer_id(self.id)
             .with_producer_epoch(self.epoch)
-            .with_group_id(group(group_name))
+            .with_group_id(group_id(group_name))
             .with_topics(vec![
-                TxnOffsetCommitRequestTopic::default().with_name(topic(name)).with_partitions(vec![partition]),
+                TxnOffsetCommitRequestTopic::default().with_name(topic_name(name)).with_partitions(vec![partition]),
             ])
     }
 

@@ -2,13 +2,12 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{FetchRequest, ProduceRequest, TopicName};
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_test_wire::Client;
+use waybill_test_wire::requests::{fetch_partition, fetch_request, produce_request};
 
+use super::Both;
 use super::settings::create;
-use super::{Both, Broker, text};
 
 const LZ4: i16 = 3;
 const ZSTD: i16 = 4;
@@ -126,12 +125,10 @@ fn lz4(descriptor: [u8; 3], plain: &[u8]) -> Vec<u8> {
 }
 
 /// The attributes with which the batch is served, or the code with which it is refused.
-fn produced(broker: &mut Broker, topic: &str, batch: &[u8]) -> Result<Vec<u8>, i16> {
+fn produced(broker: &mut Client, topic: &str, batch: &[u8]) -> Result<Vec<u8>, i16> {
     const UNKNOWN_SERVER_ERROR: i16 = -1;
     const INVALID_RECORD: i16 = 87;
-    let data = PartitionProduceData::default().with_records(Some(batch.to_vec().into()));
-    let data = TopicProduceData::default().with_name(TopicName(text(topic))).with_partition_data(vec![data]);
-    let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(60_000).with_topic_data(vec![data]);
+    let request = produce_request(topic, 0, batch.to_vec().into());
     let answer = broker.ask(9, &request).responses.remove(0).partition_responses.remove(0);
     match answer.error_code {
         0 => served(broker, topic, answer.base_offset).map(|batches| batches[21..23].to_vec()),
@@ -141,10 +138,8 @@ fn produced(broker: &mut Broker, topic: &str, batch: &[u8]) -> Result<Vec<u8>, i
     }
 }
 
-fn served(broker: &mut Broker, topic: &str, offset: i64) -> Result<Vec<u8>, i16> {
-    let partition = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(1 << 20);
-    let topic = FetchTopic::default().with_topic(TopicName(text(topic))).with_partitions(vec![partition]);
-    let fetched =
-        broker.ask(12, &FetchRequest::default().with_topics(vec![topic])).responses.remove(0).partitions.remove(0);
+fn served(broker: &mut Client, topic: &str, offset: i64) -> Result<Vec<u8>, i16> {
+    let request = fetch_request(topic, vec![fetch_partition(0, offset)]);
+    let fetched = broker.ask(12, &request).responses.remove(0).partitions.remove(0);
     if fetched.error_code == 0 { Ok(fetched.records.unwrap_or_default().into()) } else { Err(fetched.error_code) }
 }

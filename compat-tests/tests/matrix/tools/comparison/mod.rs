@@ -13,11 +13,8 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use kafka_protocol::messages::{RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use waybill_compat_tests::network::Network;
-use waybill_compat_tests::wire::Wire;
+use waybill_test_wire::Client;
 
 use super::Tools;
 use super::service::start_kafka;
@@ -30,7 +27,7 @@ pub fn kafka_answers_the_same(tools: &Tools, network: &Network) {
     let other = std::env::var_os("WAYBILL_KAFKA_JARS").map(|jars| Tools::new(Path::new(&jars)));
     let (_broker, kafka) = start_kafka(other.as_ref().unwrap_or(tools), files.path());
     let seed = std::env::var("WAYBILL_SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    let brokers = [kafka.as_str(), network.kafka("acme")].map(|address| Broker(Wire::connect(address)));
+    let brokers = [kafka.as_str(), network.kafka("acme")].map(Client::connect);
     let mut both = Both { brokers, dice: seed, compared: 0, differences: Vec::new() };
     versions::compare(&mut both);
     settings::compare(&mut both);
@@ -42,27 +39,9 @@ pub fn kafka_answers_the_same(tools: &Tools, network: &Network) {
     assert!(differences.is_empty(), "{} differences with seed {seed}:\n{}", differences.len(), differences.join("\n"));
 }
 
-struct Broker(Wire);
-
-impl Broker {
-    fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
-        let mut frame = Vec::new();
-        header
-            .with_client_id(Some("comparison".into()))
-            .encode(&mut frame, R::header_version(version))
-            .expect("a header");
-        request.encode(&mut frame, version).expect("a request");
-        self.0.send(&frame);
-        let mut response = Bytes::from(self.0.receive().expect("an answer"));
-        ResponseHeader::decode(&mut response, R::Response::header_version(version)).expect("a header");
-        R::Response::decode(&mut response, version).expect("a response")
-    }
-}
-
 /// Kafka and Waybill.
 struct Both {
-    brokers: [Broker; 2],
+    brokers: [Client; 2],
     dice: u64,
     compared: usize,
     differences: Vec<String>,
@@ -70,12 +49,12 @@ struct Both {
 
 impl Both {
     /// Asks each once. Returns the answer if they agree.
-    fn agree<T: PartialEq + Debug>(&mut self, what: &str, ask: impl FnMut(&mut Broker) -> T) -> Option<T> {
+    fn agree<T: PartialEq + Debug>(&mut self, what: &str, ask: impl FnMut(&mut Client) -> T) -> Option<T> {
         self.agree_within(Duration::ZERO, what, ask)
     }
 
     /// The same for a question that may be repeated.
-    fn settle<T: PartialEq + Debug>(&mut self, what: &str, ask: impl FnMut(&mut Broker) -> T) -> Option<T> {
+    fn settle<T: PartialEq + Debug>(&mut self, what: &str, ask: impl FnMut(&mut Client) -> T) -> Option<T> {
         let patience = if self.differences.len() < 5 { SETTLED_WITHIN } else { SETTLED_WITHIN / 20 };
         self.agree_within(patience, what, ask)
     }
@@ -84,7 +63,7 @@ impl Both {
         &mut self,
         limit: Duration,
         what: &str,
-        mut ask: impl FnMut(&mut Broker) -> T,
+        mut ask: impl FnMut(&mut Client) -> T,
     ) -> Option<T> {
         let began = Instant::now();
         self.compared += 1;
@@ -109,8 +88,4 @@ impl Both {
     fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }
-}
-
-fn text(text: &str) -> StrBytes {
-    text.to_owned().into()
 }

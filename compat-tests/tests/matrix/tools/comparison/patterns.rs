@@ -4,8 +4,10 @@ use kafka_protocol::messages::{
     FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest, TransactionalId,
 };
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_test_wire::Client;
+use waybill_test_wire::requests::text;
 
-use super::{Both, Broker, text};
+use super::Both;
 
 const IDS: [&str; 14] = ["a", "A", "b", "aa", "ab", "a.b", "a-1", "a{", "a{,2}", "é", "Ω", "[", "&", "a b"];
 const PIECES: [&str; 60] = [
@@ -91,7 +93,7 @@ pub fn compare(both: &mut Both) {
     }
 }
 
-fn matching(broker: &mut Broker, pattern: &str) -> (i16, Vec<&'static str>) {
+fn matching(broker: &mut Client, pattern: &str) -> (i16, Vec<&'static str>) {
     let listed = broker.ask(2, &ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(pattern))));
     let is_listed = |id: &&str| listed.transaction_states.iter().any(|state| state.transactional_id.as_str() == *id);
     (listed.error_code, IDS.into_iter().filter(is_listed).collect())

@@ -3,8 +3,10 @@
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
+use waybill_test_wire::Client;
+use waybill_test_wire::requests::text;
 
-use super::{Both, Broker, text};
+use super::Both;
 
 type Entity = &'static [(&'static str, Option<&'static str>)];
 
@@ -63,7 +65,7 @@ fn alter(both: &mut Both, entity: Entity, ops: Vec<OpData>) {
 }
 
 /// The code, and a line for each quota that the entity finds as a filter.
-fn described(broker: &mut Broker, filter: Entity, is_strict: bool) -> (i16, Vec<String>) {
+fn described(broker: &mut Client, filter: Entity, is_strict: bool) -> (i16, Vec<String>) {
     let components = filter.iter().map(|(kind, name)| {
         ComponentData::default()
             .with_entity_type(text(kind))

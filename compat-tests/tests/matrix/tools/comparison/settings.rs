@@ -9,8 +9,10 @@ use kafka_protocol::messages::{
     AlterConfigsRequest, CreateTopicsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest, TopicName,
 };
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_test_wire::Client;
+use waybill_test_wire::requests::text;
 
-use super::{Both, Broker, text};
+use super::Both;
 
 const TOPIC: &str = "compared-settings";
 const OF_A_TOPIC: i8 = 2;
@@ -97,7 +99,7 @@ pub fn compare(both: &mut Both) {
     let keys = eventually("Kafka describes the topic", LIMIT, || {
         Some(described(&mut both.brokers[0], None)).filter(|keys| !keys.is_empty())
     });
-    let names = |broker: &mut Broker| {
+    let names = |broker: &mut Client| {
         let names = described(broker, None).into_iter().map(|key| key.name.to_string());
         names.filter(|name| !name.starts_with("waybill.")).collect::<std::collections::BTreeSet<_>>()
     };
@@ -193,7 +195,7 @@ fn mistakes(both: &mut Both) {
 
 /// The code, and the settings that the answer says the topic has of its own.
 pub fn create(
-    broker: &mut Broker,
+    broker: &mut Client,
     topic: &str,
     settings: &[(&str, Option<&str>)],
     validates: bool,
@@ -222,7 +224,7 @@ fn change(both: &mut Both, name: &str, operation: i8, value: Option<&str>) {
     both.settle(&format!("after {what}"), |broker| shown(broker, name));
 }
 
-fn described(broker: &mut Broker, key: Option<&str>) -> Vec<DescribeConfigsResourceResult> {
+fn described(broker: &mut Client, key: Option<&str>) -> Vec<DescribeConfigsResourceResult> {
     let resource = DescribeConfigsResource::default().with_resource_type(OF_A_TOPIC).with_resource_name(text(TOPIC));
     let resource = resource.with_configuration_keys(key.map(|key| vec![text(key)]));
     broker
@@ -233,7 +235,7 @@ fn described(broker: &mut Broker, key: Option<&str>) -> Vec<DescribeConfigsResou
 }
 
 /// Everything about a setting but its description.
-fn shown(broker: &mut Broker, name: &str) -> Option<String> {
+fn shown(broker: &mut Client, name: &str) -> Option<String> {
     let mut key = described(broker, Some(name)).pop()?;
     // Kafka's controller copies the default of `min.insync.replicas` to a setting of the cluster (KIP-966).
     key.synonyms.retain(|synonym| synonym.source != FROM_THE_CLUSTER);

@@ -10,9 +10,11 @@ use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartiti
 use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use kafka_protocol::messages::*;
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_test_wire::Client;
+use waybill_test_wire::requests::text;
 
+use super::Both;
 use super::settings::create;
-use super::{Both, Broker, text};
 
 const TOPIC: &str = "compared-versions";
 const GROUP: &str = "compared-versions";
@@ -89,12 +91,12 @@ fn meant_brokers(both: &mut Both) {
 
 fn offsets_by_id(both: &mut Both) {
     // The topic, an unknown one, and the nil id.
-    let ids = |broker: &mut Broker| {
+    let ids = |broker: &mut Client| {
         let known = described(broker).topic_id;
         let nil = MetadataResponseTopic::default().topic_id;
         [known, "00000000-0000-0000-0000-000000000007".parse().expect("an id"), nil]
     };
-    let commit = |broker: &mut Broker, which: usize, index: i32| {
+    let commit = |broker: &mut Client, which: usize, index: i32| {
         let id = ids(broker)[which];
         let partition = OffsetCommitRequestPartition::default().with_partition_index(index).with_committed_offset(3);
         let topic = OffsetCommitRequestTopic::default().with_topic_id(id).with_partitions(vec![partition]);
@@ -124,13 +126,13 @@ fn offsets_by_id(both: &mut Both) {
     }
 }
 
-fn described(broker: &mut Broker) -> MetadataResponseTopic {
+fn described(broker: &mut Client) -> MetadataResponseTopic {
     let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(TOPIC))));
     broker.ask(13, &MetadataRequest::default().with_topics(Some(vec![topic]))).topics.remove(0)
 }
 
 /// The code and the offset.
-fn listed(broker: &mut Broker, version: i16, timestamp: i64) -> (i16, i64) {
+fn listed(broker: &mut Client, version: i16, timestamp: i64) -> (i16, i64) {
     let partition = ListOffsetsPartition::default().with_timestamp(timestamp);
     let topic = ListOffsetsTopic::default().with_name(TopicName(text(TOPIC))).with_partitions(vec![partition]);
     let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
