@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 use rdkafka::Message;
 use rdkafka::producer::Producer;
 use waybill_compat_tests::disk::used_bytes;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{Record, create_shared_topic, producer, read_all, reader, send};
 use waybill_compat_tests::network::ORGANISATIONS;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::records::Read;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 

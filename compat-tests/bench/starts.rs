@@ -3,8 +3,9 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::create_topic;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::process::resident_bytes;
 
 use crate::load::fill;
@@ -75,11 +76,11 @@ pub fn measure(histories: &[History]) -> Starts {
     Starts(starts)
 }
 
-fn start<'o>(organisations: &'o Organisations, nodes: &mut Vec<Process<'o>>, history: History) -> Start {
+fn start(organisations: &Organisations, nodes: &mut Vec<Process>, history: History) -> Start {
     take(nodes, "acme").terminate();
     let started = Instant::now();
     let node = organisations.spawn("acme");
-    node.wait_until_open();
+    node.wait_until_ready();
     let seconds = started.elapsed().as_secs_f64();
     std::thread::sleep(REST);
     let resident_mb = resident_bytes(node.pid()) as f64 / 1e6;

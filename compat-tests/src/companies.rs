@@ -7,7 +7,7 @@ use serde_json::Value;
 use waybill_test_servers::HeldPort;
 
 use crate::command::{self, Finished};
-use crate::harness::{Harness, Running};
+use crate::harness::{Harness, Process, Readiness, Running};
 use crate::librdkafka::{produce_texts, read_all, texts, topics};
 use crate::wait::{LIMIT, eventually};
 use crate::{binary, http};
@@ -15,7 +15,7 @@ use crate::{binary, http};
 /// A machine with at most one node, in its directory `node`. Commands find that node without flags.
 #[derive(Debug, Default)]
 pub struct Machine {
-    node: Option<Running>,
+    node: Option<Process>,
     home: Harness,
     /// For other nodes, Kafka clients and operators.
     ports: [HeldPort; 3],
@@ -190,18 +190,17 @@ impl Machine {
     /// Starts the node with this program. Commands still use the one under test.
     pub fn launch_release(&mut self, program: &Path) {
         let mut command = self.command_of(program, "node --config node/node.toml");
-        self.node = Some(self.home.start("node.log", &mut command));
+        let readiness = Readiness::Probe { http: self.http(), kafka: None };
+        self.node = Some(self.home.start_node("the node", "node.log", &mut command, readiness));
     }
 
     /// Waits for `/readyz`.
     pub fn wait_until_ready(&self) {
-        eventually("the node is ready", LIMIT, || {
-            http::get(&self.http(), "/readyz").filter(|(status, _)| *status == 200)
-        });
+        self.node().wait_until_ready();
     }
 
     /// The node's process, which must be running.
-    pub fn node(&self) -> &Running {
+    pub fn node(&self) -> &Process {
         self.node.as_ref().expect("a running node")
     }
 

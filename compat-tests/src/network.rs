@@ -13,12 +13,15 @@ use serde_json::Value;
 use waybill_test_servers::HeldPort;
 
 use crate::clock::WrongClock;
-use crate::harness::{Harness, Running};
+use crate::harness::{Harness, Process, Readiness};
 use crate::wait::LIMIT;
 use crate::{binary, command};
 
 /// The four organisations of `waybill dev`, those that trade first.
 pub const ORGANISATIONS: [&str; 4] = ["acme", "globex", "notary", "observer"];
+
+/// The harness knows the process of `waybill dev` by this name.
+const NAME: &str = "dev";
 
 /// A node's ports, as `ports.json` names them.
 const PORTS: [&str; 8] = ["kafka", "http", "peers", "connector", "ssl", "sasl_plaintext", "sasl_ssl", "web"];
@@ -70,7 +73,7 @@ impl Data {
 
     /// Tells a test build which misdeeds to commit. Only processes that start after the first call listen.
     pub fn misbehave(&self, misdeeds: &str) {
-        fs::write(self.beside("misdeeds"), misdeeds).expect("a file");
+        self.harness.misdeeds(NAME).set(misdeeds);
     }
 
     /// What starts the processes here, and has their logs.
@@ -164,7 +167,7 @@ impl Data {
     /// Starts a network that is expected to refuse, and returns its status and what it wrote.
     pub fn start_refused(&self) -> (ExitStatus, String) {
         let mut network = self.spawn(&[]);
-        let status = network.running.wait_for_end();
+        let status = network.process.wait_for_end();
         (status, network.log())
     }
 
@@ -204,10 +207,14 @@ impl Data {
         if let Some(ordering) = env::var_os("WAYBILL_COMPAT_ORDERING").filter(|_| may_choose) {
             command.arg("--default-ordering").arg(ordering);
         }
-        let misdeeds = self.beside("misdeeds");
-        command.envs(misdeeds.exists().then_some(("WAYBILL_MISBEHAVE", misdeeds)));
-        let running = self.harness.start(&format!("dev-{number}.log"), &mut command);
-        Network { running, data: self.path(), organisations: Vec::new() }
+        let misdeeds = self.harness.misdeeds(NAME);
+        if misdeeds.exists() {
+            misdeeds.pass_to(&mut command);
+        }
+        // The file dev.json is no sign of readiness, since one from an earlier start may still be there.
+        let readiness = Readiness::Line(|line| line.starts_with("ready"));
+        let process = self.harness.start_node(NAME, &format!("{NAME}-{number}.log"), &mut command, readiness);
+        Network { process, data: self.path(), organisations: Vec::new() }
     }
 }
 
@@ -256,7 +263,7 @@ impl Secured {
 /// A running `waybill dev`. Killed when dropped.
 #[derive(Debug)]
 pub struct Network {
-    running: Running,
+    process: Process,
     data: PathBuf,
     organisations: Vec<Node>,
 }
@@ -285,12 +292,12 @@ impl Network {
 
     /// The process id of the network, or of the node that runs apart.
     pub fn pid(&self) -> u32 {
-        self.running.pid()
+        self.process.pid()
     }
 
     /// Everything the process has written so far.
     pub fn log(&self) -> String {
-        self.running.log()
+        self.process.log()
     }
 
     /// Runs a subcommand of `waybill` that asks this network, and waits for its end.
@@ -301,24 +308,22 @@ impl Network {
     }
 
     /// Sends SIGKILL. Unlike a power cut, this keeps writes that were not synced.
-    pub fn kill(mut self) {
-        self.running.kill();
+    pub fn kill(self) {
+        self.process.kill();
     }
 
     /// SIGTERM; must end with exit code 0.
-    pub fn terminate(mut self) {
-        self.running.terminate();
+    pub fn terminate(self) {
+        self.process.terminate();
     }
 
     /// SIGINT; must end with exit code 0.
-    pub fn interrupt(mut self) {
-        self.running.interrupt();
+    pub fn interrupt(self) {
+        self.process.interrupt();
     }
 
     fn wait_until_ready(&mut self) {
-        // An old dev.json is removed first thing; one that names the ports of an earlier start would be believed here.
-        let is_ready = |dev: &Running| dev.log().lines().any(|line| line.starts_with("ready")).then_some(());
-        self.running.wait_for("waybill dev is ready", is_ready);
+        self.process.wait_until_ready();
         self.organisations = described(&self.data.join("dev.json"));
     }
 

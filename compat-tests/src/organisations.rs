@@ -4,20 +4,17 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::Command;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use waybill_test_servers::HeldPort;
 pub use waybill_test_servers::free_port;
 
-use crate::harness::{Harness, Running};
+use crate::harness::{Harness, Process, Readiness};
 use crate::internet::{self, Internet};
 use crate::network::ORGANISATIONS;
 use crate::wait::{LIMIT, eventually};
-use crate::{binary, command, http};
+use crate::{binary, command};
 
 /// Acme's nodes in [`Organisations::with_three_nodes_at_acme`].
 pub const ACME_NODES: [&str; 3] = ["acme", "acme-2", "acme-3"];
@@ -244,9 +241,9 @@ impl Organisations {
     }
 
     /// The same while the node runs: it has its next keys before the network knows it by them, and goes on.
-    pub fn renew_running(&self, node: &Process<'_>) {
-        let name = node.organisation;
-        let at = self.index_of(node.organisation);
+    pub fn renew_running(&self, node: &Process) {
+        let name = node.name;
+        let at = self.index_of(node.name);
         self.make_keys(&self.places[at], at + 1, &format!("{name}/keys/next"));
         node.reload();
         eventually("the next keys are ready", LIMIT, || {
@@ -440,57 +437,60 @@ impl Organisations {
     }
 
     /// Starts every node, and waits until all take part.
-    pub fn start(&self) -> Vec<Process<'_>> {
+    pub fn start(&self) -> Vec<Process> {
         let there = |place: &&Place| self.path().join(place.name).join("keys").exists();
-        let nodes: Vec<Process<'_>> = self.places.iter().filter(there).map(|place| self.spawn(place.name)).collect();
-        nodes.iter().for_each(Process::wait_until_open);
+        let nodes: Vec<Process> = self.places.iter().filter(there).map(|place| self.spawn(place.name)).collect();
+        nodes.iter().for_each(Process::wait_until_ready);
         nodes
     }
 
     /// Kills these nodes together, starts them again, and waits until all take part.
-    pub fn kill_and_restart<'o>(&'o self, nodes: &mut Vec<Process<'o>>, names: &[&'static str]) {
+    pub fn kill_and_restart(&self, nodes: &mut Vec<Process>, names: &[&'static str]) {
         names.iter().for_each(|name| take(nodes, name).kill());
         nodes.extend(names.iter().map(|name| self.spawn(name)));
-        nodes.iter().for_each(Process::wait_until_open);
+        nodes.iter().for_each(Process::wait_until_ready);
     }
 
     /// Starts one node.
-    pub fn spawn(&self, organisation: &'static str) -> Process<'_> {
+    pub fn spawn(&self, organisation: &'static str) -> Process {
         self.spawn_with(organisation, &[])
     }
 
     /// Starts one node from the binary of another release.
-    pub fn spawn_release(&self, organisation: &'static str, binary: &Path) -> Process<'_> {
-        self.run(organisation, binary, &[])
+    pub fn spawn_release(&self, organisation: &'static str, binary: &Path) -> Process {
+        self.launch(organisation, &mut self.node_command(organisation, binary))
     }
 
     /// Starts one node with more in its environment.
-    pub fn spawn_with(&self, organisation: &'static str, environment: &[(&str, &str)]) -> Process<'_> {
-        self.run(organisation, binary::waybill(), environment)
+    pub fn spawn_with(&self, organisation: &'static str, environment: &[(&str, &str)]) -> Process {
+        let mut command = self.node_command(organisation, binary::waybill());
+        self.launch(organisation, command.envs(environment.iter().copied()))
     }
 
     /// Starts one node that is honest until it is told to [misbehave](Self::misbehave).
-    pub fn spawn_corruptible(&self, organisation: &'static str) -> Process<'_> {
-        let misdeeds = self.misdeeds(organisation);
-        let misdeeds = misdeeds.to_str().expect("a plain path");
-        self.run(organisation, binary::built(), &[("WAYBILL_MISBEHAVE", misdeeds)])
+    pub fn spawn_corruptible(&self, organisation: &'static str) -> Process {
+        let mut command = self.node_command(organisation, binary::built());
+        self.harness.misdeeds(organisation).pass_to(&mut command);
+        self.launch(organisation, &mut command)
     }
 
     /// Has a corruptible node do these misdeeds from now on (`gateway/node/src/misbehave.rs` lists them), and no others.
     pub fn misbehave(&self, organisation: &str, misdeeds: &str) {
-        fs::write(self.misdeeds(organisation), misdeeds).expect("a file of ours");
+        self.harness.misdeeds(organisation).set(misdeeds);
     }
 
-    fn misdeeds(&self, organisation: &str) -> PathBuf {
-        self.path().join(organisation).join("misdeeds")
+    /// Returns the command that runs a node with this program, on the node's own machine if it has one.
+    fn node_command(&self, name: &str, program: &Path) -> Command {
+        let mut command = if self.apart { internet::on_machine(name, program) } else { Command::new(program) };
+        command.args([self.command(self.place(name)), "--config"]).arg(self.config(name));
+        command
     }
 
-    fn run(&self, organisation: &'static str, binary: &Path, environment: &[(&str, &str)]) -> Process<'_> {
-        let mut command = if self.apart { internet::on_machine(organisation, binary) } else { Command::new(binary) };
-        command.args([self.command(self.place(organisation)), "--config"]).arg(self.config(organisation));
-        command.envs(environment.iter().copied());
-        let running = self.harness.start(&format!("{organisation}/{LOG}"), &mut command);
-        Process { organisations: self, organisation, running }
+    fn launch(&self, name: &'static str, command: &mut Command) -> Process {
+        // A connector has no Kafka listener.
+        let kafka = (self.command(self.place(name)) == "node").then(|| self.kafka(name));
+        let readiness = Readiness::Probe { http: self.http(name), kafka };
+        self.harness.start_node(name, &format!("{name}/{LOG}"), command, readiness)
     }
 
     /// What an organisation's node writes, over all its starts.
@@ -559,88 +559,7 @@ fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Ve
 }
 
 /// Takes this node out of those that run.
-pub fn take<'organisations>(nodes: &mut Vec<Process<'organisations>>, name: &str) -> Process<'organisations> {
-    let at = nodes.iter().position(|node| node.organisation == name);
+pub fn take(nodes: &mut Vec<Process>, name: &str) -> Process {
+    let at = nodes.iter().position(|node| node.name == name);
     nodes.swap_remove(at.unwrap_or_else(|| panic!("{name} does not run")))
-}
-
-/// A running node. Killed when dropped.
-#[derive(Debug)]
-pub struct Process<'organisations> {
-    organisations: &'organisations Organisations,
-    /// Whose it is.
-    pub organisation: &'static str,
-    running: Running,
-}
-
-impl Process<'_> {
-    /// Waits until the node takes part and Kafka clients can connect, if it lets any in.
-    pub fn wait_until_open(&self) {
-        self.wait_until_open_within(LIMIT);
-    }
-
-    /// The same, with another limit.
-    pub fn wait_until_open_within(&self, limit: Duration) {
-        let kafka = self.organisations.kafka(self.organisation);
-        let http = self.organisations.http(self.organisation);
-        let is_connector = self.organisations.command(self.organisations.place(self.organisation)) == "connector";
-        let mut tell_at = Some(Instant::now() + limit.saturating_sub(Duration::from_secs(2)));
-        eventually(&format!("{}'s node takes part", self.organisation), limit, || {
-            let (status, said) = http::get(&http, "/readyz")?;
-            if status != 200 && tell_at.take_if(|at| *at <= Instant::now()).is_some() {
-                println!("{}: {said}", self.organisation);
-            }
-            (status == 200).then_some(())?;
-            (is_connector || std::net::TcpStream::connect(&kafka).is_ok()).then_some(())
-        });
-    }
-
-    /// The process's number.
-    pub fn pid(&self) -> u32 {
-        self.running.pid()
-    }
-
-    /// Makes the node reload its certificates.
-    pub fn reload(&self) {
-        self.running.reload();
-    }
-
-    /// Suspends the node: its links stay open, but it does not respond.
-    pub fn hang(&self) {
-        self.running.hang();
-    }
-
-    /// Resumes the node.
-    pub fn wake(&self) {
-        self.running.wake();
-    }
-
-    /// Slows the node down until told to stop: it runs for about a fifth of the time, and hangs for about 300 ms in between.
-    pub fn stutter_until(&self, stop: &AtomicBool) {
-        // Uneven, or the node's timers would fall into step with the pauses.
-        for pause_ms in [180, 390, 270, 420, 210, 330, 300].into_iter().cycle() {
-            if stop.load(Ordering::Relaxed) {
-                return;
-            }
-            self.hang();
-            thread::sleep(Duration::from_millis(pause_ms));
-            self.wake();
-            thread::sleep(Duration::from_millis(75));
-        }
-    }
-
-    /// Waits until the node ends by itself, and returns how.
-    pub fn wait_for_end(mut self) -> ExitStatus {
-        self.running.wait_for_end()
-    }
-
-    /// SIGKILL.
-    pub fn kill(mut self) {
-        self.running.kill();
-    }
-
-    /// SIGTERM; must end with exit code 0.
-    pub fn terminate(mut self) {
-        self.running.terminate();
-    }
 }

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::http::metric;
-use waybill_compat_tests::organisations::{Organisations, Process};
+use waybill_compat_tests::organisations::Organisations;
 
 use super::setup::Setup;
 use super::system::System;
@@ -35,7 +36,7 @@ impl<'a> Installation<'a> {
 pub struct Waybill<'a> {
     installation: &'a Installation<'a>,
     addresses: [String; 2],
-    nodes: Vec<Process<'a>>,
+    nodes: Vec<Process>,
 }
 
 impl<'a> Waybill<'a> {
@@ -54,7 +55,7 @@ impl System for Waybill<'_> {
     fn start(&mut self) {
         let Installation { setup, binary, organisations, .. } = self.installation;
         self.nodes = setup.nodes().iter().map(|(node, _)| organisations.spawn_release(node, binary)).collect();
-        self.nodes.iter().for_each(Process::wait_until_open);
+        self.nodes.iter().for_each(Process::wait_until_ready);
     }
 
     fn stop(&mut self) {

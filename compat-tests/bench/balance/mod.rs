@@ -13,8 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::create_topic;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wire;
 
 use crate::options::Options;
@@ -84,7 +85,7 @@ fn run(policy: &str, length: Duration, pause: Duration) -> Measured {
     let distance = Distance::before(&organisations, FAR);
     let spawn = |name| organisations.spawn_with(name, &if name == FAR { distance.environment() } else { Vec::new() });
     let mut nodes = Vec::from(NODES.map(|(name, _)| spawn(name)));
-    nodes.iter().for_each(Process::wait_until_open);
+    nodes.iter().for_each(Process::wait_until_ready);
     create_topic(&organisations.brokers("acme"), TOPIC, PARTITIONS, &[]).expect("a topic");
     wire::set_write_acl(&organisations.kafka("acme"), "Org:globex", TOPIC, true);
     let clients = Clients::start(["acme", "globex"].map(|name| organisations.brokers(name)), pause);

@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use waybill_compat_tests::detour::Conditions;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::http::metric;
 use waybill_compat_tests::internet::Internet;
 use waybill_compat_tests::librdkafka::{Record, create_partitions_on, create_topic, produce, topics};
 use waybill_compat_tests::network::ORGANISATIONS;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::{RECORD_BYTES, fill_backlog};
@@ -37,7 +38,7 @@ impl Ordering {
 pub struct Waybill<'a> {
     organisations: &'a Organisations,
     ordering: Ordering,
-    nodes: Vec<Process<'a>>,
+    nodes: Vec<Process>,
     acme: String,
     globex: String,
 }
@@ -73,7 +74,7 @@ impl<'a> Waybill<'a> {
         internet.slow_down(conditions);
         let started = Instant::now();
         let globex = self.organisations.spawn("globex");
-        globex.wait_until_open();
+        globex.wait_until_ready();
         self.nodes.push(globex);
         let (read, _) = read_for(&self.globex, "backlog", records, Duration::MAX);
         (read * RECORD_BYTES) as f64 / 1e6 / started.elapsed().as_secs_f64()

@@ -130,7 +130,7 @@ fn memory(internet: &Internet, size_bytes: u64) {
         100.0 * grown as f64 / size_bytes as f64
     );
     for node in &waybill.nodes {
-        println!("{} had at most {} MB", node.organisation, process::peak_resident_bytes(node.pid()) / 1_000_000);
+        println!("{} had at most {} MB", node.name, process::peak_resident_bytes(node.pid()) / 1_000_000);
     }
 }
 

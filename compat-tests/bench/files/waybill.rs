@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{create_topic, produce, read_all, text};
-use waybill_compat_tests::organisations::{Organisations, Process};
+use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{self, eventually};
 
 use super::{LIMIT, run, timed};
@@ -17,7 +18,7 @@ const MANIFEST_BYTES: usize = 1024;
 
 pub struct Waybill<'a> {
     organisations: &'a Organisations,
-    pub nodes: Vec<Process<'a>>,
+    pub nodes: Vec<Process>,
 }
 
 impl<'a> Waybill<'a> {

@@ -1,7 +1,10 @@
 //! Starts the stories' background processes, and keeps their logs if a story fails.
 //!
-//! Nodes, commands and other people's servers all start here. [`network`](crate::network), [`organisations`](crate::organisations) and
-//! [`companies`](crate::companies) only know how their nodes are set up, and when those are ready.
+//! Nodes, commands and other people's servers all start here. Any process is a [`Running`]. A node is a [`Process`],
+//! which also knows when it is ready. The modules [`network`](crate::network), [`organisations`](crate::organisations)
+//! and [`companies`](crate::companies) differ only in the commands with which they set their nodes up.
+
+mod node;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -14,9 +17,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
 use tempfile::TempDir;
 
+pub use self::node::{Misdeeds, Process, Readiness};
 use crate::binary;
 use crate::wait::{LIMIT, eventually};
 
@@ -196,6 +200,13 @@ impl Running {
         if let Some(status) = self.status() {
             panic!("the process of {} has ended by itself: {status}", self.log.display());
         }
+    }
+
+    /// Returns whether it has ended. Unlike [`Self::status`], this does not reap it, and so needs no exclusive borrow.
+    fn has_ended(&self) -> bool {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        // An error means that the process has been reaped already.
+        !matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), options), Ok(None))
     }
 
     /// How it has ended, if it has.

@@ -7,7 +7,8 @@ use std::process::Command;
 
 use waybill_checker::history::MARKER_PATTERN;
 use waybill_compat_tests::companies::at_home;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::harness::Process;
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, command, disk};
 use waybill_test_servers::postgres::Postgres;
@@ -25,7 +26,7 @@ pub struct Cluster<'round> {
     pub plan: &'round Plan,
     pub organisations: &'round Organisations,
     /// Before the servers, so that the nodes end first.
-    running: Vec<Process<'round>>,
+    running: Vec<Process>,
     /// For each site, the node that has each slot now.
     pub nodes: [Vec<&'static str>; 2],
     pub servers: std::sync::Arc<[Server; 2]>,
@@ -88,17 +89,17 @@ impl<'round> Cluster<'round> {
         self.running.push(self.organisations.spawn_with(self.nodes[site][slot], &variables));
     }
 
-    pub fn take(&mut self, site: usize, slot: usize) -> Process<'round> {
+    pub fn take(&mut self, site: usize, slot: usize) -> Process {
         take(&mut self.running, self.nodes[site][slot])
     }
 
-    pub fn process(&self, site: usize, slot: usize) -> &Process<'round> {
-        self.running.iter().find(|node| node.organisation == self.nodes[site][slot]).expect("it runs")
+    pub fn process(&self, site: usize, slot: usize) -> &Process {
+        self.running.iter().find(|node| node.name == self.nodes[site][slot]).expect("it runs")
     }
 
     /// A new node copies all payloads while the workload adds more, which takes up to 100 s beside other stories.
     pub fn wait_until_ready(&self) {
-        self.running.iter().for_each(|node| node.wait_until_open_within(3 * LIMIT));
+        self.running.iter().for_each(|node| node.wait_until_ready_within(3 * LIMIT));
     }
 
     /// Copies what the manual says to back up of a node that is stopped.

@@ -2,9 +2,10 @@
 
 use serde_json::Value;
 use waybill_compat_tests::events::{Receiver, Stream, consume};
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, create_topic_on, delete_topic, keyed, produce};
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 const STORE: &str = "acme-store";

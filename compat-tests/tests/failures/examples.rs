@@ -47,7 +47,7 @@ fn the_example_files_start_a_node_and_its_connector() {
         };
         while !is_ready() {}
     }
-    nodes.iter().for_each(|node| node.wait_until_open());
+    nodes.iter().for_each(|node| node.wait_until_ready());
     let acme = organisations.kafka("acme");
     create_topic(&acme, "orders", 1, &[]).expect("a new topic");
     produce(&acme, "orders", &[], &[Record { value: Some(b"hello".to_vec()), ..Record::default() }]);

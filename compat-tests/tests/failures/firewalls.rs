@@ -6,10 +6,11 @@ use std::time::Duration;
 use rdkafka::Message;
 use waybill_compat_tests::detour::Conditions;
 use waybill_compat_tests::firewall::{self, PASSWORD, Squid};
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{
     self, COMPACTED_AT_ONCE, Record, create_shared_topic, create_topic, produce, produce_texts, read_all, text, texts,
 };
-use waybill_compat_tests::organisations::{Addresses, Organisations, Process, take};
+use waybill_compat_tests::organisations::{Addresses, Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{http, internet, operator, process, transactions, turn, wire};
 
@@ -54,7 +55,7 @@ fn a_node_behind_a_firewall_and_a_proxy_sends_and_receives() {
         internet.slow_down(Conditions { delay: Duration::from_millis(3), loss: 0.0 });
         let squid = Squid::start(internet, PROXY, &[443, 9094]);
         let globex = through(&squid.url());
-        globex.wait_until_open();
+        globex.wait_until_ready();
         assert_eq!(process::listening_ports(acme.pid()), [9092, 9094, 9096]);
         assert_eq!(process::listening_ports(globex.pid()), [9092, 9096]);
         exchange(organisations, "acme", "globex", "orders");
@@ -68,7 +69,7 @@ fn a_node_behind_a_firewall_and_a_proxy_sends_and_receives() {
         ["acme", "globex"].into_iter().for_each(|name| logs(organisations, name, "nothing received for 15 s"));
         drop(squid);
         let _squid = Squid::start(internet, PROXY, &[9094]);
-        globex.wait_until_open();
+        globex.wait_until_ready();
         exchange(organisations, "globex", "acme", "reminders");
         assert!(!log(organisations, "globex").contains("w0rd"));
         [acme, globex].into_iter().for_each(Process::terminate);
@@ -93,7 +94,7 @@ fn three_nodes_that_partners_cannot_dial_trade_with_a_hub_and_not_with_their_lik
         organisations.join_together(names, &["acme"]);
         names.iter().for_each(|name| organisations.configure(name, &format!("{SHARES}\nlog.cleaner.backoff.ms = 200")));
         nodes.extend(names.iter().map(|name| organisations.spawn(name)));
-        nodes.iter().for_each(Process::wait_until_open);
+        nodes.iter().for_each(Process::wait_until_ready);
     }
     let ports = nodes.iter().map(|node| process::listening_ports(node.pid()).len()).collect::<Vec<_>>();
     assert_eq!(ports, [3, 2, 3, 3, 2], "beside Kafka's and the operators' port, one or none");

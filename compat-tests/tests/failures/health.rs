@@ -4,9 +4,10 @@ use std::fs;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use serde_json::Value;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{commit, config, create_topic, create_topic_on, keyed, produce, read_all};
 use waybill_compat_tests::network::ORGANISATIONS;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::prometheus::{Prometheus, promtool};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{clock, http, transactions, wire};

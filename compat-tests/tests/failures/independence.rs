@@ -4,11 +4,12 @@ use std::fs;
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use waybill_compat_tests::disk::found;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{
     COMPACTED_AT_ONCE, alter_topic, committed, create_partitions, create_topic, delete_topic, keyed, produce,
     produce_texts, read_all, read_in_group, texts, topic_setting, topics, try_produce, try_read_all,
 };
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{http, transactions, wire};
 
@@ -31,7 +32,7 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
     let start_others = || OTHERS.map(|name| organisations.spawn_corruptible(name));
     let mut nodes = Vec::from(start_others());
     nodes.push(organisations.spawn("acme"));
-    nodes.iter().for_each(Process::wait_until_open);
+    nodes.iter().for_each(Process::wait_until_ready);
     let acme = organisations.kafka("acme");
     let globex = organisations.kafka("globex");
     let at_acme = organisations.http("acme");

@@ -9,11 +9,12 @@ use std::thread;
 use kafka_protocol::messages::ElectLeadersRequest;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use rdkafka::producer::Producer;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{
     self, Record, create_partitions_on, create_topic, produce, read_all, text, texts,
 };
 use waybill_compat_tests::network::ORGANISATIONS;
-use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
+use waybill_compat_tests::organisations::{ACME_NODES, Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{http, transactions, turn, wire};
 use waybill_test_wire::requests::{metadata_request, topic_name};
@@ -112,7 +113,7 @@ fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {
 /// Writes to new topics until their primary has left them, and checks what was written. True if it has handed a view over.
 ///
 /// The load is light, since a primary keeps its view if its successor is just as busy: each client waits for its last write.
-fn write_while_the_primary_is_slow(organisations: &Organisations, slow: &Process<'_>, round: usize) -> bool {
+fn write_while_the_primary_is_slow(organisations: &Organisations, slow: &Process, round: usize) -> bool {
     let members = [[SLOW, 2, 3, 4], [SLOW, 3, 4, 2], [SLOW, 4, 2, 3]];
     let topics = members.map(|members| led_by_acme(organisations, &format!("views-{round}-{}", members[1]), members));
     let topics = topics.each_ref().map(String::as_str);

@@ -5,9 +5,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use waybill_compat_tests::clock;
 use waybill_compat_tests::disk::Disk;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::internet;
 use waybill_compat_tests::librdkafka::{Record, produce};
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 
 use crate::failures::exchange::under_load;
 
@@ -71,13 +72,9 @@ fn an_exchange_survives_bad_disks_wrong_clocks_and_an_organisation_that_is_off_f
     });
 }
 
-fn restart<'organisations>(
-    organisations: &'organisations Organisations,
-    nodes: &mut Vec<Process<'organisations>>,
-    name: &'static str,
-) {
+fn restart(organisations: &Organisations, nodes: &mut Vec<Process>, name: &'static str) {
     let node = organisations.spawn(name);
-    node.wait_until_open();
+    node.wait_until_ready();
     nodes.push(node);
 }
 

@@ -87,7 +87,7 @@ fn an_exchange_survives_cuts_slow_links_and_the_death_of_its_primaries() {
                         take(&mut nodes, primary).kill();
                         goes_on_without(exchange, primary);
                         nodes.push(organisations.spawn(primary));
-                        nodes[3].wait_until_open();
+                        nodes[3].wait_until_ready();
                     });
                     thread::sleep(next.saturating_duration_since(Instant::now()));
                 }

@@ -59,7 +59,7 @@ fn a_data_directory_serves_one_process_of_one_network() {
     let theirs = Organisations::with_nodes(&[("acme", "acme")]);
     ours.configure("acme", "payload.bucket.max.backlog.bytes = 1000000000");
     let node = ours.spawn("acme");
-    node.wait_until_open();
+    node.wait_until_ready();
     let log = fs::read_to_string(ours.log("acme")).expect("a log");
     assert!(log.contains("payload.bucket.max.backlog.bytes has no effect: payload.store is not a bucket"), "{log}");
     ours.waybill(&CHECK);

@@ -1,7 +1,8 @@
 //! A topic changes between the network's ordering and its owner's while real clients use it.
 
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{alter_topic, create_topic, replicas, topic_setting};
-use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
+use waybill_compat_tests::organisations::{ACME_NODES, Organisations, take};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -50,7 +51,7 @@ fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed(
             exchange.during(&format!("{name} is killed"), || take(&mut nodes, name).kill());
             exchange.is_read(&format!("without {name}"));
             nodes.push(organisations.spawn(name));
-            nodes.iter().for_each(Process::wait_until_open);
+            nodes.iter().for_each(Process::wait_until_ready);
         }
         exchange.during("the change back", || {
             alter_topic(&acme, "orders", &[("waybill.ordering", "network")]);

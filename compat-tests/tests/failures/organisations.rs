@@ -6,10 +6,11 @@ use std::thread;
 use std::time::Duration;
 
 use rdkafka::producer::Producer;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{self, Record, create_topic};
 use waybill_compat_tests::network::ORGANISATIONS;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -32,7 +33,7 @@ fn separate_organisations_lose_and_repeat_nothing_whatever_happens_to_the_node_o
                     exchange.goes_on(&format!("without {name}"));
                 }
                 nodes.push(organisations.spawn(name));
-                nodes[3].wait_until_open();
+                nodes[3].wait_until_ready();
             });
         }
         for name in ["notary", "globex"] {
@@ -63,7 +64,7 @@ fn separate_organisations_lose_and_repeat_nothing_whatever_happens_to_the_node_o
                 take(&mut nodes, leader).kill();
             });
             nodes.push(organisations.spawn(leader));
-            nodes[3].wait_until_open();
+            nodes[3].wait_until_ready();
             for name in &names {
                 let audit = ["audit", "--topic", name, "--node", &organisations.http(leader)];
                 eventually(&format!("{leader} knows {name}"), LIMIT, || {
@@ -75,7 +76,7 @@ fn separate_organisations_lose_and_repeat_nothing_whatever_happens_to_the_node_o
             for name in ORGANISATIONS {
                 take(&mut nodes, name).terminate();
                 nodes.push(organisations.spawn(name));
-                nodes[3].wait_until_open();
+                nodes[3].wait_until_ready();
             }
         });
     });

@@ -3,10 +3,11 @@
 use std::fs;
 
 use bytes::Buf;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, keyed, produce, read_all};
 use waybill_compat_tests::network::ORGANISATIONS;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_test_wire::frame::Envelope;
 use waybill_test_wire::requests::metadata_request;
@@ -15,8 +16,8 @@ use waybill_test_wire::{CLIENT_ID, Client};
 #[test]
 fn a_panic_closes_one_connection_restarts_its_task_or_ends_the_node() {
     let organisations = Organisations::new();
-    let mut nodes: Vec<Process<'_>> = ORGANISATIONS.map(|name| organisations.spawn_corruptible(name)).into();
-    nodes.iter().for_each(Process::wait_until_open);
+    let mut nodes: Vec<Process> = ORGANISATIONS.map(|name| organisations.spawn_corruptible(name)).into();
+    nodes.iter().for_each(Process::wait_until_ready);
     let acme = organisations.kafka("acme");
     let get = |path| http::get(&organisations.http("acme"), path).expect("an answer");
     let has_failed = |task: &str, times: u32| {

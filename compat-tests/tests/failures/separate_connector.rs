@@ -7,8 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use rdkafka::producer::Producer;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{self, read_all, texts};
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -96,12 +97,12 @@ fn a_node_with_data_becomes_the_connector_and_all_that_it_has_sent_is_served() {
         acknowledges_more(&producer, 500, "through the node that has the data");
         organisations.join("acme-gate", &["globex", "notary"]);
         nodes.push(organisations.spawn("acme-gate"));
-        nodes[4].wait_until_open();
+        nodes[4].wait_until_ready();
         acknowledges_more(&producer, 500, "through both");
         take(&mut nodes, "acme").terminate();
         organisations.make_connector("acme");
         nodes.push(organisations.spawn("acme"));
-        nodes[4].wait_until_open();
+        nodes[4].wait_until_ready();
         acknowledges_more(&producer, 500, "through the gateway");
         drop(stopping);
         sending.join().expect("the sender")
@@ -112,7 +113,7 @@ fn a_node_with_data_becomes_the_connector_and_all_that_it_has_sent_is_served() {
     take(&mut nodes, "globex").terminate();
     fs::remove_dir_all(organisations.data("globex").join("inbox")).expect("what it has pulled");
     nodes.push(organisations.spawn("globex"));
-    nodes[4].wait_until_open();
+    nodes[4].wait_until_ready();
     for name in ["globex", "acme-gate"] {
         assert_all_there(&organisations.kafka(name), sent, name);
     }

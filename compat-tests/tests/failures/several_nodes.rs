@@ -9,9 +9,10 @@ use std::time::Duration;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::producer::Producer;
 use rdkafka::{ClientContext, Message};
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{self, Record, config, create_topic, produce, read_all, texts};
 use waybill_compat_tests::login::Login;
-use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, free_port, take};
+use waybill_compat_tests::organisations::{ACME_NODES, Organisations, free_port, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{http, operator, turn, wire};
 use waybill_test_wire::requests::produce_request;
@@ -154,7 +155,7 @@ fn an_organisations_clients_go_on_when_any_one_of_its_three_nodes_is_gone() {
             assert!(kept, "{before:?} was committed, and {after:?} is without {name}");
             acknowledges_more(&producer, 1000, &format!("without {name}"));
             nodes.push(organisations.spawn(name));
-            nodes[NODES.len() - 1].wait_until_open();
+            nodes[NODES.len() - 1].wait_until_ready();
             let before = read.load(Ordering::Relaxed);
             eventually(&format!("the group reads on after {name}"), LIMIT, || {
                 (read.load(Ordering::Relaxed) > before + 500).then_some(())
@@ -176,10 +177,10 @@ fn an_organisations_clients_go_on_when_any_one_of_its_three_nodes_is_gone() {
 }
 
 /// An organisation has destroyed what is erased when all its nodes have; another one keeps its copies, and says why.
-fn answers_for_all_nodes<'o>(organisations: &'o Organisations, nodes: &mut Vec<Process<'o>>, away: &'static str) {
+fn answers_for_all_nodes(organisations: &Organisations, nodes: &mut Vec<Process>, away: &'static str) {
     take(nodes, "initech").terminate();
     nodes.push(organisations.spawn_with("initech", &[("WAYBILL_PAYLOAD_KEEP_ERASED", "a court wants them")]));
-    nodes[NODES.len() - 1].wait_until_open();
+    nodes[NODES.len() - 1].wait_until_ready();
     take(nodes, away).terminate();
     let acme = organisations.http("acme");
     let globex = organisations.http("globex");

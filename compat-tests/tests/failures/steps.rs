@@ -2,14 +2,15 @@
 
 use std::process::Command;
 
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{keyed, produce_together, read_all};
-use waybill_compat_tests::organisations::{Organisations, Process};
+use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{command, http};
 
 pub struct Story<'o> {
     pub organisations: &'o Organisations,
-    pub nodes: Vec<Process<'o>>,
+    pub nodes: Vec<Process>,
 }
 
 impl Story<'_> {

@@ -120,7 +120,7 @@ fn three_releases_side_by_side_follow_the_newest_rules_that_all_know() {
     let organisations = Organisations::made_by(&first);
     let programs = [("acme", this), ("globex", &second), ("notary", this), ("observer", &first)];
     let mut nodes: Vec<_> = programs.map(|(name, program)| organisations.spawn_release(name, program)).into();
-    nodes.iter().for_each(|node| node.wait_until_open());
+    nodes.iter().for_each(|node| node.wait_until_ready());
     under_load(&organisations, "orders", 1, |exchange| {
         let mut waiting = BTreeSet::from(["globex", "observer"]);
         for (name, before, after) in [("observer", "0.1", "0.2"), ("globex", "0.2", NEWEST_RULES)] {
@@ -132,7 +132,7 @@ fn three_releases_side_by_side_follow_the_newest_rules_that_all_know() {
             exchange.during(&format!("{name} is upgraded"), || {
                 take(&mut nodes, name).terminate();
                 nodes.push(organisations.spawn(name));
-                nodes[3].wait_until_open();
+                nodes[3].wait_until_ready();
                 come_into_force(&organisations, &ORGANISATIONS, after);
             });
             waiting.remove(name);
@@ -148,7 +148,7 @@ fn upgrade_under_load(release: Release) {
     let _turn = turn::take();
     let organisations = Organisations::made_by(earlier);
     let mut nodes: Vec<_> = ORGANISATIONS.map(|name| organisations.spawn_release(name, earlier)).into();
-    nodes.iter().for_each(|node| node.wait_until_open());
+    nodes.iter().for_each(|node| node.wait_until_ready());
     create_topic(&organisations.kafka("globex"), "of-the-earlier-release", 1, &[]).expect("a new topic");
     under_load(&organisations, "orders", 3, |exchange| {
         let mut upgraded = Vec::new();
@@ -156,7 +156,7 @@ fn upgrade_under_load(release: Release) {
             exchange.during(&format!("{name} is upgraded"), || {
                 take(&mut nodes, name).terminate();
                 nodes.push(organisations.spawn(name));
-                nodes[3].wait_until_open();
+                nodes[3].wait_until_ready();
             });
             if name == "notary" {
                 // The rules are still those that the earlier release knows.
@@ -164,7 +164,7 @@ fn upgrade_under_load(release: Release) {
                     exchange.during(&format!("{name} {what}"), || {
                         take(&mut nodes, name).terminate();
                         nodes.push(organisations.spawn_release(name, binary));
-                        nodes[3].wait_until_open();
+                        nodes[3].wait_until_ready();
                     });
                 }
             }
@@ -225,7 +225,7 @@ fn go_ahead_without_a_node(release: Release) {
     organisations.waybill(&["org", "admit", "acme/request.json", "--root", "acme/root", "-o", "acme/keys/tls.crt.der"]);
     let there = ["acme", "globex", "notary"];
     let mut nodes: Vec<_> = there.map(|name| organisations.spawn(name)).into();
-    nodes.iter().for_each(|node| node.wait_until_open());
+    nodes.iter().for_each(|node| node.wait_until_ready());
     let observer = BTreeSet::from(["observer"]);
     eventually("all know that newer rules wait for observer", LIMIT, || {
         there.iter().all(|name| outdated(&rules(&organisations, name)) == observer).then_some(())
@@ -240,7 +240,7 @@ fn go_ahead_without_a_node(release: Release) {
     }
     come_into_force(&organisations, &there, NEWEST_RULES);
     nodes.push(organisations.spawn("observer"));
-    nodes[3].wait_until_open();
+    nodes[3].wait_until_ready();
     under_load(&organisations, "orders", 1, |exchange| exchange.goes_on("with all four"));
     assert_eq!(rules(&organisations, "observer")["in_force"], NEWEST_RULES);
     nodes.into_iter().for_each(|node| node.terminate());
@@ -250,7 +250,7 @@ fn go_ahead_without_a_node(release: Release) {
 fn a_program_that_is_too_old_for_its_network_ends_and_names_the_release_that_it_takes() {
     let organisations = Organisations::new();
     let mut nodes: Vec<_> = ORGANISATIONS.map(|name| organisations.spawn_corruptible(name)).into();
-    nodes.iter().for_each(|node| node.wait_until_open());
+    nodes.iter().for_each(|node| node.wait_until_ready());
     // As if these had been upgraded to a later release, and the fourth been left out.
     let later = ["acme", "globex", "notary"];
     later.iter().for_each(|name| organisations.misbehave(name, "foresee"));

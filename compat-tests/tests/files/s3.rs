@@ -123,7 +123,7 @@ fn an_access_key_works_at_every_node_until_it_or_its_user_goes() {
     take(&mut nodes, "acme-2").kill();
     fs::remove_file(organisations.path().join("acme-2/keys/s3.key")).expect("its key");
     nodes.extend(["acme-2", "acme-3"].map(|name| organisations.spawn(name)));
-    nodes.iter().for_each(|node| node.wait_until_open());
+    nodes.iter().for_each(|node| node.wait_until_ready());
     gets(&alice, &third, 200);
     gets(&bob, &second, 200);
 

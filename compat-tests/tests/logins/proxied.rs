@@ -61,7 +61,7 @@ fn every_service_is_reached_through_the_proxy() {
             vec![("HTTPS_PROXY", &*proxy), ("HTTP_PROXY", &proxy), ("NO_PROXY", "none"), ("SSL_CERT_FILE", &ca)];
         variables.extend(bucket.iter().map(|(name, value)| (*name, value.as_str())));
         let node = company.organisations.spawn_with("acme", &variables);
-        node.wait_until_open();
+        node.wait_until_ready();
 
         let broker = company.organisations.kafka("acme");
         create_topic(&broker, "orders", 1, &[("waybill.schemas", "acme")]).unwrap();

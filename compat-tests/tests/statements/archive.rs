@@ -7,8 +7,9 @@ use std::sync::atomic::Ordering;
 
 use waybill_compat_tests::clock::WrongClock;
 use waybill_compat_tests::companies::Machine;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{create_topic, delete_topic, try_delete_records};
-use waybill_compat_tests::organisations::{Organisations, Process};
+use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{alerts, binary, command, disk, http, turn};
 use waybill_test_servers::s3::{BUCKET, S3};
@@ -108,7 +109,7 @@ fn a_bucket_that_is_down_keeps_payloads_up_to_the_budget_and_then_gets_them() {
     let variables = variables.each_ref().map(|(name, value)| (*name, value.as_str()));
     let acme = organisations.spawn("acme");
     let globex = organisations.spawn_with("globex", &variables);
-    [&acme, &globex].into_iter().for_each(Process::wait_until_open);
+    [&acme, &globex].into_iter().for_each(Process::wait_until_ready);
     let kafka = organisations.kafka("acme");
     let node = organisations.http("globex");
     create_topic(&kafka, "orders", 1, &[AT_ONCE]).unwrap();
@@ -155,14 +156,14 @@ fn each_day_gets_a_time_stamp_and_an_authority_that_is_down_delays_only_that() {
     authority.serving(|| {
         authority.is_down.store(true, Ordering::Relaxed);
         let nodes = TWO.map(|(name, _)| organisations.spawn_with(name, &variables));
-        nodes.iter().for_each(Process::wait_until_open);
+        nodes.iter().for_each(Process::wait_until_ready);
         send(&organisations.kafka("acme"), "orders", &[("4711", "no content is asked for")]);
         let receipts = archives.each_ref().map(|archive| indexed(archive, "\n0,0,"));
         nodes.into_iter().for_each(Process::kill);
 
         let tomorrow = WrongClock::ahead_by(DAY_S, &organisations.path().join("clock.so"));
         let acme = organisations.spawn_with("acme", &tomorrow.environment());
-        acme.wait_until_open();
+        acme.wait_until_ready();
         alerts::expect(&organisations.http("acme"), "time-stamp-delayed", Some("acme"));
         send(&organisations.kafka("acme"), "orders", &[("4712", "on the next day")]);
         assert_ne!(indexed(&archives[0], "\n1,1,").parent(), receipts[0].parent());

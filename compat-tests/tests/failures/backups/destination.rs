@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{Record, delete_topic, produce, read_all, try_delete_records};
-use waybill_compat_tests::organisations::{Organisations, Process, free_port};
+use waybill_compat_tests::organisations::{Organisations, free_port};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_test_servers::s3::{BUCKET, S3};
@@ -127,7 +128,7 @@ fn two_nodes_with_a_bucket_come_back_as_one_at_another_address_without_a_damaged
     configure(&organisations, "acme");
     organisations.configure("acme", &format!("payload.store = 's3://{BUCKET}/all'"));
     story.nodes.extend(["acme", "globex", "acme-2"].map(|name| organisations.spawn_with(name, &environment)));
-    story.nodes.iter().for_each(Process::wait_until_open);
+    story.nodes.iter().for_each(Process::wait_until_ready);
     story.share("acme", "scans", &[BY_OWNER], &[]);
     story.share("acme", "orders", &[BY_OWNER], &[]);
     send_large(&story, "scans", 2);
@@ -142,7 +143,7 @@ fn two_nodes_with_a_bucket_come_back_as_one_at_another_address_without_a_damaged
     let said = restored.expect_success("the restore").text();
     assert!(said.contains("scans, partition 0: 2 batches within offsets 0 to 1 are LOST"), "{said}");
     story.nodes.push(organisations.spawn_with("acme", &environment));
-    story.nodes.iter().for_each(Process::wait_until_open);
+    story.nodes.iter().for_each(Process::wait_until_ready);
     story.at("acme", "access grant globex orders").expect_success("the grant");
     story.reads("globex", "orders", "0:a=1");
     story.nodes.into_iter().for_each(Process::terminate);

@@ -78,7 +78,7 @@ impl Story<'_> {
 
     fn resume(&mut self, name: &'static str) {
         self.nodes.push(self.organisations.spawn(name));
-        self.nodes[self.nodes.len() - 1].wait_until_open();
+        self.nodes[self.nodes.len() - 1].wait_until_ready();
     }
 
     fn share(&self, owner: &str, topic: &str, settings: &[(&str, &str)], readers: &[&str]) {

@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{COMPACTED_AT_ONCE, commit, committed, create_topic, try_read_all};
 use waybill_compat_tests::login::Login;
-use waybill_compat_tests::organisations::{Organisations, Process, free_port, take};
+use waybill_compat_tests::organisations::{Organisations, free_port, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{command, s3, transactions, turn, wire};
 

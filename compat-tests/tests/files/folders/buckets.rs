@@ -1,6 +1,7 @@
 //! A prefix as a source, and another as a sink. The tests' S3 server keeps each object as a file.
 
-use waybill_compat_tests::organisations::{Organisations, Process};
+use waybill_compat_tests::harness::Process;
+use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::turn;
 use waybill_test_servers::s3::{BUCKET, Fault, S3};
 
@@ -30,7 +31,7 @@ fn objects_go_from_bucket_to_bucket_also_after_either_has_failed() {
     organisations.configure("globex", &format!("[[sink]]\ntopic = 'films'\npath = 's3://{BUCKET}'"));
     story.put("films/large", &large);
     story.nodes.extend([spawn(0), spawn(1)]);
-    story.nodes.iter().for_each(Process::wait_until_open);
+    story.nodes.iter().for_each(Process::wait_until_ready);
     story.has(theirs.join("in/März/50% #1"), "odd");
     story.has(theirs.join("in/empty"), "");
     story.has(theirs.join("large"), &large);

@@ -14,8 +14,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use waybill_compat_tests::command::Finished;
+use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::create_topic;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{alerts, http};
 
@@ -26,7 +27,7 @@ const DELETE: &str = "after.delivery = 'delete'";
 
 struct Story<'o> {
     organisations: &'o Organisations,
-    nodes: Vec<Process<'o>>,
+    nodes: Vec<Process>,
 }
 
 impl<'o> Story<'o> {
@@ -87,7 +88,7 @@ impl<'o> Story<'o> {
 
     fn start(&mut self, names: &[&'static str]) {
         self.nodes.extend(names.iter().map(|name| self.organisations.spawn(name)));
-        self.nodes.iter().for_each(Process::wait_until_open);
+        self.nodes.iter().for_each(Process::wait_until_ready);
     }
 
     fn kill(&mut self, name: &str) {

@@ -5,7 +5,7 @@
 use std::fs;
 use std::process::Command;
 
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{Harness, Process, Readiness};
 use waybill_compat_tests::wait::LIMIT;
 use waybill_compat_tests::{binary, command};
 
@@ -28,7 +28,7 @@ num.partitions = 3
 /// A running `waybill node`. Killed when dropped.
 #[derive(Debug)]
 pub struct SingleNode {
-    running: Running,
+    process: Process,
 }
 
 impl SingleNode {
@@ -49,10 +49,10 @@ impl SingleNode {
             // Readiness is read from the log, which a filter could hide.
             .env_remove("RUST_LOG")
             .current_dir(directory.path());
-        let mut running = directory.start("node.log", &mut command);
-        running
-            .wait_for("the single node is ready", |node| node.log().contains("accepting Kafka clients").then_some(()));
-        Self { running }
+        let readiness = Readiness::Line(|line| line.contains("accepting Kafka clients"));
+        let process = directory.start_node("the single node", "node.log", &mut command, readiness);
+        process.wait_until_ready();
+        Self { process }
     }
 
     /// A command that runs `program` in the node's namespace.
@@ -60,7 +60,7 @@ impl SingleNode {
         let mut command = Command::new("nsenter");
         command.args([
             "--target",
-            &self.running.pid().to_string(),
+            &self.process.pid().to_string(),
             "--user",
             "--net",
             "--preserve-credentials",
@@ -70,11 +70,11 @@ impl SingleNode {
     }
 
     pub fn log(&self) -> String {
-        self.running.log()
+        self.process.log()
     }
 
     /// Panics unless the node exits with 0.
-    pub fn terminate(mut self) {
-        self.running.terminate();
+    pub fn terminate(self) {
+        self.process.terminate();
     }
 }
