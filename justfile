@@ -42,9 +42,9 @@ full:
 client name:
     cargo test --workspace --test stories -- --ignored matrix::{{replace_regex(name, "[-.]", "_")}}:: matrix::joined::{{replace_regex(name, "[-.]", "_")}}::
 
-# The tests of one crate whose names contain a word: `just one waybill-storage journal`.
-one crate *words:
-    cargo test -p {{crate}} {{words}}
+# The tests of one kind whose names contain a word: `just one --lib journal`, or `just one --test kafka_api fetch::`.
+one +words:
+    cargo test --workspace {{words}}
 
 # The stories that real clients tell, with their output, ignored or not: `just story clients::kcat`.
 story *words:
