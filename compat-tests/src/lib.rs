@@ -25,7 +25,7 @@
 //! - [`transactions`] begins and ends Kafka's transactions, and asks for their state.
 //! - [`share_groups`] has a member of a share group.
 //! - [`contracts`] builds the example contracts.
-//! - [`conda`] installs programs from conda-forge.
+//! - [`conda`] installs programs from conda-forge, and [`apt`] unpacks Debian's packages.
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
 //! - [`suite`] compares the results of a client's own test suite with the expected ones.
 //! - [`wire`] sends single requests with the raw Kafka client of [`waybill_test_wire`]; [`login`] does SASL with it.
@@ -40,6 +40,7 @@
 //! that need, and fails without it.
 
 pub mod alerts;
+pub mod apt;
 pub mod audit_log;
 pub mod binary;
 pub mod browser;

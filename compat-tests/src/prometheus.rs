@@ -1,9 +1,8 @@
 //! Debian's Prometheus and `promtool`, unpacked below `target/` on first use. Installing the package would start a service.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -11,7 +10,7 @@ use crate::command::{self, Finished};
 use crate::harness::{Harness, Running};
 use crate::organisations::free_port;
 use crate::wait::{LIMIT, eventually};
-use crate::{binary, http};
+use crate::{apt, binary, http};
 
 /// Runs `promtool`, and expects success.
 #[track_caller]
@@ -80,19 +79,12 @@ fn program(name: &str) -> PathBuf {
     lock.lock().expect("a lock");
     let done = folder.join("unpacked");
     if !done.exists() {
-        unpack("prometheus", &folder);
+        apt::unpack("prometheus", &folder);
         // Since Debian 13 the tool has a package of its own.
         if !folder.join("root/usr/bin/promtool").exists() {
-            unpack("promtool", &folder);
+            apt::unpack("promtool", &folder);
         }
         File::create(done).expect("a file of ours");
     }
     folder.join("root/usr/bin").join(name)
-}
-
-fn unpack(package: &str, folder: &Path) {
-    let script = r#"apt-get download "$1" && dpkg-deb -x "$1"_*.deb root && rm "$1"_*.deb"#;
-    let mut unpack = Command::new("sh");
-    command::download(unpack.args(["-c", script, "sh", package]).current_dir(folder), Duration::from_secs(300))
-        .expect_success(&format!("this test needs Debian's package {package}, which apt-get finds after an update"));
 }

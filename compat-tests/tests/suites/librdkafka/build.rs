@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use waybill_compat_tests::client::{Installed, JAVA_OPTIONS, Toolchain, compat_directory};
-use waybill_compat_tests::command;
+use waybill_compat_tests::{apt, command};
 
 use crate::suites::sources;
 
@@ -142,16 +142,7 @@ impl Suite {
         if Path::new("/usr/include/rapidjson/document.h").exists() {
             return None;
         }
-        let folder = self.folder.join("rapidjson");
-        fs::create_dir_all(&folder).expect("a folder in target/");
-        let mut apt = Command::new("apt-get");
-        apt.args(["download", "-q", "rapidjson-dev"]).current_dir(&folder).env_remove("LD_LIBRARY_PATH");
-        command::download(&mut apt, BUILD_LIMIT).expect_success("the download of rapidjson-dev");
-        let files = fs::read_dir(&folder).expect("a folder of ours").filter_map(Result::ok).map(|entry| entry.path());
-        for package in files.filter(|file| file.extension().is_some_and(|extension| extension == "deb")) {
-            finish(Command::new("dpkg-deb").arg("-x").arg(package).arg(folder.join("root")));
-        }
-        Some(folder.join("root/usr/include"))
+        Some(apt::unpack("rapidjson-dev", &self.folder.join("rapidjson")).join("usr/include"))
     }
 }
 
