@@ -10,6 +10,7 @@
 //! | [`lapses`] | the accidents for which the promise of a receipt makes an exception |
 //! | [`verdict`] | the checks at the end of a run |
 //! | [`folders`] | the rules for sources and sinks, which have rounds of their own |
+//! | [`office_hours`] | a history for the detector, which a story and a scenario import |
 
 pub mod files;
 pub mod finding;
@@ -17,6 +18,7 @@ pub mod folders;
 pub mod groups;
 pub mod history;
 pub mod lapses;
+pub mod office_hours;
 mod random;
 pub mod topics;
 pub mod verdict;

@@ -4,10 +4,11 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use waybill_checker::office_hours;
 use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::events::Receiver;
 use waybill_compat_tests::harness::Process;
@@ -44,7 +45,8 @@ fn a_partner_that_copies_a_topic_at_night_is_noticed_held_and_revoked() {
     let story = Story { organisations: &organisations, webhook, browser: Browser::start(), read: AtomicUsize::new(0) };
     story.fill("orders", "none");
     story.fill("prices", "pulls");
-    import_office_hours(&organisations, "acme", ["orders", "prices"]);
+    let imported = office_hours::offer(&organisations.data("acme"), &["orders", "prices"]);
+    eventually("the history is imported", LIMIT, || imported.exists().then_some(()));
     wire::set_password(&organisations.kafka("acme"), "root", Some(PASSWORD));
     story.browser.sign_in(&web, "root", PASSWORD);
     story.browser.follow("Alerts");
@@ -232,22 +234,4 @@ impl Story<'_> {
         let listed = self.organisations.waybill(&["hold", "--json", "--node", &self.organisations.http("acme")]);
         serde_json::from_str(&listed.text()).expect("JSON")
     }
-}
-
-/// Three weeks in which globex has never pulled at this time of day.
-fn import_office_hours(organisations: &Organisations, node: &str, topics: [&str; 2]) {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_millis() as u64;
-    let office_hours = (1..=21 * 24).filter(|ago| (8..18).contains(&(ago % 24)));
-    let lines = office_hours.flat_map(|ago: u64| {
-        let time_ms = now_ms - ago * 3_600_000;
-        topics.map(|topic| {
-            json!({ "time_ms": time_ms, "subject": "Org:globex", "topic": topic, "feature": "pulled_bytes", "value": 200_000 })
-                .to_string()
-        })
-    });
-    let dir = organisations.data(node).join("detector");
-    fs::create_dir_all(&dir).expect("a directory");
-    fs::write(dir.join("new"), lines.collect::<Vec<_>>().join("\n")).expect("a file");
-    fs::rename(dir.join("new"), dir.join("history.jsonl")).expect("a file");
-    eventually("the history is imported", LIMIT, || dir.join("history.jsonl.imported").exists().then_some(()));
 }

@@ -6,7 +6,8 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, CreateAclsRequest};
 use serde_json::{Value, json};
 use std::fs;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::path::Path;
+use waybill_checker::office_hours;
 use waybill_sim::{Batch, Sim, scenario};
 
 const GATEWAY: &str = "acme-2";
@@ -76,7 +77,9 @@ fn the_detector_outlives_its_node_finds_a_copy_and_learns_that_it_is_expected() 
     with_three_nodes(|sim| {
         fill(sim, "lazy");
         let (first, _) = detector(sim);
-        import_office_hours(sim, GATEWAYS[usize::from(first == GATEWAY)]);
+        let other = GATEWAYS[usize::from(first == GATEWAY)];
+        let imported = office_hours::offer(&Path::new(other).join("data"), &["lazy", "eager"]);
+        sim.eventually("the history is imported", |_| fs::metadata(&imported).map_err(|error| error.to_string()));
         all_have_the_same_state(sim);
         sim.kill(first);
         let usual_before = usual_pulls(sim);
@@ -165,25 +168,6 @@ fn change_permissions(sim: &mut Sim) {
     ] {
         sim.eventually(line, |sim| sim.try_waybill(name, line).result());
     }
-}
-
-/// Three weeks in which globex has never pulled at this time of day.
-fn import_office_hours(sim: &mut Sim, name: &str) {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_millis() as u64;
-    let mut history = String::new();
-    for hours_ago in (1..=21 * 24).filter(|ago| (8..18).contains(&(ago % 24))) {
-        for topic in ["lazy", "eager"] {
-            let time_ms = now_ms - hours_ago * 3_600_000;
-            let line = json!({ "time_ms": time_ms, "subject": "Org:globex", "topic": topic, "feature": "pulled_bytes", "value": 200_000 });
-            history += &format!("{line}\n");
-        }
-    }
-    fs::create_dir_all(format!("{name}/data/detector")).expect("a directory of the node");
-    let file = format!("{name}/data/detector/history.jsonl");
-    fs::write(&file, history).expect("a file of the node");
-    sim.eventually("the history is imported", |_| {
-        fs::metadata(format!("{file}.imported")).map_err(|it| it.to_string())
-    });
 }
 
 fn all_have_the_same_state(sim: &mut Sim) {
