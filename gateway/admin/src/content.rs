@@ -1,6 +1,7 @@
 //! What commands and the web page share of exporting receipts with content.
 
 use crate::missing_evidence::MissingEvidence;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -12,9 +13,7 @@ use waybill_broker::files::FileError;
 use waybill_consensus::node::Awaited;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::receipt::{
-    ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
-};
+use waybill_ledger::receipt::{ExportError, Exported, Extent, Opening, Selection, export_content_in_memory};
 use waybill_node::lookup;
 use waybill_observe::detector::Signal;
 use waybill_protocol::batch::read_for_receipt;
@@ -136,9 +135,8 @@ async fn prove_file(
         let global = broker.ledgers.consensus.global().clone();
         let selection = selection.clone();
         let exporting = move || {
-            let mut io = InMemory { openings: manifest, receipt: Vec::new() };
-            export_content(&global, (id, &selection), Extent::File, read_for_receipt, &mut io)
-                .map(|it| (io.receipt, it))
+            let manifest = one_batch(offset, manifest);
+            export_content_in_memory(&global, id, &selection, Extent::File, read_for_receipt, &manifest)
         };
         match blocking(exporting).await.map_err(unexported) {
             Ok((_, it)) if it.checks > 0 && it.lacks_countersignature && began.elapsed() < COUNTERSIGNED_WITHIN => {}
@@ -187,27 +185,16 @@ pub async fn export_own_batch(
         only: None,
     };
     let exporting = move || {
-        let mut io = InMemory { openings, receipt: Vec::new() };
-        export_content(&global, (ledger.topic, &selection), Extent::Exact, read_for_receipt, &mut io)
-            .map(|_| io.receipt)
+        let openings = one_batch(batch.base_offset, openings);
+        export_content_in_memory(&global, ledger.topic, &selection, Extent::Exact, read_for_receipt, &openings)
+            .map(|(receipt, _)| receipt)
     };
     blocking(exporting).await.map_err(unexported)
 }
 
-struct InMemory {
-    /// The one batch of the receipt.
-    openings: Vec<Option<Opening>>,
-    receipt: Vec<u8>,
-}
-
-impl ContentIo for InMemory {
-    fn open(&mut self, _: u32, _: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
-        Ok(self.openings.clone())
-    }
-    fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
-        self.receipt.extend(bytes);
-        Ok(())
-    }
+/// Keys the result of reading one batch by the batch's first offset. The map is empty if the batch cannot be shown.
+fn one_batch(base_offset: Offset, read: Vec<Option<Opening>>) -> BTreeMap<Offset, Opening> {
+    read.into_iter().flatten().map(|opening| (base_offset, opening)).collect()
 }
 
 /// The errors of files fit records too, except for a few words.

@@ -48,8 +48,8 @@ mod verify;
 pub use crate::evidence::{Deliveries, Included, Inclusion, LedgerSource, Level, Proof, SourceError, SystemSource};
 pub use arrived::{Arrived, Page};
 pub use bundle::{
-    ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content, export_fork, narrow,
-    stories, stories_with, verify_fork,
+    ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content,
+    export_content_in_memory, export_fork, narrow, stories, stories_with, verify_fork,
 };
 pub use content::{Content, Opening, ReadBatch, Record};
 pub use explain::offsets;

@@ -13,8 +13,8 @@ use waybill_ledger::archiving::{Cause, Cursor, Due};
 use waybill_ledger::global::{GlobalLedger, SentBatch};
 use waybill_ledger::manifest::Manifest;
 use waybill_ledger::receipt::{
-    ContentIo, ExportError, Exported, Extent, Level, Opening, Record, Selection, SourceError, VerifyError,
-    export_bundle, export_content, utc,
+    ExportError, Exported, Extent, Level, Opening, Record, Selection, VerifyError, export_bundle,
+    export_content_in_memory, utc,
 };
 use waybill_ledger::statement::{Direction, csv};
 use waybill_node::own_batches::Erased;
@@ -277,9 +277,8 @@ fn export(
     mut openings: Openings,
 ) -> Result<(Vec<u8>, Exported, Openings), ExportError> {
     while !openings.is_empty() {
-        let mut io = InMemory { openings: &openings, receipt: Vec::new() };
-        match export_content(global, (id, selection), extent, read_for_receipt, &mut io) {
-            Ok(exported) => return Ok((io.receipt, exported, openings)),
+        match export_content_in_memory(global, id, selection, extent, read_for_receipt, &openings) {
+            Ok((receipt, exported)) => return Ok((receipt, exported, openings)),
             // Compaction has left no record in them.
             Err(ExportError::NoContent) => break,
             Err(ExportError::DoesNotVerify(VerifyError::Content { offset, .. })) => {
@@ -295,21 +294,6 @@ fn export(
         Ok(())
     })?;
     Ok((receipt, exported, openings))
-}
-
-struct InMemory<'a> {
-    openings: &'a Openings,
-    receipt: Vec<u8>,
-}
-
-impl ContentIo for InMemory<'_> {
-    fn open(&mut self, _: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
-        Ok(offsets.iter().map(|offset| self.openings.get(offset).cloned()).collect())
-    }
-    fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
-        self.receipt.extend(bytes);
-        Ok(())
-    }
 }
 
 /// A row for each record with a key that the receipt shows, and for each batch without any. A file's key is its name.

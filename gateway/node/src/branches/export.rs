@@ -20,9 +20,8 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use waybill_connector::Connector;
 use waybill_consensus::node::{Node, Stretch};
-use waybill_ledger::evidence::SourceError;
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::receipt::{ContentIo, ExportError, Extent, Opening, Selection, export_bundle, export_content};
+use waybill_ledger::receipt::{ExportError, Extent, Opening, Selection, export_bundle, export_content_in_memory};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::blocking;
@@ -174,16 +173,16 @@ fn write_content(
     let [records, receipt] = EXTENSIONS.map(|extension| parent.join(content.file(extension)));
     files::replace(&records, &lines, Readers::Owner)?;
     if let Some(selection) = selection(node, content.ledger, content.first..=content.last) {
-        let mut io = InMemory { openings, receipt: Vec::new() };
-        let exported = export_content(
+        let exported = export_content_in_memory(
             node.global(),
-            (content.ledger.topic, &selection),
+            content.ledger.topic,
+            &selection,
             Extent::WholeBatches,
             read_for_receipt,
-            &mut io,
+            &openings,
         );
-        if unless_unprovable(exported)?.is_some() {
-            files::replace(&receipt, &io.receipt, Readers::Owner)?;
+        if let Some((bytes, _)) = unless_unprovable(exported)? {
+            files::replace(&receipt, &bytes, Readers::Owner)?;
         }
     }
     Ok(())
@@ -213,21 +212,5 @@ fn unless_unprovable<T>(exported: Result<T, ExportError>) -> Result<Option<T>, F
     match exported {
         Err(error @ ExportError::Source(_)) => Err(error.into()),
         exported => Ok(exported.inspect_err(|error| tracing::warn!(%error, "a part of a branch has no receipt")).ok()),
-    }
-}
-
-struct InMemory {
-    openings: BTreeMap<Offset, Opening>,
-    receipt: Vec<u8>,
-}
-
-impl ContentIo for InMemory {
-    fn open(&mut self, _: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
-        Ok(offsets.iter().map(|offset| self.openings.get(offset).cloned()).collect())
-    }
-
-    fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
-        self.receipt.extend(bytes);
-        Ok(())
     }
 }

@@ -90,6 +90,39 @@ pub fn export_content(
     Ok(exported)
 }
 
+/// Exports like [`export_content`], for batches of one partition that have been read already. Returns the receipt's
+/// bytes, and what they hold.
+///
+/// `openings` has the batches by their first offsets. A batch that is missing there gets only its evidence.
+pub fn export_content_in_memory(
+    global: &GlobalLedger,
+    topic: TopicId,
+    selection: &Selection,
+    extent: Extent,
+    read: ReadBatch,
+    openings: &BTreeMap<Offset, Opening>,
+) -> Result<(Vec<u8>, Exported), ExportError> {
+    let mut io = InMemory { openings, receipt: Vec::new() };
+    let exported = export_content(global, (topic, selection), extent, read, &mut io)?;
+    Ok((io.receipt, exported))
+}
+
+struct InMemory<'a> {
+    openings: &'a BTreeMap<Offset, Opening>,
+    receipt: Vec<u8>,
+}
+
+impl ContentIo for InMemory<'_> {
+    fn open(&mut self, _: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
+        Ok(offsets.iter().map(|offset| self.openings.get(offset).cloned()).collect())
+    }
+
+    fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
+        self.receipt.extend(bytes);
+        Ok(())
+    }
+}
+
 impl Exported {
     pub(super) fn add(&mut self, story: &Story, opened: Option<&Opened>) -> Result<(), ExportError> {
         let records = opened.map(|opened| opened.content(story)).transpose()?.map_or(0, |content| content.count());

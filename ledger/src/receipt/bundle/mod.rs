@@ -15,7 +15,7 @@ mod verify;
 pub(super) use certified::Certified;
 #[cfg(test)]
 pub(super) use certified::Extract;
-pub use content::{ContentIo, Exported, Extent, export_content};
+pub use content::{ContentIo, Exported, Extent, export_content, export_content_in_memory};
 pub use export::{Selection, export_bundle};
 pub use fork::{ProvedFork, export_fork, verify_fork};
 #[cfg(feature = "fuzzing")]
