@@ -185,7 +185,11 @@ async fn a_copy_whose_key_was_replaced_first_gives_way_to_the_rewritten_batch() 
 #[tokio::test]
 async fn a_rewrite_whose_key_is_lost_gives_way_to_the_earlier_payload() {
     let pair @ Pair { sender, receiver, .. } = &Pair::new();
-    let sent = pair.send(0, KeyOnPull).await;
+    // The receiver does not pull the first payload, so all its requests below are about the rewrite.
+    let stored = sender.connector.keep(vec![BATCH.into()], SEALED).await.unwrap();
+    let sent =
+        Arc::new(entry(&sender.org, 0, SendEntry { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) }));
+    pair.append(&sent);
     let keyless = sender.connector.keep(vec![BATCH.to_uppercase().into()], PLAIN).await.unwrap();
     let mut rewritten = entry(&sender.org, 0, SendEntry { attributes: sent.send.attributes, ..metadata(&keyless, 1) });
     rewritten.versions = Some([sent.version(), rewritten.version()].into());
@@ -197,9 +201,15 @@ async fn a_rewrite_whose_key_is_lost_gives_way_to_the_earlier_payload() {
 
     // The batch will be rewritten again, so its reader waits, and hears of no loss.
     let permits = [receiver.permit(0)];
-    let obtaining = timeout(Duration::from_secs(1), receiver.connector.obtain(&permits));
-    let (obtained, ()) = tokio::join!(obtaining, pair.publish(receiver));
-    assert_eq!(obtained.ok(), None);
+    let asks_again = async {
+        pair.publish(receiver).await;
+        // A second request shows that the sender has answered the first, and that the answer was not final.
+        sender.reports.wait_for_key_requests(receiver.node, 2).await;
+    };
+    tokio::select! {
+        obtained = receiver.connector.obtain(&permits) => panic!("the reader has stopped waiting: {obtained:?}"),
+        () = asks_again => {}
+    }
     assert!(!sender.reports.now().iter().any(|entry| matches!(entry, LedgerEntry::Refuse(_))));
 }
 

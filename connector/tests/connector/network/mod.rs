@@ -321,6 +321,8 @@ pub struct Reports {
     pub submitted_key: watch::Sender<Option<SealingKey>>,
     /// Those that the system ledger shows here.
     pub sealing_keys: RwLock<BTreeMap<NodeId, SealingKey>>,
+    /// How often the connector has found each node's key there. It looks once for each request for data keys.
+    keys_found: watch::Sender<BTreeMap<NodeId, usize>>,
     /// The organisation's other nodes that take copies.
     pub copy_takers: RwLock<Vec<NodeId>>,
     /// The nodes that are known to be down.
@@ -337,6 +339,7 @@ impl Reports {
             panics_in: Mutex::default(),
             submitted_key: watch::Sender::new(None),
             sealing_keys: RwLock::default(),
+            keys_found: watch::Sender::default(),
             copy_takers: RwLock::default(),
             down: RwLock::default(),
         })
@@ -367,6 +370,13 @@ impl Reports {
 
     pub fn now(&self) -> Vec<LedgerEntry> {
         self.reported.borrow().clone()
+    }
+
+    /// Waits until the connector has taken up this many of another node's requests for data keys.
+    pub async fn wait_for_key_requests(&self, from: NodeId, count: usize) {
+        let mut found = self.keys_found.subscribe();
+        let enough = found.wait_for(|found| found.get(&from).is_some_and(|requests| *requests >= count));
+        timeout(PATIENCE, enough).await.expect("more requests for data keys").unwrap();
     }
 
     /// Waits until what was reported is enough.
@@ -412,7 +422,9 @@ impl NodeLedgers for Reports {
 
     fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {
         self.enter("sealing_key");
-        self.sealing_keys.read().get(&node).copied()
+        let key = self.sealing_keys.read().get(&node).copied()?;
+        self.keys_found.send_modify(|found| *found.entry(node).or_default() += 1);
+        Some(key)
     }
 
     fn fate(&self, copy: BatchCopy) -> Fate {
