@@ -12,5 +12,6 @@ mod keyring;
 pub(crate) mod messages;
 mod secret;
 
+pub use keyring::PUBLISHING_KEY_MESSAGE;
 pub(crate) use keyring::{Keyring, Slot};
 pub(crate) use secret::Secret;

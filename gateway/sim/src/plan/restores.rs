@@ -14,6 +14,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use waybill_connector::PUBLISHING_KEY_MESSAGE;
+
 use super::{Plan, wait_until_all_are_ready};
 use crate::Sim;
 use crate::workload::Activity;
@@ -91,5 +93,5 @@ fn take_over_the_rest(sim: &mut Sim, name: &'static str) {
 
 /// How often nodes have submitted their keys for sealed topics, which each does when it first needs one.
 fn keys_published(sim: &mut Sim) -> usize {
-    sim.machines().into_iter().map(|name| sim.log(name).matches("publishing this node's key").count()).sum()
+    sim.machines().into_iter().map(|name| sim.log(name).matches(PUBLISHING_KEY_MESSAGE).count()).sum()
 }
