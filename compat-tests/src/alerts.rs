@@ -1,4 +1,4 @@
-//! An organisation's alerts, as a node's HTTP port lists them.
+//! Reads an organisation's alerts from a node's HTTP port.
 
 use crate::http;
 use crate::wait::{LIMIT, eventually};

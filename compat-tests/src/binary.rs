@@ -1,4 +1,4 @@
-//! Building and finding the binary under test.
+//! Builds and finds the binary under test.
 
 use std::env;
 use std::path::{Path, PathBuf};

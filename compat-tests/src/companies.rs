@@ -1,4 +1,4 @@
-//! Nodes that are set up the easy way, with `waybill init`, `invite` and `join`. Each has a directory that stands for its machine.
+//! Sets nodes up with `waybill init`, `invite` and `join`. Each node has a directory that stands for its machine.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

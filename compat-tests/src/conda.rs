@@ -1,4 +1,4 @@
-//! Programs from conda-forge, installed below `target/compat`.
+//! Installs programs from conda-forge below `target/compat`.
 
 use std::fs::{self, File};
 use std::path::PathBuf;

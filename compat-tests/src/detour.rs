@@ -1,4 +1,5 @@
-//! A network device that delays packets and drops some. Linux's `netem` does the same, but not every kernel has it.
+//! Provides a network device that delays packets and drops some. Linux's `netem` does the same, but not every kernel
+//! has it.
 
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;

@@ -1,4 +1,4 @@
-//! The three ways to receive events: a stream reader, a webhook receiver and a Kafka consumer.
+//! Receives a node's events in each of the three ways: from a stream, through a webhook, and with a Kafka consumer.
 
 use crate::librdkafka::{read_all, texts};
 use crate::wait::{LIMIT, eventually};

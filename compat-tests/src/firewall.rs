@@ -1,4 +1,5 @@
-//! A company's firewall in an [`Internet`]: nftables lets nothing in, and nothing out but to Debian's squid, which wants a password.
+//! Puts a machine of an [`Internet`] behind a company's firewall. nftables refuses all incoming connections, and allows
+//! outgoing ones only to Debian's squid, which asks for a password.
 
 use std::fs;
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! A minimal HTTP client for a node's operator port and other local servers.
+//! Sends simple HTTP requests to a node's operator port and to other local servers.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,5 +1,5 @@
-//! A small internet for a test. Each organisation's machine is a network namespace with one link to a router. The test
-//! runs at the router, so it can reach every machine even while it disrupts the traffic between them.
+//! Builds a small internet for a test. Each organisation's machine is a network namespace with one link to a router.
+//! The test runs at the router, so it can reach every machine even while it disrupts the traffic between them.
 //!
 //! The test re-executes itself in its own network, mount and process namespaces, where it is root. So no traffic
 //! escapes, and nothing is left behind however the test ends.

@@ -1,4 +1,4 @@
-//! Real Kafka clients against real Waybill processes.
+//! This crate runs real Kafka clients against real Waybill processes.
 //!
 //! This library is shared by the stories under `tests/` and the benchmark. It builds and starts the `waybill` binary,
 //! and drives it with unmodified clients. It depends on no Waybill crate, so tests can use only what a user can: ports,

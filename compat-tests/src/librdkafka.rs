@@ -1,4 +1,4 @@
-//! Shared helpers for librdkafka, through its Rust client.
+//! Produces, consumes and manages topics with librdkafka, through its Rust client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

@@ -1,4 +1,5 @@
-//! SASL log-in by hand, since the librdkafka of these tests has neither TLS nor SCRAM: they would need OpenSSL.
+//! Logs in by SASL with the raw client. The librdkafka of these tests has neither TLS nor SCRAM, because both would
+//! need OpenSSL.
 
 use std::path::Path;
 use std::sync::Arc;

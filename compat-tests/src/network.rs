@@ -1,4 +1,4 @@
-//! `waybill dev` as a process under test: a network of four organisations on ports that the system chooses.
+//! Runs `waybill dev`, which is a network of four organisations, on ports that the system chooses.
 
 use std::env;
 use std::fs;

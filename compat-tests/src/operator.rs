@@ -1,4 +1,4 @@
-//! Operators' commands that many stories need on their way, however their nodes were set up.
+//! Runs the operators' commands that many stories need, however their nodes were set up.
 
 use crate::binary;
 use crate::command::{self, Finished};

@@ -1,5 +1,5 @@
-//! Four organisations set up as in production, with operators' commands: each has its own root, keys, configuration and
-//! process. Their nodes run on this machine, or on separate machines of an [`Internet`].
+//! Sets four organisations up as in production, with operators' commands. Each has its own root, keys, configuration
+//! and process. Their nodes run on this machine, or on separate machines of an [`Internet`].
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! A running process seen from outside: ports, memory, processor time.
+//! Observes a running process from outside: its ports, its memory and its processor time.
 
 use std::fs;
 use std::path::PathBuf;

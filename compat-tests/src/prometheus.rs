@@ -1,4 +1,5 @@
-//! Debian's Prometheus and `promtool`, unpacked below `target/` on first use. Installing the package would start a service.
+//! Runs Debian's Prometheus and `promtool`. They are unpacked below `target/` on first use, because installing the
+//! package would start a service.
 
 use std::fs::{self, File};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Records as producers send them and consumers see them, and the files that pass them to client programs.
+//! Describes records as producers send them and as consumers see them, and passes them to client programs in files.
 //!
 //! `compat-tests/README.md` describes the files: one JSON object per line, with bytes in base64.
 

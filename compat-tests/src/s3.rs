@@ -1,4 +1,4 @@
-//! Access keys, and the S3 clients of `compat-tests/s3`.
+//! Creates access keys for the S3 endpoint, and runs the S3 clients of `compat-tests/s3`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Schemas: Apicurio as a company's registry, and Confluent's serialisers and deserialisers. They need Maven, Java 21, Python and npm.
+//! Runs Apicurio as a company's schema registry, and Confluent's serialisers and deserialisers. They need Maven, Java
+//! 21, Python and npm.
 
 use std::fs;
 use std::path::PathBuf;

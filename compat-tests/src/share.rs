@@ -1,4 +1,5 @@
-//! A file server's disk and its mount on a node's machine, for a test in its own namespaces (see [`crate::internet`]).
+//! Provides a file server's disk and mounts it on a node's machine. The test must run in its own namespaces (see
+//! [`crate::internet`]).
 
 use std::fs;
 use std::os::fd::OwnedFd;

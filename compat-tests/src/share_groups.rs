@@ -1,4 +1,5 @@
-//! A member of a share group (KIP-932). librdkafka's Rust client has none, so this one sends Kafka's requests itself.
+//! Acts as a member of a share group (KIP-932). librdkafka's Rust client has no such member, so this one sends Kafka's
+//! requests with the raw client.
 //!
 //! Its calls return errors and do not panic, because the checker kills the nodes that it talks to.
 

@@ -1,6 +1,7 @@
-//! An HTTP proxy that leads made-up addresses to ports of this machine.
+//! Runs an HTTP proxy that leads made-up addresses to ports of this machine.
 //!
-//! Nodes' addresses are signed, and on the system ledger. With this proxy in `HTTPS_PROXY`, a stored network runs on any free ports.
+//! Nodes' addresses are signed and stand on the system ledger, so a test cannot simply change them. With this proxy in
+//! `HTTPS_PROXY`, a stored network runs on any free ports.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! Kafka's transactions through librdkafka, plus the transaction requests that it does not offer.
+//! Runs Kafka's transactions through librdkafka, and sends the transaction requests that librdkafka does not offer.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What `waybill file` has done to a topic of files, and the rules for what a reader may get afterwards.
+//! Records what `waybill file` has done to a topic of files, and decides what a reader may get afterwards.
 //!
 //! A name must end with its last acknowledged version, whole, or with a change whose outcome is unknown.
 

@@ -1,4 +1,4 @@
-//! The ways in which Waybill's promises can be broken.
+//! Lists the ways in which Waybill's promises can be broken.
 //!
 //! Each kind has a guard among the simulator's scenarios: a deliberate fault, and a test that the finding appears. The
 //! guards do not compile until a new kind has one.

@@ -1,5 +1,5 @@
-//! What the members of a consumer group or a share group have got of one topic, and the rules for that. All read with
-//! `read_committed`, from the start of the topic.
+//! Records what the members of a consumer group or a share group have received of one topic, and checks it. All members
+//! read with `read_committed`, from the start of the topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

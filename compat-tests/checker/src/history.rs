@@ -1,4 +1,4 @@
-//! What the workload has done, and the rules for what a consumer may read afterwards.
+//! Records what the workload has done, and decides what a consumer may read afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! The accidents that may cost the receipt of a record although a consumer has got it.
+//! Describes the accidents after which a record may lack its receipt although a consumer has received it.
 //!
-//! None of them excuses a record that its reader can still pull: the reader must then sign for it after all.
+//! No accident excuses a record that its reader can still pull, because the reader must then sign for it after all.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

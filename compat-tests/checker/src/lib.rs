@@ -1,5 +1,6 @@
-//! What the checker's rounds with real processes share with the simulator: the workload's topics, its history, and the
-//! one verdict on both. The verdict knows Waybill only as a user does, through commands, HTTP routes and disks.
+//! This crate holds what the checker's rounds with real processes share with the simulator: the workload's topics, the
+//! history of a run, and the verdict that judges the run. The verdict knows Waybill only as a user does, through
+//! commands, HTTP routes and disks.
 //!
 //! # Layout
 //! | module | holds |

@@ -1,4 +1,4 @@
-//! Numbers that follow from a seed.
+//! Generates random numbers from a seed, so that the same seed always gives the same plan.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The topics of the workload.
+//! Defines the topics to which the workload writes.
 
 use crate::Random;
 

@@ -1,4 +1,4 @@
-//! ChromeDriver or geckodriver, and one WebDriver session with it.
+//! Starts ChromeDriver or geckodriver, and holds one WebDriver session with it.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! A headless browser, used as a person uses it: links, buttons and fields are found by the text that they show.
+//! Drives a headless browser as a person would: it finds links, buttons and fields by the text that they show.
 
 mod driver;
 

@@ -1,4 +1,4 @@
-//! The clients of the matrix: what each one is, what it cannot do, and how its program is given a task.
+//! Describes a client of the matrix and what it cannot do, and gives tasks to the client's program.
 //!
 //! `compat-tests/README.md` describes the programs' input and output.
 

@@ -1,4 +1,4 @@
-//! The clients, and what each of them cannot do.
+//! Lists the clients of the matrix, each with the things that it cannot do.
 
 use super::{Client, Headers, Limits, Toolchain};
 

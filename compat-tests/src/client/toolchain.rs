@@ -1,4 +1,4 @@
-//! The languages that clients are written in, and whether they are on this machine.
+//! Lists the languages in which the clients are written, and checks whether this machine has their tools.
 
 use std::env;
 use std::sync::OnceLock;

@@ -1,4 +1,4 @@
-//! Which version of a client its manifest pins.
+//! Reads the version of a client that its manifest pins.
 
 use std::fs;
 use std::path::Path;

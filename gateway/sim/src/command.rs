@@ -1,4 +1,4 @@
-//! The commands of `waybill`, each as a coroutine on a machine.
+//! Runs the commands of `waybill`, each as a coroutine on a simulated machine.
 
 use crate::system::coroutine::{self, Coroutine, Kind};
 use crate::system::{Machine, trace};

@@ -1,4 +1,4 @@
-//! Requests to a node's HTTP port, from its own machine.
+//! Sends requests to a node's HTTP port, from the node's own machine.
 
 use crate::system::Machine;
 use http_body_util::BodyExt;

@@ -1,4 +1,5 @@
-//! What a seed decides, and what each fault does. A plan has only faults after which the manual promises to keep every record.
+//! Turns a seed into a network and a list of faults, and inflicts those faults. A plan has only faults after which the
+//! manual promises to keep every record.
 
 mod accidents;
 mod removal;

@@ -1,4 +1,4 @@
-//! The process of a run.
+//! Gives each run a process of its own, and keeps the trace if the run fails.
 
 use crate::Sim;
 use crate::system::{self, trace};

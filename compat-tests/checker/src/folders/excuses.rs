@@ -1,7 +1,7 @@
-//! What each alert can account for.
+//! Decides which shortcomings of a file's delivery an alert can account for.
 //!
-//! Alerts name no files, and repeats are only counted. So each count excuses one version, which must be one that the alert can be
-//! true of, and only for the lapse that the alert reports.
+//! Alerts name no files, and a repeated alert is only counted. So each count excuses one version of a file. The alert
+//! must be able to refer to that version, and it excuses only the kind of lapse that it reports.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
-//! The promise of sources and sinks: every finished file reaches the partner's folder whole, once and in order, or an alert says
-//! so, and no byte is deleted that has not arrived. Only a mirror may skip a version.
+//! Checks the promise of sources and sinks. Every finished file reaches the partner's folder whole, once and in order,
+//! unless an alert reports otherwise. No byte is deleted at the source before it has arrived. Only a mirror may skip a
+//! version.
 //!
-//! A [`Transfer`] is what one writer and one importer have seen of a topic. `judge` has the rules, and `excuses` has what each
-//! alert can account for.
+//! A [`Transfer`] holds what one writer and one importer have seen of a topic. The module `judge` has the rules, and
+//! `excuses` decides what each alert can account for.
 
 mod excuses;
 mod judge;

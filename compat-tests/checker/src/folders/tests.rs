@@ -1,4 +1,4 @@
-//! Small histories, in which a file is written as `NAME=CONTENT`.
+//! Tests the rules for sources and sinks on small histories, in which a file is written as `NAME=CONTENT`.
 
 use super::*;
 use crate::finding::Kind::{self, Accused, Destroyed, Incomplete, Lost, Misplaced};

@@ -1,5 +1,5 @@
-//! Asks nodes and commands, and parses what they say. A field that a check relies on is required, so a renamed one is a
-//! finding, and not an answer without entries.
+//! Queries nodes and runs commands, and parses their answers. Every field that a check relies on is required, so a
+//! renamed field becomes a finding instead of an empty answer.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

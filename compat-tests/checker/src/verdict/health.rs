@@ -1,4 +1,4 @@
-//! No honest node is accused, panics or stays stuck.
+//! Checks that no honest node is accused, panics or stays stuck.
 
 use super::answers::Alert;
 use super::signatures::{ARCHIVE_INCOMPLETE, RECEIPT_LOST};

@@ -1,4 +1,4 @@
-//! The checks at the end of a run, when all nodes are up and nothing is written any more.
+//! Runs the checks at the end of a run, when all nodes are up and nothing is written any more.
 //!
 //! # Invariants
 //! - **No check passes on nothing.** A request that fails, an answer that cannot be parsed, and an audit or a receipt

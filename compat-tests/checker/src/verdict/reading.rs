@@ -1,4 +1,4 @@
-//! What consumers, groups and readers of files are given.
+//! Checks what consumers, groups and readers of files are given.
 
 use std::collections::BTreeSet;
 use std::fs;

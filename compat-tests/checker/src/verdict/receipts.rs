@@ -1,4 +1,4 @@
-//! All parties have the same audit, and receipts prove offline what it says.
+//! Checks that all parties have the same audit, and that receipts prove offline what the audit says.
 
 use std::collections::BTreeSet;
 

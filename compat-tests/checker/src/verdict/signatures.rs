@@ -1,4 +1,5 @@
-//! A record that a consumer got has its sender's and its receiver's signature, and is in the receiver's archive.
+//! Checks that each record that a consumer has received is signed for by its sender and its receiver, and is in the
+//! receiver's archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

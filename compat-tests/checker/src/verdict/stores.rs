@@ -1,5 +1,5 @@
-//! What disks, buckets and databases have, beside what their organisations have signed. Sealed records cannot be
-//! searched for, so the checks that a store has something leave them out.
+//! Compares the contents of disks, buckets and databases with what their organisations have signed. A search cannot
+//! find sealed records, so the checks that a store must hold a record leave those out.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

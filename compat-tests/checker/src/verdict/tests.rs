@@ -1,5 +1,5 @@
-//! The verdict on a network whose answers are canned. Real faults are the business of the simulator's guards: these
-//! tests are about answers that no node of today gives, such as an empty or renamed one.
+//! Tests the verdict on a network whose answers are canned. The simulator's guards cover real faults. These tests cover
+//! answers that no current node gives, such as an empty answer or one with a renamed field.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! What an admin client does to topics.
+//! Creates, changes and deletes topics, as an admin client does.
 
 use super::{BROKER_TIMEOUT_MS, Client, KafkaError, check, retrying};
 use kafka_protocol::ResponseError;

@@ -1,4 +1,5 @@
-//! A consumer with `read_committed` that stays with one node, and a group's offsets. A real client would go to the leader.
+//! Reads partitions with `read_committed`, and commits a group's offsets. This consumer stays with one node, whereas a
+//! real client would go to the partition's leader.
 
 use super::{Client, KafkaError, check, retrying};
 use bytes::Bytes;

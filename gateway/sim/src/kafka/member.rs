@@ -1,5 +1,5 @@
-//! A member of a consumer group that is subscribed to one topic, with `auto.offset.reset=earliest`. It stays with one
-//! gateway until that fails, whichever leads.
+//! Acts as a member of a consumer group that is subscribed to one topic, with `auto.offset.reset=earliest`. The member
+//! stays with one gateway until that fails, whichever node leads the partition.
 
 use super::{Client, Consumed, Fetched, KafkaError, check};
 use bytes::{Buf, BufMut, Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! An idempotent producer, with or without transactions.
+//! Acts as an idempotent producer, with or without transactions.
 
 use super::{BROKER_TIMEOUT_MS, Client, KafkaError, check, retrying};
 use bytes::Bytes;

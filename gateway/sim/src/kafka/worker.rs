@@ -1,4 +1,5 @@
-//! A member of a share group that is named like its topic. It stays with one gateway until that fails, whichever leads.
+//! Acts as a member of a share group that has the same name as its topic. The member stays with one gateway until that
+//! fails, whichever node leads the partition.
 
 use super::{Client, Consumed, KafkaError, check, retrying};
 use kafka_protocol::ResponseError;

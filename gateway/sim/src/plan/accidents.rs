@@ -1,4 +1,4 @@
-//! The accidents of ordinary operation, each with what the manual tells the operator to do afterwards.
+//! Causes the accidents of ordinary operation, and then does what the manual tells the operator to do.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The end of every run: globex is removed. Whatever its nodes have been through, they run on, prove what they have, and erase it.
+//! Ends every run by removing globex from the network. Whatever its nodes have been through, they must keep running,
+//! prove the records that they hold, and be able to erase them.
 
 use super::Plan;
 use crate::Sim;

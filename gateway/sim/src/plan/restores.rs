@@ -1,4 +1,4 @@
-//! How a seed gets from a backup to the loss of its node, and what seeds leave out of restores.
+//! Takes a seed's run from a node's backup to the loss of that node, and lists the restores that seeds leave out.
 //!
 //! # Exceptions
 //! Waybill does not keep its promises in these cases yet, so seeds avoid them. This file is the only place that does.

@@ -1,4 +1,4 @@
-//! What ordinary operators and their machines do by accident, and `waybill recover`.
+//! Lets a scenario cause the accidents of ordinary operators and their machines, and run `waybill recover`.
 
 use std::fs;
 use std::sync::atomic::Ordering;

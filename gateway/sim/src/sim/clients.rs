@@ -1,4 +1,5 @@
-//! Topics and records. Writers and admin clients use all nodes of an organisation, and a reader stays with one machine.
+//! Lets a scenario create topics, and write and read records. Writers and admin clients use all nodes of an
+//! organisation, and a reader stays with one machine.
 
 use super::Sim;
 use crate::kafka::{Batch, Client, Consumed, Fetched, KafkaError, NewTopic, Producer};

@@ -1,4 +1,4 @@
-//! What happens to power, disks and links.
+//! Lets a scenario cut the power, and disturb disks and links.
 
 use super::{LATENCY_MAX, Sim, organisation_of};
 use crate::system::{TICK, disk, preemption};

@@ -1,4 +1,4 @@
-//! What a node does for a record, and how long producers wait.
+//! Measures how much work a node does for a record, and how long producers wait.
 
 use super::Sim;
 use crate::kafka::Batch;

@@ -1,4 +1,4 @@
-//! Dishonest nodes. `gateway/node/src/misbehave.rs` lists what they can do.
+//! Lets a scenario make nodes dishonest. `gateway/node/src/misbehave.rs` lists what they can do.
 
 use super::Sim;
 use std::fs;

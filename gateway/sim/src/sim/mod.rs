@@ -1,6 +1,7 @@
-//! What a scenario can do. Each call lets virtual time pass until it is done, and panics if it cannot be done.
+//! Defines [`Sim`], through which a scenario acts on the network. Each call lets virtual time pass until it is done,
+//! and panics if it cannot be done.
 //!
-//! Machines have names such as `acme` and `acme-2`. What comes before the hyphen is the organisation.
+//! Machines have names such as `acme` and `acme-2`. The part before the hyphen names the organisation.
 //!
 //! | module | holds |
 //! |---|---|

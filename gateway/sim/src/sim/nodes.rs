@@ -1,4 +1,4 @@
-//! Starting and stopping nodes.
+//! Lets a scenario start and stop nodes.
 
 use super::{Sim, organisation_of};
 use crate::kafka;

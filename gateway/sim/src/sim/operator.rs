@@ -1,4 +1,4 @@
-//! The commands of `waybill`, and what a node tells its operator.
+//! Lets a scenario run the commands of `waybill`, and read what a node tells its operator.
 
 use super::{Host, LIMIT, Sim, add_machine, organisation_of};
 use crate::command::{self, Echo, Finished};

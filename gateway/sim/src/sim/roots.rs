@@ -1,4 +1,5 @@
-//! Changes of the network for which a file is passed round, as with roots that stay offline. The file is `change.json`.
+//! Changes the network as organisations do whose roots stay offline: they pass the file `change.json` round, and each
+//! root signs it.
 
 use super::operator::PEER_PORT;
 use super::{Joining, Sim, organisation_of};

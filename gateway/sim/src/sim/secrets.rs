@@ -1,4 +1,4 @@
-//! What a member could find out about another.
+//! Searches a member's disk, log, pages and traffic for anything that reveals another member.
 
 use super::{Sim, organisation_of};
 use crate::system::{disk, trace};

@@ -1,4 +1,4 @@
-//! Members of share groups.
+//! Lets a scenario fetch and acknowledge records as a member of a share group.
 
 use super::Sim;
 use crate::kafka::{Client, Delivered, KafkaError, Verdict, Worker};

@@ -1,4 +1,4 @@
-//! The workload in the background, which [`Sim::settle`] ends and judges.
+//! Starts the workload that runs in the background of a scenario. [`Sim::settle`] ends it and judges it.
 
 use super::{Sim, organisation_of};
 use crate::system::Machine;

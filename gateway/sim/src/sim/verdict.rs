@@ -1,4 +1,4 @@
-//! The checks when all faults have ended, and the simulated network as the checker's verdict sees it.
+//! Runs the checks after all faults have ended, and presents the simulated network to the checker's verdict.
 
 use super::{LIMIT, Sim, organisation_of};
 use crate::command::{self, Echo};

@@ -1,4 +1,4 @@
-//! Functions of the C library that behave differently on the simulator's thread.
+//! Replaces functions of the C library, so that they behave differently on the simulator's thread.
 //!
 //! A program's own symbols take precedence over those of shared libraries. So the standard library and all dependencies call
 //! these, and no new call in the product can get past them.

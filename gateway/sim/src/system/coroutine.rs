@@ -1,4 +1,5 @@
-//! Code that may block, without a thread. It runs on a stack of its own, inside a task of its machine, until it waits.
+//! Runs code that may block, without giving it a thread. Such a coroutine runs on a stack of its own, inside a task of
+//! its machine, until it has to wait.
 //!
 //! A coroutine of a machine that has crashed is never resumed, and never unwound: a killed process runs no destructors either.
 

@@ -1,4 +1,4 @@
-//! A machine's disk. The files are real, and this remembers what a power cut would take from them.
+//! Models a machine's disk. The files are real, and this module remembers what a power cut would take from them.
 //!
 //! Content is durable once its file is synced. Names and truncations are durable at once.
 

@@ -1,4 +1,4 @@
-//! The machines of a run: what the product gets from its operating system.
+//! Simulates the machines of a run, and so everything that the product gets from its operating system.
 //!
 //! turmoil gives each machine a paused runtime, and carries its connections. The rest is replaced at two levels. Clocks, random
 //! numbers and file operations are replaced in the C library, which also covers the product's dependencies. Threads, sockets and

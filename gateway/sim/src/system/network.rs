@@ -1,4 +1,4 @@
-//! Sockets, on turmoil's network.
+//! Implements the product's sockets on turmoil's network.
 
 use super::{System, elapsed, this_machine};
 use parking_lot::Mutex;

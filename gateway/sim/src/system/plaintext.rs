@@ -1,4 +1,4 @@
-//! What machines receive over TLS, after decryption.
+//! Records what machines receive over TLS, after decryption.
 
 use super::Machine;
 use rustls::crypto::CryptoProvider;

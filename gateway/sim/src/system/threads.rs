@@ -1,4 +1,5 @@
-//! Blocking jobs, and the threads of journals and archives. Each is a coroutine, and the seed says how long it takes.
+//! Runs blocking jobs, and the threads of journals and archives, as coroutines. The seed decides how long each job
+//! takes.
 
 use super::coroutine::{self, Coroutine, Kind};
 use super::{System, has_aborted, is_crashing, preemption, random, this_machine};

@@ -1,4 +1,5 @@
-//! The log of a run: what the scenario does and what the nodes log, each line with its virtual time and its machine.
+//! Writes the log of a run. It shows what the scenario does and what the nodes log, each line with its virtual time and
+//! its machine.
 
 use super::{Machine, elapsed, is_crashing};
 use parking_lot::Mutex;

@@ -1,4 +1,4 @@
-//! Operators who erase records.
+//! Acts as operators who erase records while they are written and read.
 
 use super::operators::{self, Act, Means};
 use super::{Activity, Flow, RETRY_FOR, Workload, any_of};

@@ -1,4 +1,4 @@
-//! A user who sends, replaces, deletes and erases files with `waybill file`, through any of the owner's nodes.
+//! Acts as a user who sends, replaces, deletes and erases files with `waybill file`, through any of the owner's nodes.
 
 use super::{Activity, Workload, any_of};
 use crate::command::{self, Echo};

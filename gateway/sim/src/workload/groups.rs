@@ -1,4 +1,4 @@
-//! Consumer groups and share groups that read topics while they are written, and note what they get and when.
+//! Runs consumer groups and share groups that read topics while they are written, and notes what they receive and when.
 
 use super::{Flow, Workload, one_in};
 use crate::kafka::{Client, Consumed, Member, Protocol, Verdict, Worker};

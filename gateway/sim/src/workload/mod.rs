@@ -1,4 +1,5 @@
-//! What goes on while faults happen, and its history. All of it runs on the clients' machine, apart from commands.
+//! Runs the clients and operators that keep working while faults happen, and records their history. All of them run on
+//! the clients' machine, except for commands.
 //!
 //! | module | holds |
 //! |---|---|

@@ -1,8 +1,9 @@
-//! Each organisation's operator, who changes its topics and their grants at random moments, whoever is down.
+//! Acts as each organisation's operator, who changes its topics and their grants at random moments, whichever nodes are
+//! down.
 //!
-//! An operator does one thing at a time, and repeats it until a node has confirmed it. The history gets each act at the
-//! moment that demands least of the network: one that allows more before it begins, and one that forbids more when it
-//! is confirmed.
+//! An operator does one thing at a time, and repeats it until a node has confirmed it. Each act enters the history at
+//! the moment that demands least of the network. An act that allows more is noted before it begins, and an act that
+//! forbids more is noted when it is confirmed.
 
 use super::{Activity, Flow, RETRY_FOR, Workload, any_of, groups, one_in};
 use crate::command::{self, Echo};

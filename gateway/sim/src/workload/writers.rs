@@ -1,4 +1,4 @@
-//! The writer of one topic.
+//! Writes records to one topic until the workload is over, and notes each of them in the history.
 
 use super::{Activity, Flow, Workload, one_in};
 use crate::kafka::{Batch, KafkaError, Producer};
