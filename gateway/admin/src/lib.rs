@@ -22,8 +22,10 @@
 // `codec_struct!` names it.
 extern crate alloc;
 
+#[path = "dispatch/command.rs"]
 pub mod commands;
 pub mod content;
+#[path = "operations/declaration/mod.rs"]
 pub mod declaration;
 pub mod feeds;
 pub mod groups;
@@ -31,8 +33,10 @@ pub mod http;
 pub mod missing_evidence;
 pub mod partners;
 pub mod profile;
+#[path = "remote.rs"]
 pub mod remote;
 pub mod reply;
+#[path = "../../web/src/server.rs"]
 pub mod server;
 pub mod status;
 pub mod telemetry;

@@ -7,35 +7,61 @@
 //! [`routes()`] lists what is served, [`call`] and [`query`] are what handlers share, and each other module has the
 //! handlers of one subject.
 
+#[path = "../operations/access/listing.rs"]
 mod access;
 mod alerts;
+#[path = "../operations/audit.rs"]
 mod audit;
+#[path = "../operations/backups.rs"]
 mod backups;
+#[path = "../dispatch/call.rs"]
 mod call;
+#[path = "../operations/cards.rs"]
 mod cards;
+#[path = "../operations/contracts.rs"]
 mod contracts;
+#[path = "../operations/delivery.rs"]
 mod delivery;
+#[path = "../operations/detector.rs"]
 mod detector;
+#[path = "../operations/erasures.rs"]
 mod erasures;
+#[path = "../operations/events.rs"]
 mod events;
+#[path = "../operations/health.rs"]
 mod health;
+#[path = "../operations/network/hiding.rs"]
 mod hiding;
 mod hub;
 mod local_page;
+#[path = "../operations/losses.rs"]
 mod losses;
+#[path = "../operations/network/member_limits.rs"]
 mod member_limits;
+#[path = "../operations/metrics.rs"]
 mod metrics;
+#[path = "../operations/network/mod.rs"]
 mod network;
 mod partner_holds;
+#[path = "../operations/network/proposals.rs"]
 mod proposals;
+#[path = "../dispatch/query.rs"]
 mod query;
+#[path = "../operations/receipts/evidence.rs"]
 mod receipts;
+#[path = "../operations/recovery.rs"]
 mod recovery;
+#[path = "../operations/table.rs"]
 mod routes;
+#[path = "../operations/network/rules.rs"]
 mod rules;
+#[path = "../operations/statements.rs"]
 mod statements;
+#[path = "../operations/network/takeovers.rs"]
 mod takeovers;
+#[path = "../token.rs"]
 mod token;
+#[path = "../operations/network/unpulled.rs"]
 mod unpulled;
 
 pub use crate::commands::{AccessChange, Deciding, Expecting, HoldCommand, InvitationCommand, Inviter};

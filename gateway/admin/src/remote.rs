@@ -6,14 +6,23 @@
 //!
 //! Any other request goes to the operators' routes in [`crate::http`].
 
+#[path = "remote/call.rs"]
 mod call;
+#[path = "operations/files/mod.rs"]
 pub mod files;
+#[path = "operations/groups.rs"]
 pub mod groups;
+#[path = "operations/keys.rs"]
 pub mod keys;
+#[path = "operations/passwords.rs"]
 pub mod passwords;
+#[path = "operations/receipts/mod.rs"]
 pub mod receipts;
+#[path = "operations/records.rs"]
 pub mod records;
+#[path = "operations/search.rs"]
 pub mod search;
+#[path = "operations/topics.rs"]
 pub mod topics;
 
 use crate::http::UserRoutes;

@@ -14,11 +14,16 @@
 //! | `plan` | the steps from one state to another |
 //! | `state` | at the node: today's state, and taking a step |
 
+#[path = "plan.rs"]
 mod plan;
+#[path = "scalars.rs"]
 mod scalars;
+#[path = "state.rs"]
 mod state;
 #[cfg(test)]
+#[path = "tests.rs"]
 mod tests;
+#[path = "wanted.rs"]
 mod wanted;
 
 pub use plan::{Plan, Step};

@@ -2,13 +2,21 @@
 //!
 //! Nothing here knows HTTP. This module has the commands that the web page takes too, and `http` has the others.
 
+#[path = "../operations/access/mod.rs"]
 mod access;
+#[path = "../operations/alerts.rs"]
 pub mod alerts;
+#[path = "../operations/quarantine.rs"]
 mod batches;
+#[path = "../operations/access/error.rs"]
 mod error;
+#[path = "../operations/holds.rs"]
 mod holds;
+#[path = "../operations/invitations.rs"]
 mod invitations;
+#[path = "../operations/access/names.rs"]
 mod names;
+#[path = "../operations/partners.rs"]
 mod partners;
 
 pub use access::AccessChange;

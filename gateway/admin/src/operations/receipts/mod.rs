@@ -3,7 +3,9 @@
 //! An export can fail after its first bytes. So a response is pieces of the receipt, each after its length as a `u32`, then a
 //! length of 0, and then an [`Ending`] in JSON.
 
+#[path = "listed.rs"]
 mod listed;
+#[path = "own_copy.rs"]
 mod own_copy;
 
 pub use listed::Listed;

@@ -6,9 +6,13 @@
 //! To keep an order across connections, a command stages files instead, at [`Put::STAGE_PATH`] or with a [`Stage`]. They appear
 //! when it asks [`SUBMIT_PATH`] on the same connection.
 
+#[path = "history.rs"]
 pub(super) mod history;
+#[path = "reading.rs"]
 pub(super) mod reading;
+#[path = "sending.rs"]
 pub(super) mod sending;
+#[path = "staging.rs"]
 pub(super) mod staging;
 
 pub use history::{FindVersion, ListVersions, Log, LogCursor, LogLine, LogPage, Rewrite, VersionPage, VersionRow};
