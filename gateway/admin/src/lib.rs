@@ -1,44 +1,46 @@
-//! What operators use over HTTP. No Kafka request depends on it.
+//! The operations that operators and users ask of a node, and two of the three ways in: the HTTP port, and commands
+//! that have logged in. The third is the web page, which has its own crate. No Kafka request depends on this one.
 //!
+//! # Invariants
+//! - Every operation has one row in [`operations::table`], and runs only through [`dispatch`].
+//! - Paths, statuses and JSON stay as they are, because the commands of earlier releases rely on them.
+//!
+//! # Layout
 //! | module | holds |
 //! |---|---|
-//! | [`http`] | the HTTP port: health, metrics, receipts, audits, and commands from this machine |
-//! | [`commands`] | operators' commands, which `http`, `remote` and the web page take |
-//! | [`remote`] | what the command line asks as a user, after a login on a Kafka listener |
+//! | [`operations`] | the operations by subject, and their table |
+//! | [`dispatch`] | the dispatcher, which authorises, audits and runs an operation |
+//! | [`http`], `token` | the way in at the HTTP port, and the token that the port may demand |
+//! | [`remote`], `uploads` | the way in after a login on a Kafka listener, and the files that a connection is sending |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`partners`] | whom we accept, and what each takes of this node |
 //! | [`profile`] | all about one partner |
 //! | [`feeds`] | what we expect of topics |
-//! | [`declaration`] | the file of `waybill apply`, and the steps that make it true |
-//! | [`missing_evidence`] | the warning that evidence may still be missing, for `http`, `remote` and the web page |
+//! | [`topics`], [`groups`] | what both the operations and the web page show of them |
+//! | [`content`] | the receipt of a file, for the operations and the web page |
+//! | [`missing_evidence`] | the warning that evidence may still be missing |
 //! | [`telemetry`] | the metrics of the process |
-//! | `topics`, `groups` | what `remote` and the web page show of them |
-//! | `content` | the receipt of a file, for `remote` and the web page |
-//! | `server` | what `http` and the web page share in setting up [`waybill_http`]'s server |
-//! | `reply`, `wire` | responses, and values in JSON, for `http` and `remote` |
+//! | [`reply`], [`wire`] | responses and refusals, and signed values in JSON |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 // `codec_struct!` names it.
 extern crate alloc;
 
-#[path = "dispatch/command.rs"]
-pub mod commands;
 pub mod content;
-#[path = "operations/declaration/mod.rs"]
-pub mod declaration;
+pub mod dispatch;
 pub mod feeds;
 pub mod groups;
 pub mod http;
 pub mod missing_evidence;
+pub mod operations;
 pub mod partners;
 pub mod profile;
-#[path = "remote.rs"]
 pub mod remote;
 pub mod reply;
-#[path = "../../web/src/server.rs"]
-pub mod server;
 pub mod status;
 pub mod telemetry;
+mod token;
 pub mod topics;
+mod uploads;
 pub mod wire;

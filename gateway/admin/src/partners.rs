@@ -10,6 +10,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_protocol::text::{grouped, size};
 use waybill_types::OrgId;
 use waybill_types::acceptance::Response;
+use waybill_types::access::PartnerOperation;
 
 /// Another organisation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,9 +49,6 @@ pub struct Unanswered {
 }
 
 impl Partner {
-    /// Where they are listed, and commands taken.
-    pub const PATH: &str = "/v1/partners";
-
     /// The other organisations, by name. A removed one is listed while it takes something. Reads only memory.
     pub fn all(broker: &Broker) -> Vec<Self> {
         let mut all = Self::matching(broker, |_| true);
@@ -132,5 +130,13 @@ fn reason(response: Response) -> &'static str {
         Response::Asked => "asked",
         Response::Used => "used",
         Response::Earlier => "earlier",
+    }
+}
+
+/// What a partner asks to do, as operators write it.
+pub fn verb(operation: PartnerOperation) -> &'static str {
+    match operation {
+        PartnerOperation::Read => "read",
+        PartnerOperation::Write => "write",
     }
 }

@@ -1,7 +1,7 @@
 //! All that this node knows of one partner: for `waybill partner show` and the partner's page.
 
 use crate::feeds::Feed;
-use crate::partners::Partner;
+use crate::partners::{Partner, verb};
 use crate::status;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -191,7 +191,7 @@ impl Relation<'_> {
         let unanswered = partner.topics.iter().filter(|(_, state)| *state == "unanswered");
         for_us.extend(unanswered.map(|(topic, _)| format!("its grant of {topic}: `waybill partner accept {them}`")));
         for (asker, request, _) in system.access_requests().filter(|(.., made)| made.declined.is_none()) {
-            let what = format!("request to {} {}", crate::commands::verb(request.operation), request.topics);
+            let what = format!("request to {} {}", verb(request.operation), request.topics);
             for_us.extend((asker == them && request.owner == *us).then(|| format!("its {what}")));
             for_it.extend((asker == us && request.owner == *them).then(|| format!("our {what}")));
         }

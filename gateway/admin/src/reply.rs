@@ -3,12 +3,15 @@
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use waybill_broker::audit::Explain;
+use waybill_broker::files::FileError;
+use waybill_kafka::api::direct::ChangeError;
+use waybill_kafka::api::direct::records::is_transient;
 use waybill_ledger::state_machine::Visibility;
 use waybill_node::ledgers::Ledgers;
-use waybill_protocol::error::Failure;
+use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::Failed;
 
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
@@ -57,12 +60,58 @@ impl From<Failed> for Refused {
     }
 }
 
+impl IntoResponse for Refused {
+    fn into_response(self) -> Response {
+        (self.0, self.1).into_response()
+    }
+}
+
+impl From<ChangeError> for Refused {
+    fn from(error: ChangeError) -> Self {
+        refused(Failure::new(error.refusal, &error))
+    }
+}
+
+impl From<FileError> for Refused {
+    fn from(error: FileError) -> Self {
+        let status = match error {
+            FileError::NoTopic(_) | FileError::NoFile => StatusCode::NOT_FOUND,
+            FileError::Denied(_) => StatusCode::FORBIDDEN,
+            // The command then begins another upload.
+            FileError::Unavailable(_) | FileError::NoUpload => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::CONFLICT,
+        };
+        Refused(status, error.to_string())
+    }
+}
+
+/// A refusal as it is told to a command: in its own words, or else as Kafka's error.
+pub(crate) fn refused(Failure { refusal, reason }: Failure) -> Refused {
+    let status = match refusal {
+        Refusal::TopicDenied | Refusal::GroupDenied | Refusal::ClusterDenied => StatusCode::FORBIDDEN,
+        Refusal::UnknownTopicOrPartition | Refusal::UnknownGroup => StatusCode::NOT_FOUND,
+        _ if is_transient(refusal) => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::CONFLICT,
+    };
+    let usual = || match refusal {
+        Refusal::GatewayBehind | Refusal::NotLeader => "this node is still catching up".into(),
+        Refusal::StoreUnavailable => "the node's store has failed: its log says why".into(),
+        _ => format!("the node answers with Kafka's error {}", refusal.kafka()),
+    };
+    Refused(status, reason.unwrap_or_else(usual))
+}
+
 pub(crate) fn text(body: impl Into<Body>) -> Reply {
     typed(TEXT, body)
 }
 
 pub(crate) fn json(value: &impl Serialize) -> Reply {
     typed(JSON, serde_json::to_string_pretty(value).unwrap_or_default() + "\n")
+}
+
+/// Answers in JSON without indentation, for requests whose answers only the command line reads.
+pub(crate) fn compact(answer: &impl Serialize) -> Reply {
+    typed(JSON, serde_json::to_vec(answer).map_err(Refused::internal)?)
 }
 
 pub(crate) fn typed(content_type: &'static str, body: impl Into<Body>) -> Reply {

@@ -185,9 +185,6 @@ pub struct Problem {
 }
 
 impl Status {
-    /// Its route on the HTTP port.
-    pub const PATH: &str = "/v1/status";
-
     /// Reads only memory, so it has no weaknesses.
     pub(crate) fn of(broker: &Broker) -> Self {
         let ledgers = &broker.ledgers;

@@ -29,7 +29,7 @@ impl Token {
     }
 
     /// Whether a request shows it as a bearer token (RFC 6750).
-    pub(super) fn is_in(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn is_in(&self, headers: &HeaderMap) -> bool {
         let shown = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
         shown.is_some_and(|(scheme, text)| scheme.eq_ignore_ascii_case("Bearer") && Token::new(text.trim()).0 == self.0)
     }

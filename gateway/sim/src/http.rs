@@ -45,7 +45,7 @@ async fn ask(machine: &'static Machine, method: Method, path: String, body: Stri
 
 async fn send(method: Method, path: String, body: String) -> Option<Response<Incoming>> {
     let path = path.try_into().expect("a well-formed path");
-    waybill_gateway::cli::request((&format!("127.0.0.1:{PORT}"), None), method, path, body.into()).await.ok()
+    waybill_gateway::cli::request(&format!("127.0.0.1:{PORT}"), None, method, path, body.into()).await.ok()
 }
 
 /// Runs a request on a machine. Returns `None` if it fails or times out, or if the machine crashes.

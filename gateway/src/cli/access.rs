@@ -1,13 +1,11 @@
 //! `waybill access`: grants, offers, requests and approvals between organisations.
 
-use super::client::{Preferred, get_text, post_json};
+use super::client::{Preferred, fetch_report, send};
 use super::{CliError, NodeArguments, Output, dates, runtime};
 use clap::Subcommand;
-use waybill_admin::http::AccessChange;
+use waybill_admin::operations::access::{AccessChange, ListAccess};
 
 /// The node's route for reading and changing access.
-const PATH: &str = "/v1/access";
-
 #[derive(Debug, clap::Args)]
 pub(super) struct AccessArguments {
     /// Without one: list what partners have granted you, your own grants, offers and requests.
@@ -135,14 +133,13 @@ pub(super) fn run(arguments: AccessArguments, out: &Output) -> Result<(), CliErr
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;
     let Some(command) = command else {
-        let path = format!("{PATH}?format={}", out.format());
-        let answer = runtime.block_on(get_text(&address, &path))?;
+        let answer = runtime.block_on(fetch_report(&address, &ListAccess { format: out.format() }))?;
         return out.document(answer);
     };
     if let AccessCommand::Grant { until, .. } | AccessCommand::Approve { until, .. } = &command {
         dates::remark_on_until(until.as_deref());
     }
-    out.say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &change(command)?))?.trim_end()))
+    out.say(format_args!("{}", runtime.block_on(send(&address, &change(command)?))?.trim_end()))
 }
 
 fn change(command: AccessCommand) -> Result<AccessChange, CliError> {

@@ -1,9 +1,9 @@
 //! `waybill alerts`: failed checks and unusual behaviour.
 
-use super::client::{Preferred, get_text, post_json};
+use super::client::{Preferred, fetch_report, send};
 use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
-use waybill_admin::http::Expecting;
+use waybill_admin::operations::alerts::{Expecting, ListAlerts};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct AlertsArguments {
@@ -25,15 +25,14 @@ enum AlertsCommand {
 pub(super) fn run(AlertsArguments { command, node }: AlertsArguments, out: &Output) -> Result<(), CliError> {
     match command {
         None => {
-            let path = format!("{}{}", Expecting::PATH, if out.is_json() { "?format=json" } else { "" });
-            let page = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &path))?;
+            let page = runtime()?
+                .block_on(fetch_report(&node.address(Preferred::Trader)?, &ListAlerts { format: out.format() }))?;
             out.claim();
             page.lines().try_for_each(|line| out.document(line))
         }
         Some(AlertsCommand::Expect { id }) => {
             let command = Expecting { expect: id };
-            let answer =
-                runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, Expecting::PATH, &command))?;
+            let answer = runtime()?.block_on(send(&node.address(Preferred::Trader)?, &command))?;
             out.say(format_args!("{}", answer.trim_end()))
         }
     }

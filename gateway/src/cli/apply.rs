@@ -1,14 +1,14 @@
 //! `waybill apply`: makes a node agree with a file. Changes and new codes go to standard output, and remarks to standard error.
 
-use super::client::{Preferred, Target, get_json, post_json};
+use super::client::{Preferred, Target, ask, send};
 use super::invite::Inviting;
 use super::output::{complain, remark};
 use super::{CliError, NodeArguments, Output, runtime};
 use futures_util::stream::{self, StreamExt};
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use waybill_admin::declaration::{Current, Declaration, Plan, Step, Wanted};
-use waybill_admin::http::InvitationCommand;
+use waybill_admin::operations::declaration::{Current, Plan, ShowDeclaration, Step, Wanted};
+use waybill_admin::operations::invitations::InvitationCommand;
 use waybill_storage::text_file;
 use waybill_types::network::Role;
 use waybill_types::plural::{agreeing, count};
@@ -41,7 +41,7 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: 
     }
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;
-    let current: Current = runtime.block_on(get_json(&address, Declaration::PATH))?;
+    let current: Current = runtime.block_on(ask(&address, &ShowDeclaration))?;
     let Some(wanted) = wanted else {
         let text = toml_edit::ser::to_string_pretty(&current.declaration).map_err(CliError::usage)?;
         return out.show(&current.declaration, || text.trim_end());
@@ -100,7 +100,7 @@ fn read(path: &Path) -> Result<Wanted, CliError> {
 async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments, out: &Output) -> usize {
     let mut failed = 0;
     for (number, stage) in plan.stages.iter().enumerate() {
-        let take = async |step: &Step| report(step, post_json(address, Declaration::PATH, step).await.map(drop), out);
+        let take = async |step: &Step| report(step, send(address, step).await.map(drop), out);
         let outcomes: Vec<bool> = stream::iter(stage).map(take).buffered(STEPS_AT_ONCE).collect().await;
         let refused = || stage.iter().zip(&outcomes).filter(|(_, is_made)| !**is_made).map(|(step, _)| step);
         failed += refused().count();
@@ -112,7 +112,7 @@ async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments, out: &Ou
     }
     for org in &plan.withdraw {
         let command = InvitationCommand::Withdraw { organisation: org.clone() };
-        let withdrawn = post_json(address, InvitationCommand::PATH, &command).await.map(drop);
+        let withdrawn = send(address, &command).await.map(drop);
         failed += usize::from(!report(format!("withdraw the invitation of {org}"), withdrawn, out));
     }
     if plan.invite.is_empty() {

@@ -3,7 +3,7 @@
 //! What a root signs, and the words, are computed here from the change and the genesis. So a node that has been broken into cannot
 //! have an offline root sign anything other than what the operator has named.
 
-use super::client::{Preferred, Target, get_json, get_text, post_json, show_report};
+use super::client::{Preferred, Target, ask, fetch_report, send, show_report};
 use super::error::AskError;
 use super::network::rules_in_force;
 use super::node::organisation;
@@ -16,7 +16,12 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
-use waybill_admin::http::{Hex, InvitationCommand, Inviter, ProposalCommand, Proposed, UNPULLED_PATH};
+use waybill_admin::dispatch::Format;
+use waybill_admin::operations::invitations::{Inviter, ShowInviter};
+use waybill_admin::operations::network::ListChanges;
+use waybill_admin::operations::network::proposals::{ListProposals, ProposalCommand, Proposed};
+use waybill_admin::operations::network::unpulled::ListUnpulled;
+use waybill_admin::wire::Hex;
 use waybill_identity::proposal::{describe, words};
 use waybill_ledger::genesis::{Agreement, parse_changes};
 use waybill_ledger::roster::{ChangeError, Roster};
@@ -100,7 +105,7 @@ pub(super) fn approve(
     let roster = desk.roster();
     let network = desk.agreement.genesis.network_id();
     let typed = typed.join(" ");
-    let mut all: Vec<Proposed> = desk.runtime.block_on(get_json(&desk.address, ProposalCommand::PATH))?;
+    let mut all: Vec<Proposed> = desk.runtime.block_on(ask(&desk.address, &ListProposals))?;
     all.retain(|proposed| proposed.change.0.part.org.id == org);
     let listed = |it: &Proposed| format!("\n  {}: {}", describe(roster, &it.change.0), words(network, &it.change.0));
     let chosen: Vec<_> = all.iter().filter(|it| typed.is_empty() || words(network, &it.change.0).are(&typed)).collect();
@@ -172,7 +177,8 @@ pub(super) fn remove(
         return Err(CliError::Usage(format!("{org} is the only organisation in the network: stop its nodes instead")));
     }
     if check {
-        return desk.runtime.block_on(show_report(&desk.address, &format!("{UNPULLED_PATH}/{org}"), out));
+        let request = ListUnpulled { organisation: org.clone(), format: out.format() };
+        return desk.runtime.block_on(show_report(&desk.address, &request, out));
     }
     desk.warn_of_unpulled(&part, out);
     desk.propose(&signing, desk.change_to(part)?, force, out)
@@ -236,11 +242,11 @@ impl Desk {
         let (org, node) = match &config {
             Some(config) => NodeKeys::owner(&config.keys)?,
             None => {
-                let Inviter { node: Hex(entry), .. } = runtime.block_on(get_json(&address, InvitationCommand::PATH))?;
+                let Inviter { node: Hex(entry), .. } = runtime.block_on(ask(&address, &ShowInviter))?;
                 (entry.org, entry.id)
             }
         };
-        let changes = runtime.block_on(get_text(&address, "/v1/network"))?;
+        let changes = runtime.block_on(send(&address, &ListChanges))?;
         let changes =
             parse_changes(&changes).map_err(|error| AskError::InvalidResponse(address.to_string(), error.into()))?;
         agreement
@@ -266,8 +272,8 @@ impl Desk {
 
     /// What would never arrive if an organisation left now, in words.
     fn unpulled(&self, org: &OrgId) -> Result<String, CliError> {
-        let said = self.runtime.block_on(get_text(&self.address, &format!("{UNPULLED_PATH}/{org}")))?;
-        Ok(said.trim_end().to_owned())
+        let request = ListUnpulled { organisation: org.clone(), format: Format::Table };
+        self.runtime.block_on(fetch_report(&self.address, &request))
     }
 
     /// Says that, if a change removes an organisation. A node of an earlier release cannot tell, which must not stop the change.
@@ -338,7 +344,7 @@ impl Desk {
     }
 
     fn post(&self, done: &str, command: &ProposalCommand, out: &Output) -> Result<(), CliError> {
-        let outcome = self.runtime.block_on(post_json(&self.address, ProposalCommand::PATH, command))?;
+        let outcome = self.runtime.block_on(send(&self.address, command))?;
         say!(out, "{done}\n{outcome}");
         Ok(())
     }

@@ -1,12 +1,14 @@
 //! `waybill audit`.
 
-use super::client::{Preferred, get};
+use super::client::{Preferred, Target, download};
 use super::{CliError, NodeArguments, Output, dates, runtime, unwritten};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::io::Write;
+use waybill_admin::dispatch::Request;
+use waybill_admin::operations::access::ListPermissions;
+use waybill_admin::operations::audit::{ListDeliveries, ListEvidence};
 
 /// Filters for an audit.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 struct NarrowedArguments {
     /// From this offset on.
     #[arg(long, value_name = "OFFSET", requires = "topic", conflicts_with = "evidence")]
@@ -56,39 +58,22 @@ pub(super) fn run(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     let address = arguments.node.address(Preferred::Witness)?;
     dates::remark_on_until(arguments.narrowed.until.as_deref().filter(|_| !arguments.permissions));
     let format = out.format();
-    let partition = arguments.partition.map(|partition| format!("&partition={partition}")).unwrap_or_default();
-    let path = match (&arguments.topic, arguments.evidence) {
-        (topic, _) if arguments.permissions => {
-            let topic = topic.as_ref().map(|topic| format!("/{topic}")).unwrap_or_default();
-            let at = arguments.at.as_ref().map(|at| format!("&at={}", utf8_percent_encode(at, NON_ALPHANUMERIC)));
-            format!("/v1/permissions{topic}?format={format}{}", at.unwrap_or_default())
-        }
-        (Some(topic), true) => format!("/v1/evidence/{topic}?format={format}{partition}"),
-        (Some(topic), false) => {
-            format!("/v1/audit/{topic}?format={format}{partition}{}", narrowed(&arguments.narrowed))
-        }
-        (None, true) => format!("/v1/evidence?format={format}"),
-        (None, false) => format!("/v1/audit?format={format}{}", narrowed(&arguments.narrowed)),
-    };
-    out.claim();
-    let mut stdout = std::io::stdout().lock();
-    runtime()?.block_on(get(&address, &path, |bytes| stdout.write_all(bytes).map_err(unwritten)))?;
-    stdout.flush().map_err(unwritten)
+    let topic = arguments.topic.clone();
+    let partition = arguments.partition;
+    if arguments.permissions {
+        return print(&address, &ListPermissions { topic, at: arguments.at.clone(), format }, out);
+    }
+    if arguments.evidence {
+        return print(&address, &ListEvidence { topic, partition, format }, out);
+    }
+    let NarrowedArguments { from, to, since, until, organisation, group } = arguments.narrowed.clone();
+    print(&address, &ListDeliveries { topic, partition, from, to, since, until, organisation, group, format }, out)
 }
 
-/// The query parameters that select batches.
-fn narrowed(arguments: &NarrowedArguments) -> String {
-    let NarrowedArguments { from, to, since, until, organisation, group } = arguments;
-    let from = from.map(|offset| offset.to_string());
-    let to = to.map(|offset| offset.to_string());
-    let all = [
-        ("from", &from),
-        ("to", &to),
-        ("since", since),
-        ("until", until),
-        ("organisation", organisation),
-        ("group", group),
-    ];
-    let given = all.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-    given.map(|(name, value)| format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))).collect()
+/// Prints the rows as they arrive, since an audit can be larger than memory.
+fn print(node: &Target, request: &impl Request, out: &Output) -> Result<(), CliError> {
+    out.claim();
+    let mut stdout = std::io::stdout().lock();
+    runtime()?.block_on(download(node, request, |bytes| stdout.write_all(bytes).map_err(unwritten)))?;
+    stdout.flush().map_err(unwritten)
 }

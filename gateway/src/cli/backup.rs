@@ -1,6 +1,6 @@
 //! `waybill backup` and `waybill restore`.
 
-use super::client::{Preferred, post_for_stream, post_json};
+use super::client::{Preferred, open, send};
 use super::error::AskError;
 use super::node::organisation;
 use super::output::{self, complain};
@@ -13,11 +13,11 @@ use bytes::BytesMut;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
-use waybill_admin::http::{BACKUP_PATH, BackedUp, Confirming, WITHOUT_RECEIVED};
+use waybill_admin::operations::backups::{BackedUp, Confirming, TakeBackup};
 use waybill_node::backup::Frame;
+use waybill_types::NodeId;
 use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
-use waybill_types::{Codec, NodeId};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct BackupArguments {
@@ -106,12 +106,11 @@ impl TakeoverArguments {
 pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), CliError> {
     let backup_files = BackupFiles::new(&arguments.destination)?;
     let address = arguments.node.address(Preferred::Trader)?;
-    let path =
-        if arguments.without_received { format!("{BACKUP_PATH}?{WITHOUT_RECEIVED}") } else { BACKUP_PATH.into() };
     super::runtime()?.block_on(async {
         let checked = backup_files.check(arguments.verify, arguments.anew).await?;
+        let request = TakeBackup { request: &checked.request, without_received: arguments.without_received };
         // The node lets no other run begin for as long as this lives.
-        let mut answer = post_for_stream(&address, &path, checked.request.to_bytes()).await?;
+        let mut answer = open(&address, &request).await?;
         backup_files.check_unchanged(&checked).await?;
         let damaged = checked.request.unusable.len();
         if damaged > 0 {
@@ -152,7 +151,7 @@ pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), C
             "removed_bytes": removed_bytes,
             "lacking": Vec::from_iter(lacking.iter().map(ToString::to_string)),
         }));
-        if let Err(error) = post_json(&address, BackedUp::PATH, &BackedUp { time_ms, destination }).await {
+        if let Err(error) = send(&address, &BackedUp { time_ms, destination }).await {
             complain(&format!("warning: `waybill status` will not know of this backup: {error}"));
         }
         lacking.iter().for_each(|lacking| complain(&lacking.to_string()));
@@ -169,7 +168,7 @@ pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), C
 pub(super) fn restore(arguments: RestoreArguments, out: &Output) -> Result<(), CliError> {
     let (Some(source), Some(root)) = (&arguments.source, arguments.root) else {
         let address = arguments.node.address(Preferred::Trader)?;
-        say!(out, "{}", super::runtime()?.block_on(post_json(&address, Confirming::PATH, &Confirming {}))?);
+        say!(out, "{}", super::runtime()?.block_on(send(&address, &Confirming {}))?);
         return Ok(());
     };
     if arguments.node.login.is_given() {

@@ -1,12 +1,13 @@
 //! `waybill org card`: which legal entity an organisation is, and its root's fingerprint.
 
 use super::approve::{Desk, Signing};
-use super::client::{Preferred, get_json, post_json};
+use super::client::{Preferred, ask, send};
 use super::error::AskError;
 use super::{CliError, Output, runtime};
 use serde_json::json;
-use waybill_admin::http::{Hex, Identified, Publishing};
+use waybill_admin::operations::cards::{Identified, ListCards, Publishing};
 use waybill_admin::profile::Stated;
+use waybill_admin::wire::Hex;
 use waybill_types::card::{Card, Fingerprint, SignedCard};
 
 #[derive(Debug, clap::Args)]
@@ -27,7 +28,7 @@ pub(super) struct Arguments {
 pub(super) fn run(Arguments { name, address, register, signing }: Arguments, out: &Output) -> Result<(), CliError> {
     let Some((legal_name, address)) = name.zip(address) else { return list(&signing, out) };
     let desk = Desk::open(&signing)?;
-    let all: Vec<Identified> = desk.runtime.block_on(get_json(&desk.address, Publishing::PATH))?;
+    let all: Vec<Identified> = desk.runtime.block_on(ask(&desk.address, &ListCards))?;
     let ours = all.into_iter().find(|each| each.organisation == desk.org.as_str());
     let earlier = ours.iter().map(|ours| earlier_lines(&ours.earlier_fingerprints)).collect::<String>();
     let card = Card {
@@ -43,7 +44,7 @@ pub(super) fn run(Arguments { name, address, register, signing }: Arguments, out
     let root_key = root.part().org.root_key;
     let signature = root.sign(&card.signed(&desk.roster().founding_digest(), &root_key).0);
     let command = Publishing { card: Hex(SignedCard { card, root: root_key, signature }) };
-    let done = desk.runtime.block_on(post_json(&desk.address, Publishing::PATH, &command))?;
+    let done = desk.runtime.block_on(send(&desk.address, &command))?;
     out.fields(json!({ "organisation": desk.org.as_str(), "root_fingerprint": root_key.fingerprint().to_string() }));
     out.say(format_args!(
         "{}\nIts root's fingerprint, for your contracts: {}{earlier}",
@@ -60,7 +61,7 @@ fn earlier_lines(fingerprints: &[String]) -> String {
 
 fn list(signing: &Signing, out: &Output) -> Result<(), CliError> {
     let address = signing.node.address(Preferred::Trader)?;
-    let all: Vec<Identified> = runtime()?.block_on(get_json(&address, Publishing::PATH))?;
+    let all: Vec<Identified> = runtime()?.block_on(ask(&address, &ListCards))?;
     if out.is_json() {
         return out.document(json!(all));
     }

@@ -13,17 +13,16 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HOST};
 use hyper::http::uri::PathAndQuery;
-use hyper::{Method, Request, Response, StatusCode};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use hyper::{Method, Response, StatusCode};
 use std::error::Error;
 use std::fmt;
 use std::io::{self, ErrorKind::ConnectionRefused};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
+use waybill_admin::dispatch::{Encoded, Operation, Question, Request};
 use waybill_admin::http::Token;
-use waybill_admin::status::Status;
+use waybill_admin::operations::health::{CheckLiveness, ShowStatus};
 use waybill_tasks::Tasks;
 use waybill_transport::TcpStream;
 use waybill_transport::http::client;
@@ -156,61 +155,50 @@ pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, CliError
     }
 }
 
-/// Sends a GET, and reads the answer as JSON.
-pub(super) async fn get_json<T: DeserializeOwned>(address: &Target, path: &str) -> Result<T, CliError> {
-    let answer = match get_text(address, path).await {
-        // A node that knows the route, and not a name in it, says which command lists the names.
-        Err(error) if error.has_status(StatusCode::NOT_FOUND) && !error.to_string().contains("`waybill ") => {
-            Err(AskError::UnknownRoute(address.to_string()).into())
+/// Sends a question, and decodes the answer.
+pub(super) async fn ask<Q: Question>(target: &Target, question: &Q) -> Result<Q::Answer, CliError> {
+    let answer = match send(target, question).await {
+        // A question without parameters in its path names nothing that could be missing, so the node lacks the route.
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) && !Q::ROUTE.has_parameters() => {
+            Err(AskError::UnknownRoute(target.to_string()).into())
         }
         answer => answer,
     };
-    Ok(serde_json::from_str(&answer?).map_err(|error| AskError::NotJson(address.to_string(), error))?)
+    Ok(serde_json::from_str(&answer?).map_err(|error| AskError::NotJson(target.to_string(), error))?)
 }
 
 /// Prints a report that the node writes as text or as JSON. A node that has only the text gives a `result`.
-pub(super) async fn show_report(address: &Target, path: &str, out: &Output) -> Result<(), CliError> {
-    let report = get_text(address, &format!("{path}?format={}", out.format())).await?;
+pub(super) async fn show_report(target: &Target, request: &impl Request, out: &Output) -> Result<(), CliError> {
+    let report = fetch_report(target, request).await?;
     if report.starts_with(['{', '[']) { out.document(report) } else { out.say(report) }
 }
 
-/// Sends a command as JSON, and returns the response body.
-pub(super) async fn post_json(address: &Target, path: &str, command: &impl Serialize) -> Result<String, CliError> {
-    post(address, path, serde_json::to_string(command).map_err(CliError::usage)?).await
+/// Sends a request, and returns the node's text without its last line break.
+pub(super) async fn fetch_report(target: &Target, request: &impl Request) -> Result<String, CliError> {
+    Ok(send(target, request).await?.trim_end().to_owned())
 }
 
-/// Sends a GET and passes each piece of the body to `take`. An error status is an error.
-pub(super) async fn get(
-    address: &Target,
-    path: &str,
+/// Sends a request, and returns the node's text. An error status is an error.
+pub(super) async fn send(target: &Target, request: &impl Request) -> Result<String, CliError> {
+    open(target, request).await?.text().await
+}
+
+/// Sends a request, and passes each piece of the response to `take`.
+pub(super) async fn download(
+    target: &Target,
+    request: &impl Request,
     mut take: impl FnMut(&Bytes) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let mut response = ask(address, Method::GET, path, Bytes::new()).await?;
+    let mut response = open(target, request).await?;
     while let Some(bytes) = response.chunk().await? {
         take(&bytes)?;
     }
     Ok(())
 }
 
-/// Like `get`, but collects the body as text.
-pub(super) async fn get_text(address: &Target, path: &str) -> Result<String, CliError> {
-    let mut page = Vec::new();
-    let answered = get(address, path, |bytes| {
-        page.extend_from_slice(bytes);
-        Ok(())
-    });
-    answered.await?;
-    Ok(String::from_utf8_lossy(&page).trim_end().to_owned())
-}
-
-/// Sends a POST and returns the response body. An error status is an error.
-pub(super) async fn post(address: &Target, path: &str, text: String) -> Result<String, CliError> {
-    post_for_stream(address, path, text.into()).await?.text().await
-}
-
-/// Like `post`, for bytes, and with the body still to come.
-pub(super) async fn post_for_stream(address: &Target, path: &str, body: Bytes) -> Result<Stream, CliError> {
-    ask(address, Method::POST, path, body).await
+/// Sends a request, and returns as soon as the response's headers have come.
+pub(super) async fn open(target: &Target, request: &impl Request) -> Result<Stream, CliError> {
+    open_encoded(target, request.encode()).await
 }
 
 /// A response whose body is still to come.
@@ -249,17 +237,17 @@ impl Stream {
     }
 }
 
-async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result<Stream, CliError> {
+async fn open_encoded(target: &Target, request: Encoded) -> Result<Stream, CliError> {
     let (status, body) = match target {
         Target::Port(address, token) => {
-            let response = ask_port((address, token.as_deref()), method, path, body).await?;
+            let response = ask_port(address, token.as_deref(), request).await?;
             warn_of_missing_evidence(response.headers());
             (response.status(), Source::Port(response.into_body()))
         }
         Target::User(login) => {
             // A connection belongs to a runtime, and some commands have one for each request.
             let mut remote = login.another();
-            let (status, response) = remote.request(method, path, body).await?;
+            let (status, response) = remote.request(request).await?;
             (status, Source::User(remote, response))
         }
     };
@@ -269,17 +257,13 @@ async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result
 
 /// Commands may carry a password, and are executed because they come from this machine. So they go through no proxy, and follow no
 /// redirection.
-async fn ask_port(
-    (address, token): (&str, Option<&str>),
-    method: Method,
-    path: &str,
-    body: Bytes,
-) -> Result<Response<Incoming>, AskError> {
-    let path = PathAndQuery::try_from(path).map_err(|error| AskError::InvalidPath(path.to_owned(), error))?;
+async fn ask_port(address: &str, token: Option<&str>, encoded: Encoded) -> Result<Response<Incoming>, AskError> {
+    let Encoded { method, target, body } = encoded;
+    let path = PathAndQuery::try_from(&*target).map_err(|error| AskError::InvalidPath(target.clone(), error))?;
     // That the node is down is an answer to `waybill status`.
-    let deadline = Instant::now() + if path == Status::PATH { Duration::ZERO } else { START_TIMEOUT };
+    let deadline = Instant::now() + if path == ShowStatus::ROUTE.path { Duration::ZERO } else { START_TIMEOUT };
     loop {
-        let asked = request((address, token), method.clone(), path.clone(), body.clone());
+        let asked = request(address, token, method.clone(), path.clone(), body.clone());
         let cause = match timeout(TIMEOUT, asked).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(cause)) => cause,
@@ -295,7 +279,8 @@ async fn ask_port(
 
 /// Sends one request to a node's HTTP port, on a connection of its own and without a time limit.
 pub async fn request(
-    (address, token): (&str, Option<&str>),
+    address: &str,
+    token: Option<&str>,
     method: Method,
     path: PathAndQuery,
     body: Bytes,
@@ -305,11 +290,12 @@ pub async fn request(
     let (mut sender, connection) = client::over(stream).await?;
     // It ends with the response.
     Tasks::default().job("command-connection", connection);
-    let mut request = Request::builder().method(method).uri(path).header(HOST, address);
+    let mut request = hyper::Request::builder().method(method).uri(path).header(HOST, address);
     // While the node is down, any user of the machine can listen on its port.
     if let Some(token) = token {
         let challenge = generate_secret()?;
-        let asking = Request::get("/livez").header(HOST, address).header(Token::CHALLENGE, &challenge);
+        let asking =
+            hyper::Request::get(CheckLiveness::ROUTE.path).header(HOST, address).header(Token::CHALLENGE, &challenge);
         let (head, body) = sender.send_request(asking.body(Full::default())?).await?.into_parts();
         Limited::new(body, 1024).collect().await?;
         sender.ready().await?;

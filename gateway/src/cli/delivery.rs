@@ -1,12 +1,10 @@
 //! `waybill delivery`: batches that their sender has not served in time.
 
-use super::client::{Preferred, post_json, show_report};
+use super::client::{Preferred, send, show_report};
 use super::payload::offsets;
 use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
-use waybill_admin::http::DeliveryCommand;
-
-const PATH: &str = "/v1/delivery";
+use waybill_admin::operations::delivery::{DeliveryCommand, ShowDelivery};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DeliverySubcommand {
@@ -48,7 +46,7 @@ pub(super) fn run(command: DeliverySubcommand, out: &Output) -> Result<(), CliEr
         DeliverySubcommand::Status(Target { topic, node }) => {
             return runtime()?.block_on(show_report(
                 &node.address(Preferred::Trader)?,
-                &format!("{PATH}/{topic}"),
+                &ShowDelivery { topic, format: out.format() },
                 out,
             ));
         }
@@ -62,8 +60,5 @@ pub(super) fn run(command: DeliverySubcommand, out: &Output) -> Result<(), CliEr
         DeliverySubcommand::Skip(Target { topic, node }) => (node, DeliveryCommand::Skip { topic }),
         DeliverySubcommand::Wait(Target { topic, node }) => (node, DeliveryCommand::Wait { topic }),
     };
-    out.say(format_args!(
-        "{}",
-        runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, PATH, &command))?.trim_end()
-    ))
+    out.say(format_args!("{}", runtime()?.block_on(send(&node.address(Preferred::Trader)?, &command))?.trim_end()))
 }

@@ -11,8 +11,8 @@ use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use waybill_admin::commands::InvitationError;
-use waybill_admin::http::StepError;
+use waybill_admin::operations::invitations::InvitationError;
+use waybill_admin::operations::network::takeovers::StepError;
 use waybill_ledger::genesis::GenesisError;
 use waybill_protocol::text::plain;
 

@@ -1,9 +1,10 @@
 //! `waybill feed`: what this organisation expects of a topic, and whether its consumers get a header with the sender.
 
-use super::client::{Preferred, get_json, post_json};
+use super::client::{Preferred, ask, send};
 use super::{CliError, NodeArguments, Output, runtime};
 use clap::ArgGroup;
-use waybill_admin::feeds::{Feed, FeedCommand};
+use waybill_admin::feeds::Feed;
+use waybill_admin::operations::feeds::{FeedCommand, ListFeeds};
 use waybill_node::feeds::{Expectation, SENDER_HEADER};
 
 #[derive(Debug, clap::Args)]
@@ -45,12 +46,12 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;
     let Some(topic) = topic else {
-        let all: Vec<Feed> = runtime.block_on(get_json(&address, Feed::PATH))?;
+        let all: Vec<Feed> = runtime.block_on(ask(&address, &ListFeeds))?;
         return out.show(&all, || table(&all));
     };
     let expects = Some(Expectation { every, by, from, zone, days, holidays });
     let expects = expects.filter(|it| expect_nothing || *it != Expectation::default());
-    let told = runtime.block_on(post_json(&address, Feed::PATH, &FeedCommand { topic, expects, sender_header }))?;
+    let told = runtime.block_on(send(&address, &FeedCommand { topic, expects, sender_header }))?;
     out.say(format_args!("{}", told.trim_end()))
 }
 

@@ -1,12 +1,13 @@
 //! `waybill fork`.
 
-use super::client::{Preferred, get};
+use super::client::{Preferred, download};
 use super::output::path;
 use super::{CliError, DirArgument, NodeArguments, Output, runtime};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::BufReader;
 use std::path::PathBuf;
+use waybill_admin::operations::receipts::OfFork;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::receipt::verify_fork;
 use waybill_types::{Checkpoint, OrgId};
@@ -42,9 +43,9 @@ pub(super) fn run(command: &ForkCommand, out: &Output) -> Result<(), CliError> {
     match command {
         ForkCommand::Export { topic, partition, output, node } => {
             let address = node.address(Preferred::Trader)?;
-            let route = format!("/v1/forks/{topic}/{partition}");
+            let request = OfFork { topic: topic.clone(), partition: *partition };
             let mut proof = Vec::new();
-            runtime()?.block_on(get(&address, &route, |bytes| {
+            runtime()?.block_on(download(&address, &request, |bytes| {
                 proof.extend_from_slice(bytes);
                 Ok(())
             }))?;

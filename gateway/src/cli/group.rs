@@ -5,7 +5,7 @@ use super::status::age;
 use super::table::{Table, or_dash};
 use super::{CliError, NodeArguments, Output, confirm, runtime, unwritten};
 use serde_json::json;
-use waybill_admin::remote::groups::{
+use waybill_admin::operations::groups::{
     Delete, Describe, Description, FindCoordinator, List, Member, Moved, Partition, Reset, Summary,
 };
 use waybill_kafka::api::direct::Position;

@@ -1,9 +1,9 @@
 //! `waybill hold`: holds on partners.
 
-use super::client::{Preferred, get_text, post_json};
+use super::client::{Preferred, fetch_report, send};
 use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
-use waybill_admin::http::HoldCommand;
+use waybill_admin::operations::holds::{HoldCommand, ListHolds};
 use waybill_node::holds::HoldScope;
 
 #[derive(Debug, clap::Args)]
@@ -47,8 +47,7 @@ pub(super) fn run(HoldArguments { command, node }: HoldArguments, out: &Output) 
     let runtime = runtime()?;
     let command = match command {
         None => {
-            let path = format!("{}?format={}", HoldCommand::PATH, out.format());
-            let listed = runtime.block_on(get_text(&address, &path))?;
+            let listed = runtime.block_on(fetch_report(&address, &ListHolds { format: out.format() }))?;
             return out.document(listed);
         }
         Some(HoldSubcommand::Place { target: Target { partner, topic, reason }, pause }) => {
@@ -61,5 +60,5 @@ pub(super) fn run(HoldArguments { command, node }: HoldArguments, out: &Output) 
             HoldCommand::Revoke { topic, partner, reason }
         }
     };
-    out.say(format_args!("{}", runtime.block_on(post_json(&address, HoldCommand::PATH, &command))?.trim_end()))
+    out.say(format_args!("{}", runtime.block_on(send(&address, &command))?.trim_end()))
 }

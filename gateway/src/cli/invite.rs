@@ -1,13 +1,13 @@
 //! `waybill invite`. Only the code goes to standard output, so that a script can take it.
 
-use super::client::{Preferred, Target, get_json, post_json};
+use super::client::{Preferred, Target, ask, send};
 use super::node::organisation;
 use super::output::remark;
 use super::{CliError, NodeArguments, Output, runtime};
 use crate::credentials::NodeKeys;
 use serde_json::json;
-use waybill_admin::commands::Draft;
-use waybill_admin::http::{Hex, InvitationCommand, Inviter};
+use waybill_admin::operations::invitations::{Draft, InvitationCommand, Inviter, ShowInviter};
+use waybill_admin::wire::Hex;
 use waybill_consensus::wall_ms;
 use waybill_identity::Identity;
 use waybill_identity::invitation::VALID_MS_MAX;
@@ -37,8 +37,7 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out
     let runtime = runtime()?;
     if withdraw {
         let command = InvitationCommand::Withdraw { organisation: org.to_string() };
-        let answer =
-            runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationCommand::PATH, &command))?;
+        let answer = runtime.block_on(send(&node.address(Preferred::Trader)?, &command))?;
         return out.say(answer);
     }
     super::dates::remark_on_until(until.as_deref());
@@ -89,7 +88,7 @@ impl Inviting {
                 .map_err(|error| CliError::Usage(format!("inviting requires the node's keys: {error}")))?;
             (Some(identity), address)
         };
-        Ok(Inviting { inviter: get_json(&address, InvitationCommand::PATH).await?, address, identity })
+        Ok(Inviting { inviter: ask(&address, &ShowInviter).await?, address, identity })
     }
 
     /// Makes a code that lasts until `expires_ms`, or for a week. Returns it with the node's note for the operator.
@@ -100,7 +99,7 @@ impl Inviting {
             invitation: Hex(draft.invitation.clone()),
             signature: self.identity.as_ref().map(sign),
         };
-        Ok((draft, post_json(&self.address, InvitationCommand::PATH, &command).await?))
+        Ok((draft, send(&self.address, &command).await?))
     }
 }
 

@@ -1,8 +1,8 @@
 //! `waybill network limit`: how much a member may make the core hold.
 
-use super::client::{Preferred, get_text, post_json};
+use super::client::{Preferred, fetch_report, send};
 use super::{CliError, NodeArguments, Output, runtime};
-use waybill_admin::http::Limiting;
+use waybill_admin::operations::network::member_limits::{Limiting, ListLimits};
 use waybill_protocol::text::parse_size;
 
 #[derive(Debug, clap::Args)]
@@ -22,14 +22,13 @@ pub(super) fn run(Arguments { member, measure, amount, node }: Arguments, out: &
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;
     let (Some(member), Some(measure), Some(amount)) = (member, measure, amount) else {
-        let path = format!("{}?format={}", Limiting::PATH, out.format());
-        let listed = runtime.block_on(get_text(&address, &path))?;
+        let listed = runtime.block_on(fetch_report(&address, &ListLimits { format: out.format() }))?;
         return out.document(listed.trim_end());
     };
     let limit = (amount != "default").then(|| parse_size(&amount)).transpose();
     let limit = limit.map_err(|_| {
         CliError::Usage(format!("{amount:?} is not a whole number, a size such as 500GB, or `default`"))
     })?;
-    let told = runtime.block_on(post_json(&address, Limiting::PATH, &Limiting { member, measure, limit }))?;
+    let told = runtime.block_on(send(&address, &Limiting { member, measure, limit }))?;
     out.say(format_args!("{}", told.trim_end()))
 }

@@ -1,31 +1,28 @@
 //! `waybill network`: how organisations make a network together, and how others join and leave it.
 
-use serde_json::json;
 mod command;
 
 pub(super) use command::{NetworkCommand, run};
 
-use super::client::{Preferred, Target, get, get_json, get_text, post, post_json, show_report};
+use super::client::{Preferred, Target, ask, fetch_report, send, show_report};
 use super::error::AskError;
 use super::node::organisation;
 use super::{CliError, NodeArguments, Output, output};
 use crate::credentials::Root;
 use command::{CreateArguments, RulesArguments};
 use hyper::StatusCode;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use waybill_admin::http::Hiding;
+use waybill_admin::dispatch::Format;
+use waybill_admin::operations::network::hiding::{Hiding, ShowHiding};
+use waybill_admin::operations::network::rules::{LeaveOut, RulesInForce, ShowRules};
+use waybill_admin::operations::network::{ListChanges, SubmitChanges};
 use waybill_consensus::wall_ms;
-use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes, render_changes};
-use waybill_types::NodeEntry;
+use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes};
 use waybill_types::address::place_of;
 use waybill_types::network::Role;
-use waybill_types::{NetworkChange, OrgId, OrganisationNodes, Rules};
-
-/// The node's route for listing and submitting network changes.
-const PATH: &str = "/v1/network";
-/// The node's route for the rules.
-const RULES: &str = "/v1/rules";
+use waybill_types::{NetworkChange, NodeEntry, OrgId, OrganisationNodes, Rules};
 
 /// Puts a network together from its organisations' public parts.
 fn create(arguments: CreateArguments, out: &Output) -> Result<(), CliError> {
@@ -147,12 +144,7 @@ fn sync(genesis: &Path, force: bool, node: &NodeArguments, out: &Output) -> Resu
     let address = node.address(Preferred::Trader)?;
     let mut agreement = load(genesis)?;
     let runtime = super::runtime()?;
-    let mut known = Vec::new();
-    runtime.block_on(get(&address, PATH, |bytes| {
-        known.extend_from_slice(bytes);
-        Ok(())
-    }))?;
-    let known = parse_changes(&String::from_utf8_lossy(&known))
+    let known = parse_changes(&runtime.block_on(send(&address, &ListChanges))?)
         .map_err(|error| AskError::InvalidResponse(address.to_string(), error.into()))?;
     let overtaken = agreement.catch_up(&known).map_err(|error| {
         CliError::Usage(format!(
@@ -162,8 +154,8 @@ fn sync(genesis: &Path, force: bool, node: &NodeArguments, out: &Output) -> Resu
     })?;
     if agreement.changes().len() > known.len() {
         withdraw_replays(&agreement, known.len(), runtime.block_on(rules_in_force(&address))?, genesis)?;
-        let path = if force { format!("{PATH}?force") } else { PATH.to_owned() };
-        say!(out, "{}", runtime.block_on(post(&address, &path, render_changes(agreement.changes())))?);
+        let request = SubmitChanges { changes: agreement.changes(), force };
+        say!(out, "{}", runtime.block_on(send(&address, &request))?);
     }
     save(&agreement, genesis, out)?;
     match overtaken.first() {
@@ -196,12 +188,8 @@ fn withdraw_replays(agreement: &Agreement, recorded: usize, rules: Rules, genesi
 
 /// The rules that a node's network follows.
 pub(super) async fn rules_in_force(address: &Target) -> Result<Rules, CliError> {
-    #[derive(serde::Deserialize)]
-    struct Report {
-        in_force: String,
-    }
-    match get_json(address, &format!("{RULES}?format=json")).await {
-        Ok(Report { in_force }) => Ok(in_force
+    match ask(address, &ShowRules { format: Format::Json }).await {
+        Ok(RulesInForce { in_force }) => Ok(in_force
             .parse()
             .map_err(|error: String| AskError::InvalidResponse(address.to_string(), error.into()))?),
         // Release 0.1 lacks the route.
@@ -217,11 +205,10 @@ fn rules(arguments: &RulesArguments, out: &Output) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
     let runtime = super::runtime()?;
     if !without.is_empty() {
-        let nodes: Vec<String> = without.iter().map(u32::to_string).collect();
-        return out.say(format_args!("{}", runtime.block_on(post(&address, RULES, nodes.join(",")))?.trim_end()));
+        let request = LeaveOut { nodes: without.clone() };
+        return out.say(format_args!("{}", runtime.block_on(send(&address, &request))?.trim_end()));
     }
-    let path = format!("{RULES}?format={}", out.format());
-    let answer = runtime.block_on(get_text(&address, &path)).map_err(|error| {
+    let answer = runtime.block_on(fetch_report(&address, &ShowRules { format: out.format() })).map_err(|error| {
         if error.has_status(StatusCode::NOT_FOUND) { AskError::KnowsNoRules(address.to_string()).into() } else { error }
     })?;
     out.document(answer)
@@ -244,9 +231,9 @@ fn hide_members(HideArguments { dry_run, withdraw, node }: &HideArguments, out: 
     let address = node.address(Preferred::Trader)?;
     let runtime = super::runtime()?;
     if *dry_run {
-        return runtime.block_on(show_report(&address, Hiding::PATH, out));
+        return runtime.block_on(show_report(&address, &ShowHiding { format: out.format() }, out));
     }
-    let told = runtime.block_on(post_json(&address, Hiding::PATH, &Hiding { withdraw: *withdraw }))?;
+    let told = runtime.block_on(send(&address, &Hiding { withdraw: *withdraw }))?;
     out.say(format_args!("{}", told.trim_end()))
 }
 

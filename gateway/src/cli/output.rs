@@ -19,6 +19,7 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use waybill_admin::dispatch::Format;
 use waybill_admin::missing_evidence::MISSING_EVIDENCE_HEADER;
 use waybill_protocol::text::{is_disruptive, plain};
 
@@ -43,8 +44,8 @@ impl Output {
     }
 
     /// The value of `format` for the node's routes that write a list.
-    pub fn format(&self) -> &'static str {
-        if self.is_json { "json" } else { "table" }
+    pub fn format(&self) -> Format {
+        if self.is_json { Format::Json } else { Format::Table }
     }
 
     /// Prints a line for people. With `--json`, it becomes part of `result`.

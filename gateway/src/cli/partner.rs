@@ -1,10 +1,11 @@
 //! `waybill partner`: whose grants this organisation accepts, and how much each partner may make its nodes hold.
 
-use super::client::{Preferred, get_json, post_json};
+use super::client::{self, Preferred, ask, send};
 use super::{CliError, NodeArguments, Output, runtime};
 use clap::{ArgGroup, Subcommand};
-use waybill_admin::commands::PartnerCommand;
+use hyper::StatusCode;
 use waybill_admin::feeds::Feed;
+use waybill_admin::operations::partners::{ListPartners, PartnerCommand, ShowPartner};
 use waybill_admin::partners::Partner;
 use waybill_admin::profile::{Noted, Profile};
 use waybill_protocol::text::parse_size;
@@ -71,11 +72,11 @@ pub(super) fn run(Arguments { command, node }: Arguments, out: &Output) -> Resul
     let address = node.address(Preferred::Trader)?;
     let command = match command.unwrap_or(PartnerSubcommand::List) {
         PartnerSubcommand::List => {
-            let all = runtime()?.block_on(get_json::<Vec<Partner>>(&address, Partner::PATH))?;
+            let all = runtime()?.block_on(ask(&address, &ListPartners))?;
             return out.show(&all, || table(&all));
         }
         PartnerSubcommand::Show { partner } => {
-            let one = runtime()?.block_on(get_json::<Profile>(&address, &format!("{}/{partner}", Partner::PATH)))?;
+            let one = runtime()?.block_on(profile(&address, partner))?;
             return out.show(&one, || report(&one));
         }
         PartnerSubcommand::Accept(Target { partner, topic }) => PartnerCommand::Accept { partner, topic },
@@ -86,8 +87,18 @@ pub(super) fn run(Arguments { command, node }: Arguments, out: &Output) -> Resul
             PartnerCommand::Limit { partner, bytes, partitions, reset }
         }
     };
-    let result = runtime()?.block_on(post_json(&address, Partner::PATH, &command))?;
+    let result = runtime()?.block_on(send(&address, &command))?;
     out.say(result.trim_end())
+}
+
+async fn profile(node: &client::Target, partner: OrgId) -> Result<Profile, CliError> {
+    let answer = ask(node, &ShowPartner { partner }).await;
+    // A 404 means that the node does not know the partner, or that it is older than release 0.4 and lacks the route.
+    // The list of partners came with the same release, so asking for it fails only in the second case, and says so.
+    if answer.as_ref().is_err_and(|error| error.has_status(StatusCode::NOT_FOUND)) {
+        ask(node, &ListPartners).await?;
+    }
+    answer
 }
 
 fn report(profile: &Profile) -> String {

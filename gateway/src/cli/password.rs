@@ -5,7 +5,7 @@ use crate::setup::administrator::Login;
 use console::Term;
 use serde_json::json;
 use std::io::{IsTerminal, stdin};
-use waybill_admin::remote::passwords::SetPassword;
+use waybill_admin::operations::passwords::SetPassword;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {

@@ -2,14 +2,14 @@
 
 mod by_key;
 
-use super::client::{Preferred, get_text, post_json};
+use super::client::{Preferred, fetch_report, send};
 use super::find::ByKeyArguments;
 use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
-use waybill_admin::http::{Erasing, GivingUp};
+use waybill_admin::operations::erasures::{Erasing, ListErasures};
+use waybill_admin::operations::losses::{GivingUp, ListLosses};
 
 /// The node's route for submitting and listing erasures.
-const PATH: &str = "/v1/erasures";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum PayloadCommand {
@@ -73,11 +73,10 @@ fn lost(LostArguments { skip, topic, without_partners, node }: LostArguments, ou
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;
     let Some(topic) = topic else {
-        let path = format!("{}?format={}", GivingUp::PATH, out.format());
-        return out.document(runtime.block_on(get_text(&address, &path))?);
+        return out.document(runtime.block_on(fetch_report(&address, &ListLosses { format: out.format() }))?);
     };
     let command = GivingUp { topic, without_partners };
-    out.say(format_args!("{}", runtime.block_on(post_json(&address, GivingUp::PATH, &command))?.trim_end()))
+    out.say(format_args!("{}", runtime.block_on(send(&address, &command))?.trim_end()))
 }
 
 fn erase(arguments: EraseArguments, out: &Output) -> Result<(), CliError> {
@@ -88,12 +87,11 @@ fn erase(arguments: EraseArguments, out: &Output) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;
     let (Some(partition), Some((first, last)), Some(reason)) = (partition, offsets, reason) else {
-        let path = format!("{PATH}/{topic}?format={}", out.format());
-        let answer = runtime.block_on(get_text(&address, &path))?;
+        let answer = runtime.block_on(fetch_report(&address, &ListErasures { topic, format: out.format() }))?;
         return out.document(answer);
     };
     let erasing = Erasing { topic, partition, first, last, reason };
-    out.say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &erasing))?.trim_end()))
+    out.say(format_args!("{}", runtime.block_on(send(&address, &erasing))?.trim_end()))
 }
 
 pub(super) fn offsets(text: &str) -> Result<(i64, i64), CliError> {

@@ -1,13 +1,13 @@
 //! The options by which every command finds its node. None is needed if the machine has only one.
 
 use super::CliError;
-use super::client::{DEV_DATA_DIR, Target, find_dir, get_json, get_text};
+use super::client::{DEV_DATA_DIR, Target, ask, fetch_report, find_dir};
 use super::remote::{LoginArguments, Purpose, Remote};
 use crate::dev::Endpoints;
 use crate::setup::NodeDir;
 use std::path::{Path, PathBuf};
-use waybill_admin::http::Publishing;
-use waybill_admin::status::Status;
+use waybill_admin::operations::cards::ListCards;
+use waybill_admin::operations::health::ShowStatus;
 
 /// Where the help lists these options.
 pub(super) const HEADING: &str = "Choosing a node";
@@ -57,7 +57,7 @@ impl NodeArguments {
             let listeners = all.iter().filter(|it| it.trades).take(1).map(|it| it.kafka.to_string());
             return connect_anonymously(listeners.collect(), purpose).await;
         };
-        let remote = connect_anonymously(get_json::<Status>(&port, Status::PATH).await?.listeners, purpose).await?;
+        let remote = connect_anonymously(ask(&port, &ShowStatus).await?.listeners, purpose).await?;
         // Through a tunnel, the address that a node advertises may be that of another node on this machine.
         let named = identity(&port).await?;
         let reached = identity(&Target::User(remote.another())).await.ok();
@@ -82,7 +82,7 @@ async fn connect_anonymously(listeners: Vec<String>, purpose: Purpose) -> Result
 
 /// A node's number, and the organisations of its network with their roots' fingerprints.
 async fn identity(node: &Target) -> Result<(u32, String), CliError> {
-    Ok((get_json::<Status>(node, Status::PATH).await?.node, get_text(node, Publishing::PATH).await?))
+    Ok((ask(node, &ShowStatus).await?.node, fetch_report(node, &ListCards).await?))
 }
 
 impl DirArgument {

@@ -5,7 +5,7 @@ mod certificate;
 mod compare;
 pub(super) mod content;
 
-use super::client::{Preferred, get};
+use super::client::{Preferred, Target, download};
 use super::find::ByKeyArguments;
 use super::output::{self, Stdout, remark};
 use super::{CliError, DirArgument, NodeArguments, Output, runtime, unwritten};
@@ -16,6 +16,8 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use waybill_admin::dispatch::Request;
+use waybill_admin::operations::receipts::{OfOffset, OfRange};
 use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_ledger::receipt::{self, Arrived, RequiredRoots, Story, Summary, VerifyError};
 use waybill_protocol::batch::read_for_receipt;
@@ -239,14 +241,36 @@ fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> 
     Ok(verdict)
 }
 
-/// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
 fn export(arguments: &ExportArguments, out: &Output) -> Result<(), CliError> {
     certificate::remark_on_name(&arguments.output, arguments.html);
     if arguments.by_key.is_given()? || arguments.with_content {
         return runtime()?.block_on(content::of_records(arguments, out));
     }
     let address = arguments.node.address(Preferred::Trader)?;
-    let (path, what) = arguments.request();
+    let ExportArguments { topic, partition, format, receiver, .. } = arguments;
+    let topic = topic.clone();
+    if let Some((partition, offset)) = arguments.single_offset() {
+        let format = format.clone().unwrap_or_else(|| "auto".into());
+        return save_receipt(&address, &OfOffset { topic, partition, offset, format }, arguments, out);
+    }
+    let from = arguments.bound(arguments.from);
+    let to = arguments.bound(arguments.to);
+    save_receipt(
+        &address,
+        &OfRange { topic, partition: *partition, from, to, receiver: receiver.clone() },
+        arguments,
+        out,
+    )
+}
+
+/// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
+fn save_receipt(
+    node: &Target,
+    request: &impl Request,
+    arguments: &ExportArguments,
+    out: &Output,
+) -> Result<(), CliError> {
+    let what = arguments.description();
     let name = arguments.output.display();
     let mut file = None;
     let mut size = 0;
@@ -263,7 +287,7 @@ fn export(arguments: &ExportArguments, out: &Output) -> Result<(), CliError> {
     let runtime = runtime()?;
     let deadline = Instant::now() + EXPORT_TIMEOUT;
     loop {
-        match runtime.block_on(get(&address, &path, |bytes| write(bytes).map_err(failed))) {
+        match runtime.block_on(download(node, request, |bytes| write(bytes).map_err(failed))) {
             Ok(()) => return saved(&format!("receipt for {what}"), size as u64, &arguments.output, out),
             Err(error) if error.has_status(StatusCode::TOO_EARLY) && Instant::now() < deadline => {
                 std::thread::sleep(EXPORT_PAUSE)
@@ -287,29 +311,33 @@ fn saved(what: &str, bytes: u64, file: &Path, out: &Output) -> Result<(), CliErr
 }
 
 impl ExportArguments {
-    /// The path to request, and a description of it.
-    fn request(&self) -> (String, String) {
+    /// Returns the partition and the offset, if the arguments ask for one offset with all of its deliveries.
+    fn single_offset(&self) -> Option<(u32, i64)> {
+        self.partition.zip(self.offset).filter(|_| self.receiver.is_none())
+    }
+
+    /// Returns one end of the range of offsets: `--offset`, or else `given`, which is `--from` or `--to`.
+    fn bound(&self, given: Option<u64>) -> Option<i128> {
+        self.offset.map(i128::from).or(given.map(i128::from))
+    }
+
+    /// Says in words what is exported.
+    fn description(&self) -> String {
         let topic = &self.topic;
-        if let Some((partition, offset)) = self.partition.zip(self.offset).filter(|_| self.receiver.is_none()) {
-            // A node of release 0.1 ignores the query, and answers in format 1.
-            let format = self.format.as_deref().unwrap_or("auto");
-            let path = format!("/v1/receipts/{topic}/{partition}/{offset}?format={format}");
-            return (path, format!("{topic}-{partition} offset {offset}"));
+        if let Some((partition, offset)) = self.single_offset() {
+            return format!("{topic}-{partition} offset {offset}");
         }
-        let mut path = format!("/v1/receipts/{topic}?");
         let mut what = topic.clone();
-        let offset = |bound: Option<u64>| self.offset.map(|it| it.to_string()).or(bound.map(|it| it.to_string()));
         for (name, value) in [
             ("partition", self.partition.map(|it| it.to_string())),
-            ("from", offset(self.from)),
-            ("to", offset(self.to)),
+            ("from", self.bound(self.from).map(|it| it.to_string())),
+            ("to", self.bound(self.to).map(|it| it.to_string())),
             ("receiver", self.receiver.as_ref().map(ToString::to_string)),
         ] {
             if let Some(value) = value {
-                path += &format!("&{name}={value}");
                 what += &format!(" {name} {value}");
             }
         }
-        (path, what)
+        what
     }
 }

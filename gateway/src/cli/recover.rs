@@ -1,20 +1,20 @@
 //! `waybill recover`. A running node is asked over HTTP, and does what it can while it runs. [`Recover`] looks at one that does not run.
 
-use serde_json::json;
-use std::path::PathBuf;
-use std::time::Duration;
-
-use tokio::time::{Instant, sleep};
-use waybill_admin::http::{Confirming, Recovering};
-use waybill_admin::status::Status;
-use waybill_node::data_dir;
-use waybill_node::health::Kind;
-
 use super::backup::{TakeoverArguments, run_with_node};
-use super::client::{Preferred, get_json, post_json};
+use super::client::{Preferred, ask, send};
 use super::{CliError, NodeArguments, Output};
 use crate::backup::{Plan, Recover, Restore};
 use crate::setup::{Listening, NodeDir, become_owner};
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_admin::operations::backups::Confirming;
+use waybill_admin::operations::health::ShowStatus;
+use waybill_admin::operations::recovery::Recovering;
+use waybill_admin::status::Status;
+use waybill_node::data_dir;
+use waybill_node::health::Kind;
 
 /// The problems that only a stopped node can be rid of, each with what is done then.
 const NEED_A_STOP: [(Kind, &str); 5] = [
@@ -99,14 +99,14 @@ async fn ask_node(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     }
     let address = arguments.node.address(Preferred::Trader)?;
     if arguments.trust_clock {
-        say!(out, "{}", post_json(&address, Recovering::PATH, &Recovering::TrustClock).await?);
+        say!(out, "{}", send(&address, &Recovering::TrustClock).await?);
         return Ok(());
     }
-    let mut status: Status = get_json(&address, Status::PATH).await?;
+    let mut status: Status = ask(&address, &ShowStatus).await?;
     let deadline = Instant::now() + BRANCH_FOUND_WITHIN;
     while may_find_branch(&status) && Instant::now() < deadline {
         sleep(ASK_EVERY).await;
-        status = get_json(&address, Status::PATH).await?;
+        status = ask(&address, &ShowStatus).await?;
     }
     let has = |kind| has_problem(&status, kind);
     let found =
@@ -139,10 +139,10 @@ async fn ask_node(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     add_fields(&plan, arguments.yes, out);
     if plan.present(arguments.yes, &|line| say!(out, "{line}")) {
         if has(Kind::Restored) {
-            say!(out, "{}", post_json(&address, Confirming::PATH, &Confirming {}).await?);
+            say!(out, "{}", send(&address, &Confirming {}).await?);
         }
         if has(Kind::LeftOut) {
-            say!(out, "{}", post_json(&address, Recovering::PATH, &Recovering::LeaveBranches).await?);
+            say!(out, "{}", send(&address, &Recovering::LeaveBranches).await?);
         }
     }
     if has(Kind::NoQuorum) && !has(Kind::LeftOut) {

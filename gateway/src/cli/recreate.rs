@@ -1,6 +1,6 @@
 //! `waybill network recreate`: roots sign that a surviving node continues the system ledger of lost ones.
 
-use super::client::{Preferred, get_text, post_json};
+use super::client::{Preferred, fetch_report, send};
 use super::node::organisation;
 use super::remote::RemoteError;
 use super::{CliError, NodeArguments, Output};
@@ -8,7 +8,7 @@ use crate::credentials::Root;
 use serde_json::json;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use waybill_admin::http::{Founding, Planned};
+use waybill_admin::operations::network::takeovers::{Founding, PlanFounding, Planned, TakeOver};
 use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
@@ -35,8 +35,8 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments, out: &Out
     let runtime = super::runtime()?;
     let text = match text_file::read(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let path = format!("{}?without={}", Founding::PATH, without.join(","));
-            runtime.block_on(get_text(&node.address(Preferred::Trader)?, &path))?
+            let plan = PlanFounding { without: without.clone() };
+            runtime.block_on(fetch_report(&node.address(Preferred::Trader)?, &plan))?
         }
         read => read.map_err(|error| CliError::file(file, error))?,
     };
@@ -83,8 +83,8 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments, out: &Out
     } else if !is_successor {
         say!(out, "Enough roots have signed. Give {} back to {org}, who runs this command again.", file.display());
     } else {
-        let steps = [founding.step];
-        let answer = runtime.block_on(post_json(&node.address(Preferred::Trader)?, Planned::PATH, &steps))?;
+        let steps = TakeOver(vec![founding.step]);
+        let answer = runtime.block_on(send(&node.address(Preferred::Trader)?, &steps))?;
         let done: Vec<Planned> =
             serde_json::from_str(&answer).map_err(|error| RemoteError::Refused(error.to_string()))?;
         done.into_iter().try_for_each(|done| done.step.map(drop)).map_err(CliError::Incomplete)?;

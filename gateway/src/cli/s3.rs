@@ -1,10 +1,10 @@
 //! `waybill s3 key`.
 
 use super::output::remark;
-use super::remote::{Remote, to_json};
+use super::remote::Remote;
 use super::{CliError, NodeArguments, Output, runtime};
 use serde_json::json;
-use waybill_admin::remote::keys::{Create, Created, List, Listed, Revoke};
+use waybill_admin::operations::keys::{Create, Created, List, Listed, Revoke};
 use waybill_protocol::text::plain;
 use waybill_types::calendar::utc;
 
@@ -82,5 +82,5 @@ async fn ask(mut remote: Remote, command: KeyCommand, out: &Output) -> Result<()
 }
 
 fn as_json(answer: &impl serde::Serialize) -> String {
-    String::from_utf8_lossy(&to_json(answer)).into_owned()
+    serde_json::to_string(answer).expect("all keys are strings")
 }

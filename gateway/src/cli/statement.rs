@@ -1,6 +1,6 @@
 //! `waybill statement`.
 
-use super::client::{Preferred, get};
+use super::client::{Preferred, download};
 use super::error::AskError;
 use super::{CliError, NodeArguments, Output, runtime};
 use bytes::{Buf, BytesMut};
@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use waybill_admin::operations::statements::ExportStatement;
 use waybill_ledger::statement::{Month, SUMMARY_FILE};
 use waybill_types::OrgId;
 
@@ -40,8 +41,8 @@ pub(super) fn run(Arguments { partner, month, output, node }: Arguments, out: &O
     let unfinished = tempfile::Builder::new().prefix(".waybill-").tempdir_in(beside).map_err(unwritable)?;
 
     let mut buffer = BytesMut::new();
-    let path = format!("/v1/statement?partner={partner}&month={month}");
-    let asked = runtime()?.block_on(get(&address, &path, |bytes| {
+    let request = ExportStatement { partner: partner.clone(), month: month.clone() };
+    let asked = runtime()?.block_on(download(&address, &request, |bytes| {
         buffer.extend_from_slice(bytes);
         while let Some((name, rest)) = split_part(&buffer)
             && let Some((piece, rest)) = split_part(rest)

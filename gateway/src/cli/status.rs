@@ -1,12 +1,13 @@
 //! `waybill status`: who is connected, what waits for whom, and what to do about it.
 
-use super::client::{Preferred, Target, get_json};
+use super::client::{Preferred, Target, ask};
 use super::output::word;
 use super::{CliError, NodeArguments, Output, runtime};
 use crate::credentials::NodeKeys;
 use crate::setup::NodeDir;
 use crate::setup::service::Service;
 use serde_json::json;
+use waybill_admin::operations::health::ShowStatus;
 use waybill_admin::partners::Unanswered;
 use waybill_admin::status::{Approval, Invited, Link, OutgoingName, PendingGrant, Request, Status};
 use waybill_consensus::node::Superseded;
@@ -26,7 +27,7 @@ pub(super) struct Arguments {
 pub(super) fn run(Arguments { node }: &Arguments, out: &Output) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
     let dir = node.found_dir()?;
-    let asked = runtime()?.block_on(get_json::<Status>(&address, Status::PATH));
+    let asked = runtime()?.block_on(ask(&address, &ShowStatus));
     let status = match &dir {
         Some(dir) => of_dir(dir, &address.to_string(), asked),
         None => asked,

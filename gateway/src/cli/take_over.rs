@@ -1,13 +1,13 @@
 //! `waybill network take-over`: the organisation's root signs that a node continues the partitions of lost ones.
 
-use super::client::{Preferred, get_text, post_json};
+use super::client::{Preferred, send};
 use super::error::AskError;
 use super::node::organisation;
 use super::{CliError, NodeArguments, Output};
 use crate::credentials::Root;
 use serde_json::json;
 use std::path::PathBuf;
-use waybill_admin::http::Planned;
+use waybill_admin::operations::network::takeovers::{PlanTakeovers, Planned, TakeOver};
 use waybill_types::plural::count;
 use waybill_types::takeover::GAP;
 use waybill_types::{Codec, Takeover, hex};
@@ -45,8 +45,8 @@ pub(super) fn run(
         serde_json::from_str::<Vec<Planned>>(&text)
             .map_err(|error| AskError::InvalidResponse(address.to_string(), error.into()))
     };
-    let path = format!("{}?without={}", Planned::PATH, without.join(","));
-    let mut planned = parse(runtime.block_on(get_text(&address, &path))?)?;
+    let plan = PlanTakeovers { without: without.clone() };
+    let mut planned = parse(runtime.block_on(send(&address, &plan))?)?;
     out.fields(json!({ "partitions": [] }));
     if planned.is_empty() {
         return out.say(format_args!(
@@ -63,7 +63,7 @@ pub(super) fn run(
         let steps = planned.iter().flat_map(|planned| &planned.step).map(|step| sign(root, step));
         let steps = steps.collect::<Result<Vec<_>, _>>()?;
         planned.retain(|planned| planned.step.is_err());
-        planned.splice(0..0, parse(runtime.block_on(post_json(&address, Planned::PATH, &steps))?)?);
+        planned.splice(0..0, parse(runtime.block_on(send(&address, &TakeOver(steps)))?)?);
     }
     for Planned { topic, partition, step } in &planned {
         let outcome = match step {

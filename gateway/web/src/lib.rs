@@ -25,6 +25,7 @@
 //! | [`decisions`] | who signed each grant |
 //! | [`transfers`] | uploads and downloads of files |
 //! | [`download`] | downloads of receipts and certificates |
+//! | [`server`] | hands the listener's requests to the router |
 //! | [`request`], [`response`] | cookies and forms; security headers and static files |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
@@ -43,6 +44,7 @@ mod provider;
 mod request;
 mod response;
 mod secure;
+mod server;
 mod sessions;
 mod transfers;
 mod viewer;
@@ -62,7 +64,6 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use viewer::Viewer;
 use waybill_admin::missing_evidence::MissingEvidence;
-use waybill_admin::server;
 use waybill_auth::tls::Keystore;
 use waybill_broker::broker::Broker;
 use waybill_consensus::node::Awaited;
@@ -105,7 +106,7 @@ pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
             on_refused: || {},
         },
         protocol: Protocol {
-            read_timeout: server::READ_TIMEOUT,
+            read_timeout: waybill_admin::http::READ_TIMEOUT,
             write_timeout: Some(transfers::STALL_TIMEOUT),
             buffer_bytes: None,
             headers_max: None,

@@ -5,7 +5,7 @@
 use super::sessions::SignedIn;
 use axum::http::request::Parts;
 use std::net::SocketAddr;
-use waybill_admin::commands::alerts;
+use waybill_admin::operations::alerts;
 use waybill_auth::Principal;
 use waybill_broker::access::{Acls, CLUSTER, EvidenceTopic, Session};
 use waybill_broker::audit::Door;

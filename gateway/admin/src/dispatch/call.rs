@@ -1,49 +1,126 @@
-//! A request to one of the routes, as its handler gets it.
+//! One HTTP request for an operation, as its handler gets it from either the HTTP port or a login.
 
-use super::Port;
 use super::query::pairs;
-use crate::commands::{self, AdminCommand, CommandError};
+use super::route::About;
+use super::{AdminCommand, CommandError, Question, execute};
 use crate::missing_evidence::MissingEvidence;
-use crate::reply::{Refused, Reply, text};
-use axum::body::Body;
+use crate::reply::{Refused, Reply, compact, text};
+use crate::token::Token;
+use crate::uploads::Uploads;
+use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
+use metrics_exporter_prometheus::PrometheusHandle;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use waybill_broker::access::Session;
+use waybill_broker::broker::Broker;
+use waybill_broker::files::{FileError, FileTopic};
 use waybill_consensus::node::Awaited;
 use waybill_http::{Connection, read_body};
 use waybill_node::hurrying::{self, Scope};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::lookup;
-use waybill_tasks::BoxFuture;
+use waybill_protocol::wire::frame::{Place, Share};
+use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::OrgId;
 
 /// The largest command in JSON, which is a contract in Base64.
-pub(super) const COMMAND_BYTES_MAX: usize = 512 << 10;
+const COMMAND_BYTES_MAX: usize = 512 << 10;
+/// The most JSON in a request. As with Kafka's requests, so much needs no share of the node's memory.
+const JSON_BYTES_MAX: usize = 64 << 10;
 
-/// How a request names the evidence that it reads.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum About {
-    /// By the topic in its path. Without one, it reads that of all topics.
-    Topics,
-    /// By the organisation in its path, or else in the parameter `partner`.
-    Partner,
-}
-
-pub(super) struct Call {
-    pub port: Arc<Port>,
-    pub connection: Connection,
+/// A request, with the session of whoever sent it.
+pub(crate) struct Call {
+    pub broker: Arc<Broker>,
     /// A user's, or the HTTP port's own.
     pub session: Session,
+    pub connection: Connection,
     pub head: Parts,
-    pub body: Body,
+    way: Way,
+    /// The values of the parameters in the route's path.
+    parameters: Vec<String>,
+    body: Body,
+    /// The memory of a large body.
+    place: Option<Place>,
+}
+
+/// The way by which a request came in, with the state that belongs to it.
+pub(crate) enum Way {
+    Port(Arc<Port>, Connection),
+    Login(Arc<Login>),
+}
+
+/// What the requests to one socket of the HTTP port share.
+pub(crate) struct Port {
+    pub metrics: PrometheusHandle,
+    /// What all requests must show, except probes and scrapes.
+    pub token: Option<Token>,
+    /// A permit for each stream of events.
+    pub streams: Arc<Semaphore>,
+    pub tasks: Tasks,
+}
+
+impl Port {
+    /// Operators and scrapers are few.
+    pub const CONNECTIONS_MAX: usize = 64;
+}
+
+/// What the requests on one connection of a logged-in command share.
+pub(crate) struct Login {
+    /// The connection's share of the memory for requests, which it has like any Kafka client.
+    pub share: Share,
+    /// Stops when the node does.
+    pub stop: Tasks,
+    pub uploads: Uploads,
 }
 
 impl Call {
+    pub fn new(
+        broker: Arc<Broker>,
+        session: Session,
+        way: Way,
+        parameters: Vec<String>,
+        head: Parts,
+        body: Body,
+    ) -> Self {
+        let connection = match &way {
+            Way::Port(_, connection) => connection.clone(),
+            Way::Login(_) => Connection::new(session.context.address),
+        };
+        Call { broker, session, connection, head, way, parameters, body, place: None }
+    }
+
     pub fn ledgers(&self) -> &Ledgers {
-        &self.port.broker.ledgers
+        &self.broker.ledgers
+    }
+
+    /// Returns the state of the HTTP port, for an operation that is served only there.
+    pub fn port(&self) -> Result<&Port, Refused> {
+        match &self.way {
+            Way::Port(port, _) => Ok(port),
+            Way::Login(_) => Err(only_at_port()),
+        }
+    }
+
+    /// Returns the state of the command's connection, for an operation that is served only after a login.
+    pub fn login(&self) -> Result<&Arc<Login>, Refused> {
+        match &self.way {
+            Way::Login(login) => Ok(login),
+            Way::Port(..) => Err(Refused::not_found("this is served only after a login")),
+        }
+    }
+
+    /// Returns the tasks in which to start work that outlasts the handler, such as sending a backup.
+    pub fn tasks(&self) -> Tasks {
+        match &self.way {
+            Way::Port(port, _) => port.tasks.clone(),
+            Way::Login(_) => self.broker.tasks(),
+        }
     }
 
     /// Whether it may see what is private to the organisation: it is a user's, or comes from the node's own machine.
@@ -51,24 +128,41 @@ impl Call {
         !self.session.is_operator() || self.connection.is_local()
     }
 
+    /// Checks that the caller may see an answer that names all of the organisation's topics, private ones included.
+    pub fn check_sees_private_topics(&self) -> Result<(), Refused> {
+        if !self.is_insider() {
+            return Err(Refused::forbidden(
+                "this is private to the organisation: ask on the node's machine, or log in",
+            ));
+        }
+        self.session.every_topic().map_err(Refused::denied)
+    }
+
     pub fn query(&self) -> &str {
         self.head.uri.query().unwrap_or_default()
     }
 
-    /// The segments after `/v1/NAME`, as they were sent: names of topics and numbers need no escapes.
+    /// Returns the value of a parameter in the route's path, counted from 0.
     pub fn parameter(&self, index: usize) -> Option<&str> {
-        self.head.uri.path().split('/').nth(3 + index)
+        self.parameters.get(index).map(String::as_str)
     }
 
     /// What the global ledger calls the topic in the path: its id, since names there are not our clients'.
     pub fn topic(&self) -> Option<String> {
         let name = self.parameter(0)?;
-        let known = lookup::ever(&self.port.broker.naming, name);
+        let known = lookup::ever(&self.broker.naming, name);
         Some(known.map_or_else(|| name.to_owned(), |known| known.topic.id.to_string()))
     }
 
+    /// A topic of files, as the user may use it.
+    pub fn files<'a>(&self, topic: &'a str) -> BoxFuture<'a, Result<FileTopic, FileError>> {
+        let files = self.broker.files.clone();
+        let session = self.session.clone();
+        Box::pin(async move { files.open(Some(&session), topic).await })
+    }
+
     /// Waits for the evidence that the request is about.
-    pub async fn await_evidence(&mut self, about: About, awaited: Awaited) -> MissingEvidence {
+    pub(super) async fn await_evidence(&mut self, about: About, awaited: Awaited) -> MissingEvidence {
         let node = self.ledgers().consensus.clone();
         // The handler refuses a name that means nothing.
         let Some(scope) = self.scope(about) else { return MissingEvidence::default() };
@@ -83,7 +177,7 @@ impl Call {
     fn scope(&self, about: About) -> Option<Scope> {
         match (about, self.parameter(0).filter(|name| !name.is_empty())) {
             (About::Topics, None) => Some(Scope::All),
-            (About::Topics, Some(name)) => Some(Scope::Topic(lookup::ever(&self.port.broker.naming, name)?.topic.id)),
+            (About::Topics, Some(name)) => Some(Scope::Topic(lookup::ever(&self.broker.naming, name)?.topic.id)),
             (About::Partner, Some(name)) => OrgId::new(name).ok().map(Scope::Partner),
             (About::Partner, None) => {
                 let (_, name) = pairs(self.query()).find(|(parameter, _)| *parameter == "partner")?;
@@ -92,15 +186,24 @@ impl Call {
         }
     }
 
-    /// Runs a handler. Its refusal calls the topic what the path does.
-    pub async fn answer(self, handler: &(dyn Fn(Call) -> BoxFuture<'static, Reply> + Send + Sync)) -> Reply {
-        let naming = self.port.broker.naming.clone();
-        let name = self.parameter(0).map(str::to_owned);
-        handler(self).await.map_err(|Refused(status, reason)| {
-            let renamed =
-                name.and_then(|name| Some(reason.replace(&lookup::ever(&naming, &name)?.topic.id.to_string(), &name)));
-            Refused(status, renamed.unwrap_or(reason))
-        })
+    /// Reads a question, and writes the handler's answer.
+    pub async fn answer<Q, E, F>(mut self, handler: fn(Call, Q) -> F) -> Reply
+    where
+        Q: Question + DeserializeOwned,
+        E: Into<Refused>,
+        F: Future<Output = Result<Q::Answer, E>>,
+    {
+        let question = self.json().await?;
+        compact(&handler(self, question).await.map_err(Into::into)?)
+    }
+
+    /// The response is the command's result, or the reason for its refusal.
+    pub async fn execute(self, command: impl AdminCommand) -> Reply {
+        match execute(&self.broker, &self.session, command).await {
+            Ok(done) => text(done),
+            Err(CommandError::Denied(failure)) => Err(Refused::denied(failure)),
+            Err(CommandError::Failed(error)) => Err(Refused::conflict(error)),
+        }
     }
 
     /// Takes a command in JSON from the body.
@@ -109,18 +212,62 @@ impl Call {
         serde_json::from_slice(&body).map_err(Refused::bad_request)
     }
 
-    /// The response is the command's result, or the reason for its refusal.
-    pub async fn execute(self, command: impl AdminCommand) -> Reply {
-        match commands::execute(&self.port.broker, &self.session, command).await {
-            Ok(done) => text(done),
-            Err(CommandError::Denied(failure)) => Err(Refused::denied(failure)),
-            Err(CommandError::Failed(error)) => Err(Refused::conflict(error)),
-        }
+    /// Takes a user's request in JSON from the body.
+    pub async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Refused> {
+        serde_json::from_slice(&self.read_from_user(JSON_BYTES_MAX).await?).map_err(Refused::bad_request)
     }
 
     /// Takes the body. One that is too long, or cut off, is refused with `too_long`.
     pub async fn read(&mut self, bytes_max: usize, too_long: &str) -> Result<Bytes, Refused> {
-        let body = read_body(std::mem::take(&mut self.body), bytes_max).await;
+        let body = match self.way {
+            Way::Port(..) => read_body(std::mem::take(&mut self.body), bytes_max).await,
+            Way::Login(_) => {
+                // A body that is only too long for this route is read to its end, so that the command sees the refusal
+                // instead of a broken connection. Only super users may send as much as the request for a backup.
+                let is_super_user = self.session.may_share();
+                let user_max = if is_super_user { waybill_node::backup::REQUEST_BYTES_MAX } else { COMMAND_BYTES_MAX };
+                let body = self.read_from_user(user_max).await;
+                // A command may wait long for a ledger, and must not keep Kafka's clients from their memory meanwhile.
+                self.place = None;
+                body.ok().filter(|body| body.len() <= bytes_max)
+            }
+        };
         body.ok_or_else(|| Refused(StatusCode::PAYLOAD_TOO_LARGE, too_long.into()))
     }
+
+    /// Takes the body of a request after a login, which must have a `Content-Length`. A large body counts against the
+    /// connection's share of memory until the call is dropped.
+    pub async fn read_from_user(&mut self, bytes_max: usize) -> Result<Bytes, Refused> {
+        let too_long =
+            || Refused(StatusCode::PAYLOAD_TOO_LARGE, format!("this request is limited to {bytes_max} bytes"));
+        let length = self.body.size_hint().exact().filter(|it| *it <= bytes_max as u64).ok_or_else(too_long)? as usize;
+        let login = self.login()?.clone();
+        let share = &login.share;
+        let idle_max = self.broker.settings.connection_idle_max;
+        if length > JSON_BYTES_MAX {
+            self.place = Some(share.room_for(length).await);
+        }
+        let mut body = std::mem::take(&mut self.body).into_data_stream();
+        let mut bytes = BytesMut::with_capacity(length);
+        while bytes.len() < length {
+            let place = self.place.as_ref();
+            let displaced = async {
+                share.displaced(place?).await;
+                Some(())
+            };
+            let more = tokio::select! {
+                biased;
+                more = timeout(idle_max, body.next()) => more.ok().flatten().and_then(Result::ok),
+                Some(()) = displaced => None,
+            };
+            let stalled = || Refused(StatusCode::SERVICE_UNAVAILABLE, "the request did not arrive in time".into());
+            bytes.extend_from_slice(&more.ok_or_else(stalled)?);
+            self.place.iter_mut().for_each(|place| place.on_arrived(bytes.len()));
+        }
+        Ok(bytes.freeze())
+    }
+}
+
+pub(super) fn only_at_port() -> Refused {
+    Refused::not_found("this is served only on http.listener")
 }

@@ -4,21 +4,21 @@ use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 use waybill_ledger::receipt::parse_utc;
 
-pub(super) fn pairs(query: &str) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
+pub(crate) fn pairs(query: &str) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     pairs.map(|(name, value)| (name, percent_decode_str(value).decode_utf8_lossy()))
 }
 
-pub(super) fn number<N: std::str::FromStr>(name: &str, value: &str) -> Result<N, String> {
+pub(crate) fn number<N: std::str::FromStr>(name: &str, value: &str) -> Result<N, String> {
     value.parse().map_err(|_| format!("{name}={value}: not a number, or out of range"))
 }
 
-pub(super) fn time(name: &str, value: &str) -> Result<u64, String> {
+pub(crate) fn time(name: &str, value: &str) -> Result<u64, String> {
     parse_utc(value).ok_or_else(|| format!("{name}={value}: not a time like 2023-11-14T22:13:20Z"))
 }
 
 /// Whether a query that can only choose the format asks for JSON.
-pub(super) fn only_format(query: &str) -> Result<bool, String> {
+pub(crate) fn only_format(query: &str) -> Result<bool, String> {
     pairs(query).try_fold(false, |_, (name, value)| match name {
         "format" => is_json(&value),
         _ => Err(format!("{name}: unknown parameter; use format")),
@@ -26,11 +26,11 @@ pub(super) fn only_format(query: &str) -> Result<bool, String> {
 }
 
 /// The same for a route that has always ignored other parameters.
-pub(super) fn asks_for_json(query: &str) -> bool {
+pub(crate) fn asks_for_json(query: &str) -> bool {
     pairs(query).any(|(name, value)| name == "format" && value == "json")
 }
 
-pub(super) fn is_json(value: &str) -> Result<bool, String> {
+pub(crate) fn is_json(value: &str) -> Result<bool, String> {
     match value {
         "json" => Ok(true),
         "table" => Ok(false),

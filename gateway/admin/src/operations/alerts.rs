@@ -1,6 +1,7 @@
-//! Who sees an alert, and marking one as expected.
+//! Alerts, for `waybill alerts`: who sees them, listing them, and marking one as expected.
 
-use super::{AdminCommand, Applying, Authorised};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request};
+use crate::reply::{Refused, Reply, text, typed};
 use serde::{Deserialize, Serialize};
 use waybill_broker::access::{CLUSTER, Session};
 use waybill_broker::audit::{Change, Explain};
@@ -8,7 +9,22 @@ use waybill_broker::broker::Broker;
 use waybill_ledger::findings::Subject;
 use waybill_ledger::organisation::alerts::Alert;
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
+use waybill_observe::alerts::AlertView;
 use waybill_protocol::error::{Failure, Refusal};
+
+/// Lists the alerts that the caller may see. In JSON, each alert has a line of its own.
+#[derive(Clone, Debug)]
+pub struct ListAlerts {
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListAlerts {
+    fn encode(&self) -> Encoded {
+        // The route takes no `format=table`.
+        Encoded::of::<Self>().optional("format", (self.format == Format::Json).then_some(self.format))
+    }
+}
 
 /// Marks an alert as expected.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -16,11 +32,6 @@ use waybill_protocol::error::{Failure, Refusal};
 pub struct Expecting {
     /// The alert's number.
     pub expect: u64,
-}
-
-impl Expecting {
-    /// Where alerts are listed and marked.
-    pub const PATH: &str = "/v1/alerts";
 }
 
 /// There is no such alert, or the organisation's ledger has not taken the mark.
@@ -46,8 +57,8 @@ impl AdminCommand for Expecting {
         Err(Failure::new(Refusal::ClusterDenied, reason))
     }
 
-    fn change(&self, _: &Broker) -> Change {
-        Change::new("alert", "expect", self.expect.to_string())
+    fn change(&self, _: &Broker) -> Option<Change> {
+        Some(Change::new("alert", "expect", self.expect.to_string()))
     }
 
     fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
@@ -67,4 +78,25 @@ pub fn is_visible(session: &Session, alert: &Alert) -> bool {
 /// The detector learns from a mark, so a stolen password must not be enough to silence the alerts about its use.
 pub fn is_about(session: &Session, alert: &Alert) -> bool {
     matches!(&alert.finding.subject, Subject::User(name) if name == session.context.principal.user())
+}
+
+/// Lists the alerts, oldest first, so that a terminal ends with the newest.
+pub(super) async fn list(call: Call) -> Reply {
+    let broker = &call.broker;
+    let mut alerts = broker.alerts.list();
+    let names = broker.naming.names();
+    alerts.retain(|alert| is_visible(&call.session, alert));
+    let views = alerts.iter().rev().map(|alert| AlertView::of(alert, &broker.ledgers.consensus, &names));
+    match call.query() {
+        "format=json" => {
+            let lines: String = views.map(|view| format!("{}\n", view.to_json())).collect();
+            typed("application/x-ndjson", lines)
+        }
+        "" if !broker.ledgers.system().rules().know_alerts() => {
+            text("alerts need rules 0.2: see `waybill network rules`\n")
+        }
+        "" if alerts.is_empty() => text("no alerts\n"),
+        "" => text(views.map(|view| view.to_string()).collect::<Vec<_>>().join("\n")),
+        _ => Err(Refused::bad_request("the only parameter is format=json")),
+    }
 }

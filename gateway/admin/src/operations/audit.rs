@@ -4,8 +4,8 @@
 //! - `/v1/audit?since=T&until=T&organisation=O&group=G&format=json` lists those of all topics on this node;
 //! - `/v1/evidence` and `/v1/evidence/TOPIC?partition=P&format=json` list replicas caught signing conflicting messages.
 
-use super::call::Call;
-use super::query::{is_json, number, pairs, time};
+use crate::dispatch::query::{is_json, number, pairs, time};
+use crate::dispatch::{Call, Encoded, Format, Request};
 use crate::reply::{JSON, Refused, Reply, TEXT, check_not_withheld, typed};
 use axum::body::Body;
 use bytes::Bytes;
@@ -22,6 +22,62 @@ use waybill_types::LedgerId;
 const CHUNK_BYTES: usize = 32 << 10;
 /// Chunks that wait for a slow reader.
 const CHUNKS_WAITING: usize = 8;
+
+/// Lists who has sent each batch, and who has received it or was refused.
+#[derive(Clone, Debug)]
+pub struct ListDeliveries {
+    /// The only topic to list.
+    pub topic: Option<String>,
+    /// The only partition to list. It needs a topic.
+    pub partition: Option<u32>,
+    /// The first offset. It needs a topic.
+    pub from: Option<u64>,
+    /// The last offset. It needs a topic.
+    pub to: Option<u64>,
+    /// The earliest time of sending, such as `2023-11-14T22:13:20Z`.
+    pub since: Option<String>,
+    /// The latest time of sending.
+    pub until: Option<String>,
+    /// Lists only batches that this organisation has sent or received, or was refused.
+    pub organisation: Option<String>,
+    /// Lists only batches that this consumer group has committed past.
+    pub group: Option<String>,
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListDeliveries {
+    fn encode(&self) -> Encoded {
+        let request = Encoded::at_second_path_if::<Self>(self.topic.is_some()).parameters(&self.topic);
+        request
+            .query("format", self.format)
+            .optional("partition", self.partition)
+            .optional("from", self.from)
+            .optional("to", self.to)
+            .optional("since", self.since.as_ref())
+            .optional("until", self.until.as_ref())
+            .optional("organisation", self.organisation.as_ref())
+            .optional("group", self.group.as_ref())
+    }
+}
+
+/// Lists the replicas that are proved to have signed conflicting messages.
+#[derive(Clone, Debug)]
+pub struct ListEvidence {
+    /// The only topic to list.
+    pub topic: Option<String>,
+    /// The only partition to list. It needs a topic.
+    pub partition: Option<u32>,
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListEvidence {
+    fn encode(&self) -> Encoded {
+        let request = Encoded::at_second_path_if::<Self>(self.topic.is_some()).parameters(&self.topic);
+        request.query("format", self.format).optional("partition", self.partition)
+    }
+}
 
 /// A parsed query, and the format of its response.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,7 @@
 //! The routes behind `waybill backup` and `waybill restore --confirm`.
 
-use super::call::Call;
-use crate::commands::{AdminCommand, Applying, Authorised};
-use crate::reply::text;
-use crate::reply::{Refused, Reply, typed};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Request};
+use crate::reply::{Refused, Reply, text, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -11,19 +9,28 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::mpsc;
-use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_node::backup::Completed;
-use waybill_node::backup::{BackupRequest, REQUEST_BYTES_MAX};
-use waybill_protocol::error::Failure;
-use waybill_types::Codec;
-use waybill_types::plural;
+use waybill_node::backup::{BackupRequest, Completed, REQUEST_BYTES_MAX};
+use waybill_types::{Codec, plural};
 
-/// Takes an encoded [`BackupRequest`], and answers with [`Frame`](waybill_node::backup::Frame)s. Only the organisation's root can read their pieces.
-pub const BACKUP_PATH: &str = "/v1/backup";
 /// The query that leaves partners' batches out of a backup.
-pub const WITHOUT_RECEIVED: &str = "without-received";
+const WITHOUT_RECEIVED: &str = "without-received";
+
+/// Starts a backup. The answer is a stream of [`Frame`](waybill_node::backup::Frame)s, whose pieces only the
+/// organisation's root can read.
+pub struct TakeBackup<'a> {
+    /// What the destination already has.
+    pub request: &'a BackupRequest,
+    /// Whether partners' batches are left out.
+    pub without_received: bool,
+}
+
+impl Request for TakeBackup<'_> {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().flag(WITHOUT_RECEIVED, self.without_received).body(self.request.to_bytes())
+    }
+}
 
 /// What `waybill backup` tells the node once a run is complete.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -34,20 +41,19 @@ pub struct BackedUp {
     pub destination: String,
 }
 
+impl Request for BackedUp {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().json(self)
+    }
+}
+
 impl BackedUp {
-    /// The route.
-    pub const PATH: &str = "/v1/backed-up";
     const BYTES_MAX: usize = 8 << 10;
 }
 
 /// The operator's word that a restored node may serve partners, and what it has received, although it has not caught up.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Confirming {}
-
-impl Confirming {
-    /// The route.
-    pub const PATH: &str = "/v1/restored";
-}
 
 /// Why a restore was not confirmed.
 #[derive(Debug, thiserror::Error)]
@@ -72,10 +78,10 @@ pub(super) async fn send(mut call: Call) -> Reply {
         request.map_err(|error| Refused::bad_request(format!("not a request from `waybill backup`: {error}")))?;
     let (frames, mut body) = mpsc::channel(1);
     let begun = call.session.begin(Change::export("node", "backup", call.ledgers().node.to_string()));
-    let run = begun.end_with_result(call.port.broker.backups.begin(request, has_received, frames).await);
+    let run = begun.end_with_result(call.broker.backups.begin(request, has_received, frames).await);
     let run = run.map_err(Refused::conflict)?;
-    let connection = call.connection;
-    call.port.tasks.job("backup", async move {
+    let connection = call.connection.clone();
+    call.tasks().job("backup", async move {
         run.send().await;
         // Ending the body is not enough while the socket is blocked.
         connection.close();
@@ -88,7 +94,7 @@ pub(super) async fn note(mut call: Call) -> Reply {
     let body = call.read(BackedUp::BYTES_MAX, "the destination's name is too long").await?;
     let BackedUp { time_ms, destination } = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
     let begun = call.session.begin(Change::new("node", "note-backup", call.ledgers().node.to_string()));
-    let noted = call.port.broker.last_backup.set(Completed { time_ms, destination }).await;
+    let noted = call.broker.last_backup.set(Completed { time_ms, destination }).await;
     begun.end_with_result(noted).map_err(Refused::conflict)?;
     text("noted")
 }
@@ -96,12 +102,8 @@ pub(super) async fn note(mut call: Call) -> Reply {
 impl AdminCommand for Confirming {
     type Error = ConfirmingError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.super_user("confirm a restore")
-    }
-
-    fn change(&self, broker: &Broker) -> Change {
-        Change::new("node", "confirm-restore", broker.ledgers.node.to_string())
+    fn change(&self, broker: &Broker) -> Option<Change> {
+        Some(Change::new("node", "confirm-restore", broker.ledgers.node.to_string()))
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {

@@ -1,14 +1,12 @@
 //! Who the organisations are, for `waybill org card`: `GET /v1/cards` lists them, and `POST` publishes our own card.
 
-use super::call::Call;
-use crate::commands::{AdminCommand, Applying, Authorised};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request};
 use crate::profile::Stated;
-use crate::reply::{Reply, json};
+use crate::reply::Refused;
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::receipt::SystemSource;
@@ -21,6 +19,16 @@ use waybill_types::entry::SystemChange;
 use waybill_types::{LedgerId, OrganisationNodes, Outcome, PublicKey, Rejection};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Lists the network's organisations, with their roots' fingerprints and their cards.
+#[derive(Clone, Debug)]
+pub struct ListCards;
+
+impl Request for ListCards {}
+
+impl Question for ListCards {
+    type Answer = Vec<Identified>;
+}
 
 /// An organisation of the network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -41,11 +49,6 @@ pub struct Identified {
 pub struct Publishing {
     /// The card.
     pub card: Hex<SignedCard>,
-}
-
-impl Publishing {
-    /// Where cards are listed, and taken.
-    pub const PATH: &str = "/v1/cards";
 }
 
 /// Why a card was not published.
@@ -77,13 +80,9 @@ pub enum PublishingError {
 impl AdminCommand for Publishing {
     type Error = PublishingError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.may_change_grants()
-    }
-
-    fn change(&self, _: &Broker) -> Change {
+    fn change(&self, _: &Broker) -> Option<Change> {
         let card = &self.card.0.card;
-        Change::new("network", "card", card.org.as_str()).with("legal_name", card.legal_name.as_str())
+        Some(Change::new("network", "card", card.org.as_str()).with("legal_name", card.legal_name.as_str()))
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
@@ -109,7 +108,7 @@ async fn publish(ledgers: &Ledgers, signed: SignedCard) -> Result<String, Publis
     Ok(done)
 }
 
-pub(super) async fn tell(call: Call) -> Reply {
+pub(super) async fn tell(call: Call) -> Result<Vec<Identified>, Refused> {
     let system = call.ledgers().system();
     let keyring = call.ledgers().consensus.global().view(LedgerId::SYSTEM).keyring();
     let fingerprint = |root: &PublicKey| root.fingerprint().0.to_string();
@@ -119,5 +118,5 @@ pub(super) async fn tell(call: Call) -> Reply {
         earlier_fingerprints: keyring.earlier_roots(&org.id).iter().map(fingerprint).collect(),
         card: system.card(&org.id).map(|signed| Stated::from(&signed.card)),
     };
-    json(&Vec::from_iter(system.roster().parts().map(identified)))
+    Ok(system.roster().parts().map(identified).collect())
 }

@@ -1,10 +1,8 @@
 //! Non-delivery, for `waybill delivery`: `POST /v1/delivery` answers a claim or chooses to skip, `GET /v1/delivery/TOPIC` shows both sides.
 
-use super::call::Call;
-use super::query::asks_for_json;
-use crate::commands::{
-    AdminCommand, Applying, Authorised, InvalidOrganisation, UnknownTopic, find_topic, parse_organisation, with_fields,
-};
+use crate::dispatch::query::asks_for_json;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
+use crate::operations::lookups::{InvalidOrganisation, UnknownTopic, find_topic, parse_organisation};
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -20,6 +18,21 @@ use waybill_node::delivery::claims::skip;
 use waybill_node::names::Naming;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::claims::Answer;
+
+/// Shows a topic's deadline for delivery, our choice to skip or to wait, and the readers' claims.
+#[derive(Clone, Debug)]
+pub struct ShowDelivery {
+    /// The topic, by a name that the organisation's clients use.
+    pub topic: String,
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ShowDelivery {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().parameters([&self.topic]).query("format", self.format)
+    }
+}
 
 /// What an operator decides about batches that were not served.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -83,13 +96,17 @@ impl AdminCommand for DeliveryCommand {
         session.known_topic(topic, AclOperation::Alter)
     }
 
-    fn change(&self, _: &Broker) -> Change {
+    fn change(&self, _: &Broker) -> Option<Change> {
         let (action, topic) = match self {
             Self::Answer { topic, .. } => ("answer", topic),
             Self::Skip { topic } => ("skip", topic),
             Self::Wait { topic } => ("wait", topic),
         };
-        with_fields(Change::new("delivery", action, topic), self, &["partition", "first", "last", "reader", "text"])
+        Some(with_fields(
+            Change::new("delivery", action, topic),
+            self,
+            &["partition", "first", "last", "reader", "text"],
+        ))
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
@@ -123,7 +140,7 @@ async fn apply(broker: Arc<Broker>, command: DeliveryCommand) -> Result<String, 
 
 /// A topic's deadline, our choice, and where readers have made claims.
 pub(super) async fn tell(call: Call) -> Reply {
-    let naming = &call.port.broker.naming;
+    let naming = &call.broker.naming;
     let topic = find_topic(naming, call.parameter(0).unwrap_or_default()).map_err(Refused::not_found)?;
     if asks_for_json(call.query()) { json(&status_fields(naming, &topic)) } else { text(status(naming, &topic)) }
 }

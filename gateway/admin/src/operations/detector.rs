@@ -1,18 +1,21 @@
 //! `/v1/detector`: what the detector follows, and what it finds usual in this hour.
 
-use super::call::Call;
+use crate::dispatch::Call;
 use crate::reply::{JSON, Refused, Reply, typed};
 use serde_json::{Value, json};
 use waybill_broker::broker::Broker;
 use waybill_detector::Standing;
 use waybill_tasks::spawn_blocking;
 
+/// Shows what the detector follows, and what it finds usual in this hour.
+pub struct ShowDetector;
+
 pub(super) async fn tell(call: Call) -> Reply {
     // Whoever knows the usual ranges can stay within them.
     if !call.is_insider() {
         return Err(Refused::forbidden("the detector is shown only on the node's own machine: ask there"));
     }
-    let broker = call.port.broker.clone();
+    let broker = call.broker.clone();
     typed(JSON, spawn_blocking("http-request", move || describe(&broker).to_string() + "\n").await?)
 }
 

@@ -1,10 +1,8 @@
 //! Erasures: `/v1/erasures` for `waybill payload erase`, and `/v1/erasures/TOPIC?format=json` for its `--status`.
 
-use super::call::Call;
-use super::query::only_format;
-use crate::commands::{
-    AdminCommand, Applying, Authorised, UnknownPartition, UnknownTopic, find_partition, with_fields,
-};
+use crate::dispatch::query::only_format;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
+use crate::operations::lookups::{UnknownPartition, UnknownTopic, find_partition};
 use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -29,6 +27,21 @@ use waybill_protocol::text::plain;
 use waybill_types::LedgerEntry;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Lists a topic's erasures, and what has become of each organisation's copies.
+#[derive(Clone, Debug)]
+pub struct ListErasures {
+    /// The topic, by a name that the organisation's clients use.
+    pub topic: String,
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListErasures {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().parameters([&self.topic]).query("format", self.format)
+    }
+}
 
 /// An operator's request to erase records.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -88,8 +101,8 @@ impl AdminCommand for Erasing {
         session.known_topic(&self.topic, AclOperation::Delete)
     }
 
-    fn change(&self, _: &Broker) -> Change {
-        with_fields(Change::new("topic", "erase", &self.topic), self, &["partition", "first", "last", "reason"])
+    fn change(&self, _: &Broker) -> Option<Change> {
+        Some(with_fields(Change::new("topic", "erase", &self.topic), self, &["partition", "first", "last", "reason"]))
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {

@@ -2,9 +2,8 @@
 //!
 //! A stream has only a position in the log and no queue, so a slow reader costs no memory and delays no one.
 
-use super::CONNECTIONS_MAX;
-use super::call::Call;
-use super::query::pairs;
+use crate::dispatch::query::pairs;
+use crate::dispatch::{Call, Port};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use axum::http::header::CACHE_CONTROL;
@@ -21,11 +20,14 @@ use waybill_observe::events::{EventId, Filter, GAP, to_json};
 use waybill_protocol::error::Refusal;
 
 /// Half of the port's connections stay free for health checks and operators.
-pub(super) const STREAMS_MAX: usize = CONNECTIONS_MAX / 2;
+pub(crate) const STREAMS_MAX: usize = Port::CONNECTIONS_MAX / 2;
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
 /// A reader that stalls for this long is disconnected.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 const EVENTS_PER_CHUNK: usize = 256;
+
+/// Streams the organisation's events.
+pub struct StreamEvents;
 
 #[derive(Default)]
 struct Asked {
@@ -57,16 +59,16 @@ pub(super) async fn stream(call: Call) -> Reply {
     let asked = Asked::parse(call.query(), &call.head.headers);
     let Asked { filter, from_start, after } = asked.map_err(Refused::bad_request)?;
     let is_insider = call.is_insider();
-    let naming = call.port.broker.naming.clone();
-    let connection = call.connection;
-    let Ok(slot) = call.port.streams.clone().try_acquire_owned() else {
+    let naming = call.broker.naming.clone();
+    let connection = call.connection.clone();
+    let Ok(slot) = call.port()?.streams.clone().try_acquire_owned() else {
         let reason = format!(
             "this node serves {STREAMS_MAX} streams already: try later, or read the topic {}",
             events_topic::NAME
         );
         return Err(Refused(StatusCode::TOO_MANY_REQUESTS, reason));
     };
-    if let Err(failure) = events::open(&call.port.broker.events).await {
+    if let Err(failure) = events::open(&call.broker.events).await {
         let status = if failure.refusal == Refusal::TopicDenied {
             StatusCode::FORBIDDEN
         } else {
@@ -77,7 +79,7 @@ pub(super) async fn stream(call: Call) -> Reply {
     let first = |log: &EventLog| EventId::new(log, if from_start { log.start() } else { log.end() } - 1);
     let mut last = after.unwrap_or_else(|| naming.ledgers.organisation().events(first));
     let (chunks, mut body) = mpsc::channel(1);
-    call.port.tasks.job("event-stream", async move {
+    call.tasks().job("event-stream", async move {
         let _slot = slot;
         let mut chunk = keep_alive(last);
         while chunks.send_timeout(chunk, STALLED_AFTER).await.is_ok() {

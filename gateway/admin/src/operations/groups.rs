@@ -1,9 +1,8 @@
 //! `waybill group`. Any node describes groups, as the web page does. Only the coordinator changes them.
 
-use super::Question;
-use super::call::{Call, refused};
+use crate::dispatch::{Call, Question};
 use crate::groups::{self, Group};
-use crate::reply::Refused;
+use crate::reply::{Refused, refused};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use waybill_broker::access::Session;
@@ -148,28 +147,23 @@ pub struct Moves {
 }
 
 impl Question for List {
-    const PATH: &'static str = "/v1/groups/list";
     type Answer = Vec<Summary>;
 }
 
 impl Question for Describe {
-    const PATH: &'static str = "/v1/groups/describe";
     type Answer = Description;
 }
 
 impl Question for FindCoordinator {
-    const PATH: &'static str = "/v1/groups/coordinator";
     /// The host and port of its listener, unless it is the node that was asked.
     type Answer = Option<(String, u16)>;
 }
 
 impl Question for Reset {
-    const PATH: &'static str = "/v1/groups/reset";
     type Answer = Moves;
 }
 
 impl Question for Delete {
-    const PATH: &'static str = "/v1/groups/delete";
     type Answer = ();
 }
 

@@ -1,18 +1,33 @@
-//! `/livez`, `/readyz`, `/v1/status` and `/v1/partners`.
+//! The probes `/livez` and `/readyz`, and what `waybill status` shows.
 
-use super::Token;
-use super::call::Call;
-use crate::partners::Partner;
-use crate::reply::{Refused, Reply, json, text};
+use crate::dispatch::{Call, Question, Request};
+use crate::reply::{Refused, Reply, text};
 use crate::status::Status;
+use crate::token::Token;
 use axum::http::StatusCode;
 use waybill_tasks::blocking;
+
+/// Checks that the process answers. The command line also makes the port [prove](Token::prove) its token with it.
+pub struct CheckLiveness;
+
+/// Checks that the node can serve clients.
+pub struct CheckReadiness;
+
+/// Shows who is connected, and what waits for whom.
+#[derive(Clone, Debug)]
+pub struct ShowStatus;
+
+impl Request for ShowStatus {}
+
+impl Question for ShowStatus {
+    type Answer = Status;
+}
 
 pub(super) async fn live(call: Call) -> Reply {
     let mut response = text("ok")?;
     // Only for this machine, or a server elsewhere could pass a command's challenge on.
     let challenge = call.head.headers.get(Token::CHALLENGE).filter(|_| call.connection.is_local());
-    if let (Some(token), Some(challenge)) = (&call.port.access.token, challenge)
+    if let (Some(token), Some(challenge)) = (&call.port()?.token, challenge)
         && let Ok(proof) = token.prove(challenge.as_bytes()).try_into()
     {
         response.headers_mut().insert(Token::PROOF, proof);
@@ -21,20 +36,16 @@ pub(super) async fn live(call: Call) -> Reply {
 }
 
 pub(super) async fn ready(call: Call) -> Reply {
-    let health = call.port.broker.health.check();
+    let health = call.broker.health.check();
     let report = health.to_string();
     if health.is_ready() { text(report) } else { Err(Refused(StatusCode::SERVICE_UNAVAILABLE, report)) }
 }
 
-pub(super) async fn partners(call: Call) -> Reply {
-    json(&Partner::all(&call.port.broker))
-}
-
-pub(super) async fn status(call: Call) -> Reply {
-    let status = Status::of(&call.port.broker);
+pub(super) async fn status(call: Call) -> Result<Status, Refused> {
+    let status = Status::of(&call.broker);
     // Whom the organisation has invited, what it is about to share, its names, its backups and its weaknesses are private to it.
-    json(&if call.is_insider() {
-        let review = call.port.broker.settings.review.clone();
+    Ok(if call.is_insider() {
+        let review = call.broker.settings.review.clone();
         let weaknesses = blocking(move || review.map(|review| review.weaknesses()).unwrap_or_default()).await;
         Status { weaknesses, ..status }
     } else {

@@ -1,16 +1,35 @@
-//! Holds on partners.
+//! Holds on partners, for `waybill hold`: placing, ending and listing them.
 
-use super::{
-    AdminCommand, Applying, Authorised, InvalidOrganisation, UnknownTopic, find_topic, parse_organisation, with_fields,
-};
+use crate::dispatch::query::only_format;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
+use crate::operations::lookups::{InvalidOrganisation, UnknownTopic, find_topic, parse_organisation};
+use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
+use std::fmt::Write;
 use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_node::holds::{self, HoldError};
+use waybill_ledger::global::StoreError;
+use waybill_ledger::receipt::utc;
+use waybill_node::holds::{self, Held, HoldError, Reach};
+use waybill_node::ledgers::Ledgers;
 use waybill_observe::detector::Signal;
-use waybill_protocol::error::Failure;
+use waybill_protocol::text::plain;
+use waybill_tasks::spawn_blocking;
+
+/// Lists the holds in force.
+#[derive(Clone, Debug)]
+pub struct ListHolds {
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListHolds {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().query("format", self.format)
+    }
+}
 
 /// What an operator decides about a partner.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,11 +66,6 @@ pub enum HoldCommand {
     },
 }
 
-impl HoldCommand {
-    /// Where holds are listed, and commands taken.
-    pub const PATH: &str = "/v1/partner-holds";
-}
-
 /// Why a [`HoldCommand`] has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HoldCommandError {
@@ -72,17 +86,13 @@ pub enum HoldCommandError {
 impl AdminCommand for HoldCommand {
     type Error = HoldCommandError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.may_change_grants()
-    }
-
-    fn change(&self, _: &Broker) -> Change {
+    fn change(&self, _: &Broker) -> Option<Change> {
         let (action, topic) = match self {
             HoldCommand::Place { topic, .. } => ("place", topic),
             HoldCommand::Release { topic, .. } => ("release", topic),
             HoldCommand::Revoke { topic, .. } => ("revoke", topic),
         };
-        with_fields(Change::new("hold", action, topic), self, &["partner", "pause", "reason"])
+        Some(with_fields(Change::new("hold", action, topic), self, &["partner", "pause", "reason"]))
     }
 
     fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
@@ -110,4 +120,57 @@ async fn apply(broker: Arc<Broker>, session: Session, command: HoldCommand) -> R
             Ok(revoked)
         }
     }
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    owner: String,
+    partner: String,
+    paused: &'static str,
+    since: String,
+    reason: String,
+    partitions: Vec<Reach>,
+}
+
+/// The holds in force, with how far each partner has the data.
+pub(super) async fn tell(call: Call) -> Reply {
+    let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
+    let ledgers = call.ledgers().clone();
+    let rows = spawn_blocking("http-request", move || rows(&ledgers)).await?;
+    let rows = rows.map_err(|error| Refused::internal(format!("the ledger cannot be read: {error}")))?;
+    if is_json { json(&rows) } else { text(table(&rows)) }
+}
+
+fn rows(ledgers: &Ledgers) -> Result<Vec<Row>, StoreError> {
+    let row = |Held { topic, partner, scope, reason, since_ms }| {
+        Ok(Row {
+            partitions: holds::reach(ledgers, &topic, &partner)?,
+            topic: topic.name.clone(),
+            owner: topic.owner.to_string(),
+            partner: partner.to_string(),
+            paused: scope.name(),
+            since: utc(since_ms),
+            reason,
+        })
+    };
+    holds::list(ledgers).into_iter().map(row).collect()
+}
+
+fn table(rows: &[Row]) -> String {
+    if rows.is_empty() {
+        // Scripts take this exact line for the all-clear.
+        return "no partner is held\n".into();
+    }
+    let mut out = format!("{:<24} {:<16} {:<6}  {:<24}  REASON\n", "TOPIC", "PARTNER", "PAUSED", "SINCE (UTC)");
+    for Row { topic, owner, partner, paused, since, reason, partitions } in rows {
+        let topic = format!("{owner}.{topic}");
+        let _ = writeln!(out, "{topic:<24} {partner:<16} {paused:<6}  {since:<24}  {}", plain(reason));
+        for Reach { partition, last_offset, end_offset } in partitions {
+            let has = last_offset.map_or("has pulled nothing".into(), |last| format!("has data up to offset {last}"));
+            let _ =
+                writeln!(out, "    partition {partition}: {partner} {has}; the next record gets offset {end_offset}");
+        }
+    }
+    out
 }

@@ -1,6 +1,7 @@
 //! Invitations. The command line or the page makes the code, and the node gets only its public key.
 
-use super::{AdminCommand, Applying, Authorised};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request};
+use crate::reply::Refused;
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use waybill_broker::access::Session;
@@ -9,11 +10,20 @@ use waybill_broker::broker::Broker;
 use waybill_identity::invitation::{Code, Invitation, Pin};
 use waybill_ledger::roster::{CORE_MAX, Roster};
 use waybill_node::joining::{CodeError, Issued, ProposalError, Usage};
-use waybill_protocol::error::Failure;
 use waybill_types::address::{CHOSEN_AT_START, to_dial};
 use waybill_types::calendar::utc;
 use waybill_types::network::Role;
 use waybill_types::{DecodeError, Digest, NetworkId, NodeEntry, NodeId, OrgId, Signature};
+
+/// Asks for what the command line must know of the node to make a code.
+#[derive(Clone, Debug)]
+pub struct ShowInviter;
+
+impl Request for ShowInviter {}
+
+impl Question for ShowInviter {
+    type Answer = Inviter;
+}
 
 /// What a code needs to know of the node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -85,11 +95,6 @@ pub enum InvitationCommand {
     },
 }
 
-impl InvitationCommand {
-    /// Its route.
-    pub const PATH: &str = "/v1/invitations";
-}
-
 /// Why a code was not made, issued or withdrawn. Its text is for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum InvitationError {
@@ -158,18 +163,14 @@ pub enum InvitationError {
 impl AdminCommand for InvitationCommand {
     type Error = InvitationError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.super_user("invite")
-    }
-
-    fn change(&self, _: &Broker) -> Change {
-        match self {
+    fn change(&self, _: &Broker) -> Option<Change> {
+        Some(match self {
             Self::Issue { invitation: Hex(Invitation { org, role, expires_ms, .. }), .. } => {
                 let change = Change::new("invitation", "issue", org.as_str());
                 change.with("role", role.to_string()).with("until", utc(*expires_ms))
             }
             Self::Withdraw { organisation } => Change::new("invitation", "withdraw", organisation),
-        }
+        })
     }
 
     fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
@@ -281,4 +282,9 @@ fn dialled(node: &NodeEntry, guest: &OrgId) -> Result<String, InvitationError> {
         (None, true) => Err(InvitationError::NoInternalAddress),
         (None, false) => Err(InvitationError::NoAddress(guest.clone())),
     }
+}
+
+/// What `waybill invite` needs to make a code.
+pub(super) async fn inviter(call: Call) -> Result<Inviter, Refused> {
+    Inviter::of(&call.broker).map_err(Refused::conflict)
 }

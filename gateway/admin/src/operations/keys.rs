@@ -1,7 +1,6 @@
 //! `waybill s3 key`. Users manage their own access keys, and others' if they could change those users' passwords.
 
-use super::Question;
-use super::call::Call;
+use crate::dispatch::{Call, Question};
 use crate::reply::Refused;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -58,17 +57,14 @@ pub struct Revoke {
 }
 
 impl Question for Create {
-    const PATH: &'static str = "/v1/keys/create";
     type Answer = Created;
 }
 
 impl Question for List {
-    const PATH: &'static str = "/v1/keys/list";
     type Answer = Vec<Listed>;
 }
 
 impl Question for Revoke {
-    const PATH: &'static str = "/v1/keys/revoke";
     type Answer = String;
 }
 

@@ -1,8 +1,8 @@
 //! Lost batches: `/v1/losses?format=json` for `waybill payload lost`, and the command of its `--skip`.
 
-use super::call::Call;
-use super::query::only_format;
-use crate::commands::{AdminCommand, Applying, Authorised, UnknownTopic};
+use crate::dispatch::query::only_format;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request};
+use crate::operations::lookups::UnknownTopic;
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -18,6 +18,19 @@ use waybill_node::reconcile::losses::{GiveUpError, Lack, Loss};
 use waybill_protocol::error::Failure;
 use waybill_types::plural::{agreeing, count};
 
+/// Lists the batches that this node should have, and lacks.
+#[derive(Clone, Debug)]
+pub struct ListLosses {
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListLosses {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().query("format", self.format)
+    }
+}
+
 /// An operator's command to give up a topic's lost batches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -26,11 +39,6 @@ pub struct GivingUp {
     pub topic: String,
     /// Whether to include those that an absent partner may have.
     pub without_partners: bool,
-}
-
-impl GivingUp {
-    /// The route for listing and giving up.
-    pub const PATH: &str = "/v1/losses";
 }
 
 /// Why lost batches were not given up.
@@ -75,8 +83,8 @@ impl AdminCommand for GivingUp {
         session.known_topic(&self.topic, AclOperation::Delete)
     }
 
-    fn change(&self, _: &Broker) -> Change {
-        Change::new("topic", "give-up-lost", &self.topic).with("without_partners", self.without_partners)
+    fn change(&self, _: &Broker) -> Option<Change> {
+        Some(Change::new("topic", "give-up-lost", &self.topic).with("without_partners", self.without_partners))
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
@@ -142,7 +150,7 @@ pub(super) async fn tell(call: Call) -> Reply {
             },
         })
     };
-    let losses = reconciler(&call.port.broker).map_err(Refused::not_found)?.losses();
+    let losses = reconciler(&call.broker).map_err(Refused::not_found)?.losses();
     let mut lost: Vec<_> = losses.into_iter().filter_map(describe).collect();
     lost.sort_by(|left, right| left.topic.cmp(&right.topic));
     if is_json { json(&lost) } else { text(table(&lost)) }

@@ -1,6 +1,6 @@
 //! `/metrics`: what the process has counted, and the state of this node at the time of the request.
 
-use super::call::Call;
+use crate::dispatch::Call;
 use crate::reply::{Reply, text};
 use crate::telemetry::Page;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -21,11 +21,16 @@ use waybill_types::network::Role;
 /// Histogram samples stay in memory until they are aggregated. This interval bounds them when metrics are not scraped.
 const AGGREGATE_EVERY: Duration = Duration::from_secs(5);
 
-pub(super) async fn tell(Call { port, .. }: Call) -> Reply {
-    text(spawn_blocking("http-request", move || page(&port.broker, port.metrics.as_ref())).await.unwrap_or_default())
+/// Shows the node's metrics in Prometheus's text format.
+pub struct ShowMetrics;
+
+pub(super) async fn tell(call: Call) -> Reply {
+    let recorded = call.port()?.metrics.clone();
+    let broker = call.broker;
+    text(spawn_blocking("http-request", move || page(&broker, &recorded)).await.unwrap_or_default())
 }
 
-pub(super) async fn aggregate(recorded: PrometheusHandle) {
+pub(crate) async fn aggregate(recorded: PrometheusHandle) {
     loop {
         waybill_tasks::tick(AGGREGATE_EVERY).await;
         let recorded = recorded.clone();
@@ -33,8 +38,8 @@ pub(super) async fn aggregate(recorded: PrometheusHandle) {
     }
 }
 
-fn page(broker: &Broker, recorded: Option<&PrometheusHandle>) -> String {
-    let mut page = Page::new(&recorded.map(PrometheusHandle::render).unwrap_or_default());
+fn page(broker: &Broker, recorded: &PrometheusHandle) -> String {
+    let mut page = Page::new(&recorded.render());
     readiness(&mut page, broker);
     peers(&mut page, &broker.ledgers);
     replicas(&mut page, broker);

@@ -1,11 +1,13 @@
-//! Accepting and declining what others grant us, and their budgets.
+//! Partners, for `waybill partner`: listing them, accepting and declining what they grant us, and their budgets.
 
-use super::{AdminCommand, Applying, Authorised, with_fields};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Question, Request, with_fields};
+use crate::partners::Partner;
+use crate::profile::Profile;
+use crate::reply::Refused;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::NameTarget;
@@ -16,6 +18,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::size;
+use waybill_tasks::spawn_blocking;
 use waybill_types::acceptance::{Respond, Response};
 use waybill_types::entry::SystemChange;
 use waybill_types::plural::count;
@@ -23,6 +26,33 @@ use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
 /// The command line waits 30 s, and the organisation's ledger may need some of that.
 const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Lists the other organisations, and what each takes of this node.
+#[derive(Clone, Debug)]
+pub struct ListPartners;
+
+impl Request for ListPartners {}
+
+impl Question for ListPartners {
+    type Answer = Vec<Partner>;
+}
+
+/// Shows all that this node knows of one partner.
+#[derive(Clone, Debug)]
+pub struct ShowPartner {
+    /// The partner's name.
+    pub partner: OrgId,
+}
+
+impl Request for ShowPartner {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().parameters([&self.partner])
+    }
+}
+
+impl Question for ShowPartner {
+    type Answer = Profile;
+}
 
 /// What an operator decides about another organisation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -101,13 +131,13 @@ pub enum PartnerError {
 impl AdminCommand for PartnerCommand {
     type Error = PartnerError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.super_user("accept, decline or limit partners")
-    }
-
-    fn change(&self, _: &Broker) -> Change {
+    fn change(&self, _: &Broker) -> Option<Change> {
         let (action, partner) = self.action_and_partner();
-        with_fields(Change::new("partner", action, partner), self, &["topic", "drop", "bytes", "partitions", "reset"])
+        Some(with_fields(
+            Change::new("partner", action, partner),
+            self,
+            &["topic", "drop", "bytes", "partitions", "reset"],
+        ))
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
@@ -232,4 +262,19 @@ impl<'a> Scope<'a> {
     fn if_queued(&self, remark: &'static str) -> &'static str {
         if self.ledgers.system().queued().next().is_some() { remark } else { "" }
     }
+}
+
+pub(super) async fn list(call: Call) -> Result<Vec<Partner>, Refused> {
+    Ok(Partner::all(&call.broker))
+}
+
+pub(super) async fn show(call: Call) -> Result<Profile, Refused> {
+    call.check_sees_private_topics()?;
+    let broker = call.broker.clone();
+    let name = call.parameter(0).unwrap_or_default().to_owned();
+    let unknown = format!(
+        "there is no other organisation {name:?} in the network: see `waybill partner list`, and `waybill status` for invitations"
+    );
+    let found = spawn_blocking("http-request", move || Profile::of(&broker, &name, &|_| true, &|_| true)).await?;
+    found.ok_or_else(|| Refused::not_found(unknown))
 }

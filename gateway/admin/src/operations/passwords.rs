@@ -1,7 +1,6 @@
 //! `waybill password`, with the permissions of Kafka's AlterUserScramCredentials.
 
-use super::Question;
-use super::call::Call;
+use crate::dispatch::{Call, Question};
 use crate::reply::Refused;
 use serde::{Deserialize, Serialize};
 use waybill_kafka::api::direct::{AdminChange, apply};
@@ -18,7 +17,6 @@ pub struct SetPassword {
 }
 
 impl Question for SetPassword {
-    const PATH: &'static str = "/v1/passwords";
     type Answer = ();
 }
 

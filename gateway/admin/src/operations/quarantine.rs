@@ -1,17 +1,41 @@
-//! Releasing and rejecting the batches that a contract quarantines.
+//! Listing, releasing and rejecting the batches that a contract quarantines.
 
-use super::{AdminCommand, Applying, Authorised, UnknownPartition, find_partition, with_fields};
+use crate::dispatch::query::only_format;
+use crate::dispatch::{
+    AdminCommand, Applying, Authorised, Call, Encoded, Format, Operation, Request, execute, with_fields,
+};
+use crate::operations::lookups::{UnknownPartition, find_partition};
+use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use serde::{Deserialize, Serialize};
 use std::error::Error;
+use std::fmt::Write;
 use std::sync::Arc;
+use waybill_auth::Principal;
 use waybill_broker::access::Session;
-use waybill_broker::audit::Change;
-use waybill_broker::broker::Broker;
+use waybill_broker::audit::{Change, Door};
+use waybill_broker::broker::{Broker, Proof};
+use waybill_broker::session::Context;
 use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::receipt::utc;
 use waybill_node::contracts::quarantine::{self, DecideError, Decided};
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_types::conditions::Ruling;
+
+/// Lists the batches that a topic's contract quarantines.
+#[derive(Clone, Debug)]
+pub struct ListQuarantined {
+    /// The topic, by a name that the organisation's clients use.
+    pub topic: String,
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListQuarantined {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().parameters([&self.topic]).query("format", self.format)
+    }
+}
 
 /// A decision about the quarantined batches that have some of the offsets `first..=last`.
 #[derive(Serialize, Deserialize)]
@@ -37,9 +61,10 @@ pub struct Deciding {
     pub password: String,
 }
 
-impl Deciding {
-    /// The route to post it to.
-    pub const PATH: &str = "/v1/holds";
+impl Request for Deciding {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().json(self)
+    }
 }
 
 /// Why some or all of the batches are still quarantined.
@@ -63,9 +88,9 @@ impl AdminCommand for Deciding {
         session.known_topic(&self.topic, AclOperation::Alter)
     }
 
-    fn change(&self, _: &Broker) -> Change {
+    fn change(&self, _: &Broker) -> Option<Change> {
         let change = Change::new("batch", if self.release { "release" } else { "reject" }, &self.topic);
-        with_fields(change, self, &["partition", "first", "last", "reason"])
+        Some(with_fields(change, self, &["partition", "first", "last", "reason"]))
     }
 
     fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
@@ -102,4 +127,71 @@ fn describe(ruling: Ruling, decided: &[Decided]) -> String {
         }
     });
     lines.collect::<Vec<_>>().join("\n")
+}
+
+/// At the HTTP port, the command may have a user's name and password.
+pub(super) async fn decide_as_named_user(mut call: Call) -> Reply {
+    let wanted: Deciding = call.command().await?;
+    let broker = call.broker.clone();
+    let (Some(user), address) = (&wanted.user, call.connection.address) else { return call.execute(wanted).await };
+    if !call.session.is_operator() {
+        return Err(Refused::bad_request("the decision is made as the logged-in user: leave out --user"));
+    }
+    let signed_in = broker.log_in(Door::Http, address.ip(), Proof::Password(user, &wanted.password)).await;
+    let user = signed_in.ok_or_else(|| Refused::conflict(format!("there is no user {user:?} with this password")))?;
+    let context = Context::outside(Principal::User(user), address, "");
+    let session = Session::new(broker.gate.clone(), context, Door::Http, format!("POST {}", Deciding::ROUTE.path));
+    text(execute(&broker, &session, wanted).await.map_err(Refused::conflict)?)
+}
+
+#[derive(Serialize)]
+struct Quarantined {
+    partition: u32,
+    first: i64,
+    last: i64,
+    sender: String,
+    deadline: String,
+    reason: String,
+}
+
+/// The quarantined batches of a topic.
+pub(super) async fn quarantined(call: Call) -> Reply {
+    let ledgers = call.ledgers();
+    let topic = call.topic().unwrap_or_default();
+    let known = ledgers.consensus.global().topic(&topic);
+    let known = known.ok_or_else(|| Refused::not_found(format!("there is no topic {topic}")))?;
+    check_not_withheld(ledgers, &topic, None)?;
+    let mut quarantined = Vec::new();
+    for replica in known.topic.ledgers().filter_map(|ledger| ledgers.consensus.replica(ledger)) {
+        quarantined.extend(replica.reader.quarantine().iter().map(|(first, batch)| Quarantined {
+            partition: replica.ledger.partition,
+            first,
+            last: batch.last,
+            sender: batch.sender.to_string(),
+            deadline: utc(batch.deadline_ms),
+            reason: batch.reason.clone(),
+        }));
+    }
+    if only_format(call.query()).map_err(Refused::bad_request)? {
+        json(&quarantined)
+    } else {
+        text(table(&quarantined))
+    }
+}
+
+fn table(quarantined: &[Quarantined]) -> String {
+    if quarantined.is_empty() {
+        // Scripts take this exact line for the all-clear.
+        return "nothing is held\n".into();
+    }
+    let mut out = format!("{:<9} {:<16} {:<16} {:<24}  REASON\n", "PARTITION", "OFFSETS", "SENDER", "DEADLINE (UTC)");
+    for Quarantined { partition, first, last, sender, deadline, reason } in quarantined {
+        let _ = writeln!(
+            out,
+            "{partition:<9} {:<16} {sender:<16} {deadline:<24}  {}",
+            format!("{first}-{last}"),
+            plain(reason)
+        );
+    }
+    out
 }

@@ -2,10 +2,9 @@
 //!
 //! The node keeps nothing between requests, so a command can repeat one at any node. Producers are idempotent.
 
-use super::Question;
-use super::call::{Call, compact, refused};
 use super::files::{pack, unpack};
-use crate::reply::{Refused, Reply, typed};
+use crate::dispatch::{Call, Encoded, Question, Request};
+use crate::reply::{Refused, Reply, compact, refused, typed};
 use crate::wire::Hex;
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -80,7 +79,25 @@ pub struct Reading {
     pub partitions: Vec<Located>,
 }
 
-/// Batches follow it. The answer is a [`Written`].
+/// Writes batches. They follow the JSON of the head.
+pub struct WriteBatches {
+    /// Says where the batches go, and how long each is.
+    pub head: Write,
+    /// The batches, in the head's order.
+    pub contents: Vec<Bytes>,
+}
+
+impl Request for WriteBatches {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().body(pack(&self.head, &self.contents))
+    }
+}
+
+impl Question for WriteBatches {
+    type Answer = Written;
+}
+
+/// The head of [`WriteBatches`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Write {
@@ -144,23 +161,17 @@ pub enum Obstacle {
 }
 
 impl Question for OpenToWrite {
-    const PATH: &'static str = "/v1/records/open-to-write";
     type Answer = Writing;
 }
 
 impl Question for OpenToRead {
-    const PATH: &'static str = "/v1/records/open-to-read";
     type Answer = Option<Reading>;
 }
 
-impl Write {
-    /// Its route.
-    pub const PATH: &'static str = "/v1/records/write";
-}
-
-impl Read {
-    /// Its route.
-    pub const PATH: &'static str = "/v1/records/read";
+impl Request for Read {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().json(self)
+    }
 }
 
 impl Opened {
@@ -182,7 +193,7 @@ pub(super) async fn open_to_write(call: Call, OpenToWrite { topic }: OpenToWrite
 
 pub(super) async fn write(mut call: Call) -> Reply {
     let malformed = || Refused::bad_request("the request is not JSON followed by the batches that it lists");
-    let body = call.read(REQUEST_BYTES_MAX).await?;
+    let body = call.read_from_user(REQUEST_BYTES_MAX).await?;
     let head = body.slice(..body.len().min(HEAD_BYTES_MAX));
     let (Write { topic, batches }, after) = unpack(&head).ok_or_else(malformed)?;
     let mut rest = body.slice(head.len() - after.len()..);
@@ -217,11 +228,12 @@ pub(super) async fn open_to_read(call: Call, asked: OpenToRead) -> Result<Option
 
 pub(super) async fn read(mut call: Call) -> Reply {
     let Read { topic, offsets, is_read_committed, is_one_batch } =
-        serde_json::from_slice(&call.read(HEAD_BYTES_MAX).await?).map_err(Refused::bad_request)?;
+        serde_json::from_slice(&call.read_from_user(HEAD_BYTES_MAX).await?).map_err(Refused::bad_request)?;
     check_count(offsets.len())?;
     let isolation = isolation(is_read_committed);
     let limits = (isolation, if is_one_batch { 1 } else { RESPONSE_BYTES_MAX });
-    let node = (&*call.broker, &call.connection.stop);
+    let login = call.login()?;
+    let node = (&*call.broker, &login.stop);
     let topic = (&*topic.name, topic.id.0);
     let Outcomes { partitions: fetched, partition_count } =
         records::read(node, &call.session, topic, &offsets, limits).await.map_err(refused)?;

@@ -1,11 +1,9 @@
 //! What `waybill recover` asks of a running node.
 
-use crate::commands::{AdminCommand, Applying, Authorised};
+use crate::dispatch::{AdminCommand, Applying, Authorised};
 use serde::{Deserialize, Serialize};
-use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_protocol::error::Failure;
 use waybill_types::calendar::utc;
 
 /// An operator's word.
@@ -18,11 +16,6 @@ pub enum Recovering {
     LeaveBranches,
 }
 
-impl Recovering {
-    /// The route.
-    pub const PATH: &str = "/v1/recovery";
-}
-
 /// Our disk or store has failed.
 #[derive(Debug, thiserror::Error)]
 #[error("the branches cannot be written to files: {0}")]
@@ -31,16 +24,12 @@ pub struct RecoveringError(waybill_node::branches::Failure);
 impl AdminCommand for Recovering {
     type Error = RecoveringError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.super_user("recover a node")
-    }
-
-    fn change(&self, broker: &Broker) -> Change {
+    fn change(&self, broker: &Broker) -> Option<Change> {
         let action = match self {
             Recovering::TrustClock => "trust-clock",
             Recovering::LeaveBranches => "leave-branches",
         };
-        Change::new("node", action, broker.ledgers.node.to_string())
+        Some(Change::new("node", action, broker.ledgers.node.to_string()))
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {

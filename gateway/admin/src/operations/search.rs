@@ -1,14 +1,12 @@
 //! One step of `waybill find`, and of `--key` in other commands.
 
-use super::Question;
-use super::call::Call;
+use crate::dispatch::{Call, Question};
 use crate::reply::Refused;
 use axum::http::StatusCode;
 use waybill_broker::exchange::search::SearchError;
 pub use waybill_broker::exchange::search::{Criteria, Data, Found, Matched, Omission, Progress, Reach, Search, Step};
 
 impl Question for Search {
-    const PATH: &'static str = "/v1/find";
     type Answer = Step;
 }
 

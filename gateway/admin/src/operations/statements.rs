@@ -2,8 +2,8 @@
 //!
 //! It has several files. So the response is a series of pieces: a file's name and its next bytes, each after its length as a `u32`.
 
-use super::call::Call;
-use super::query::pairs;
+use crate::dispatch::query::pairs;
+use crate::dispatch::{Call, Encoded, Request};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use bytes::Bytes;
@@ -13,9 +13,25 @@ use waybill_ledger::receipt::SourceError;
 use waybill_ledger::statement::{self, Local, Month, Query};
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::{block_on, spawn_blocking};
+use waybill_types::OrgId;
 
 /// Each holds a thread and a receipt.
 static RUNNING: Semaphore = Semaphore::const_new(4);
+
+/// Exports the statement of what we and one partner have exchanged in a month.
+#[derive(Clone, Debug)]
+pub struct ExportStatement {
+    /// The other organisation.
+    pub partner: OrgId,
+    /// The month in which the batches were sent.
+    pub month: Month,
+}
+
+impl Request for ExportStatement {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().query("partner", &self.partner).query("month", &self.month)
+    }
+}
 
 pub(super) async fn send(call: Call) -> Reply {
     let query = query(call.ledgers(), call.query())?;

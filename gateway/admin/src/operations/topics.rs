@@ -3,9 +3,8 @@
 
 pub use crate::topics::stored_size;
 
-use super::Question;
-use super::call::{Call, refused};
-use crate::reply::Refused;
+use crate::dispatch::{Call, Question};
+use crate::reply::{Refused, refused};
 use crate::topics::{self, Usage, Writability};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -176,33 +175,27 @@ pub enum Deleted {
 }
 
 impl Question for List {
-    const PATH: &'static str = "/v1/topics/list";
     type Answer = Vec<Summary>;
 }
 
 impl Question for Describe {
-    const PATH: &'static str = "/v1/topics/describe";
     type Answer = Description;
 }
 
 impl Question for Create {
-    const PATH: &'static str = "/v1/topics/create";
     type Answer = Created;
 }
 
 impl Question for Configure {
-    const PATH: &'static str = "/v1/topics/configure";
     /// Those of the settings that have no effect, each with the reason.
     type Answer = BTreeMap<String, String>;
 }
 
 impl Question for AddPartitions {
-    const PATH: &'static str = "/v1/topics/add-partitions";
     type Answer = ();
 }
 
 impl Question for Delete {
-    const PATH: &'static str = "/v1/topics/delete";
     type Answer = Deleted;
 }
 

@@ -1,15 +1,16 @@
 //! The part of `waybill contract` that talks to a node.
 
-use crate::cli::client::{Preferred, get_text, post_json};
+use crate::cli::client::{Preferred, fetch_report, send};
 use crate::cli::payload::offsets;
 use crate::cli::{CliError, NodeArguments, Output, runtime};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
-use serde::Serialize;
 use serde_json::json;
 use std::path::PathBuf;
-use waybill_admin::http::{Deciding, Installing, Unbinding};
+use waybill_admin::dispatch::Request;
+use waybill_admin::operations::contracts::{Installing, ListContracts, Unbinding};
+use waybill_admin::operations::quarantine::{Deciding, ListQuarantined};
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum RemoteCommand {
@@ -77,13 +78,13 @@ pub(in crate::cli) fn run(command: RemoteCommand, out: &Output) -> Result<(), Cl
             let (path, module) = super::project::load(&path)?;
             let name = name.unwrap_or_else(|| path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
             let fields = json!({ "name": name, "sha256": module.hash().to_string(), "topics": topics });
-            post(&node, Installing::PATH, &Installing { name, module: STANDARD.encode(module.bytes()), topics }, out)?;
+            post(&node, &Installing { name, module: STANDARD.encode(module.bytes()), topics }, out)?;
             out.fields(fields);
             Ok(())
         }
-        RemoteCommand::List { node } => show(&node, Installing::PATH, out),
-        RemoteCommand::Remove { topic, node } => post(&node, Unbinding::PATH, &Unbinding { topic }, out),
-        RemoteCommand::Holds { topic, node } => show(&node, &format!("{}/{topic}", Deciding::PATH), out),
+        RemoteCommand::List { node } => show(&node, &ListContracts { format: out.format() }, out),
+        RemoteCommand::Remove { topic, node } => post(&node, &Unbinding { topic }, out),
+        RemoteCommand::Holds { topic, node } => show(&node, &ListQuarantined { topic, format: out.format() }, out),
         RemoteCommand::Release(decision) => decide(decision, true, out),
         RemoteCommand::Reject(decision) => decide(decision, false, out),
     }
@@ -93,15 +94,14 @@ fn decide(decision: Decision, release: bool, out: &Output) -> Result<(), CliErro
     let Decision { topic, partition, offsets: (first, last), reason, user, node } = decision;
     let password = user.as_ref().map(|_| crate::cli::password::read("Password")).transpose()?.unwrap_or_default();
     let reason = reason.unwrap_or_default();
-    post(&node, Deciding::PATH, &Deciding { topic, partition, first, last, release, reason, user, password }, out)
+    post(&node, &Deciding { topic, partition, first, last, release, reason, user, password }, out)
 }
 
-fn show(node: &NodeArguments, path: &str, out: &Output) -> Result<(), CliError> {
-    let path = format!("{path}?format={}", out.format());
-    let answer = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &path))?;
+fn show(node: &NodeArguments, request: &impl Request, out: &Output) -> Result<(), CliError> {
+    let answer = runtime()?.block_on(fetch_report(&node.address(Preferred::Trader)?, request))?;
     out.document(answer)
 }
 
-fn post(node: &NodeArguments, path: &str, wanted: &impl Serialize, out: &Output) -> Result<(), CliError> {
-    out.say(format_args!("{}", runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, path, wanted))?))
+fn post(node: &NodeArguments, wanted: &impl Request, out: &Output) -> Result<(), CliError> {
+    out.say(format_args!("{}", runtime()?.block_on(send(&node.address(Preferred::Trader)?, wanted))?))
 }

@@ -4,10 +4,10 @@ use super::hash;
 use super::partial::Partial;
 use super::progress::Progress;
 use crate::cli::output::unwritten;
-use crate::cli::remote::{Remote, RemoteError, to_json};
+use crate::cli::remote::{Remote, RemoteError};
 use std::fs::File;
 use std::io::Write;
-use waybill_admin::remote::files::{Read, Version};
+use waybill_admin::operations::files::{Read, Version};
 use waybill_types::digest::Hasher;
 
 const MISMATCH: &str = "it does not have the SHA-256 of its manifest: ask its sender to send it again";
@@ -58,7 +58,7 @@ impl Download<'_> {
         meter.resume(self.name, position);
         let attempt = async |remote: &mut Remote| {
             let read = Read { topic: self.topic.into(), offset: self.version.offset, from: position };
-            let mut response = remote.open(Read::PATH, to_json(&read)).await?;
+            let mut response = remote.open(&read).await?;
             while let Some(bytes) = remote.next(&mut response).await? {
                 output.write_all(&bytes).map_err(|error| RemoteError::Refused(unwritten(error).to_string()))?;
                 hasher.update(&bytes);

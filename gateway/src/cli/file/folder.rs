@@ -8,7 +8,7 @@ use super::progress::Progress;
 use super::{files, hash};
 use crate::cli::output::{path, word};
 use crate::cli::remote::RemoteError::{self, Refused};
-use crate::cli::remote::{Remote, malformed, to_json};
+use crate::cli::remote::{Remote, malformed};
 use crate::cli::{CliError, Output};
 use bytes::Bytes;
 use indicatif::DecimalBytes;
@@ -18,7 +18,7 @@ use std::fs;
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use waybill_admin::remote::files::{BYTES_AT_ONCE, FILES_AT_ONCE, Find, ReadSmall, Row, Version, unpack};
+use waybill_admin::operations::files::{BYTES_AT_ONCE, FILES_AT_ONCE, Find, ReadSmall, Row, Version, unpack};
 use waybill_folders::Root;
 use waybill_types::digest::Hasher;
 
@@ -157,7 +157,7 @@ async fn read_ahead(
     if read.offsets.is_empty() {
         return Ok(vec![None]);
     }
-    let answer = remote.retrying(async |remote| remote.post(ReadSmall::PATH, to_json(&read)).await).await?;
+    let answer = remote.retrying(async |remote| remote.send(&read).await).await?;
     let unpacked = unpack::<Vec<Option<Version>>>(&answer).filter(|(versions, _)| versions.len() == read.offsets.len());
     let (versions, mut contents) = unpacked.ok_or_else(malformed)?;
     let checked = versions.into_iter().map(|version| {

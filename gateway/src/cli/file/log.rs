@@ -7,7 +7,7 @@ use crate::cli::table::Table;
 use crate::cli::{CliError, Output};
 use serde_json::json;
 use std::collections::BTreeSet;
-use waybill_admin::remote::files::{FILES_AT_ONCE, Log, LogCursor, LogLine, Rewrite};
+use waybill_admin::operations::files::{FILES_AT_ONCE, Log, LogCursor, LogLine, Rewrite};
 use waybill_protocol::text::plain;
 use waybill_types::Offset;
 

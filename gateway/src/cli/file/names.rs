@@ -8,7 +8,7 @@ use crate::cli::table::Table;
 use crate::cli::{CliError, Output};
 use serde_json::json;
 use std::io;
-use waybill_admin::remote::files::{List, ListVersions, Remove, Removed, Row, VersionRow};
+use waybill_admin::operations::files::{List, ListVersions, Remove, Removed, Row, VersionRow};
 use waybill_protocol::text::{grouped, plain};
 use waybill_types::plural::count;
 

@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
-use waybill_admin::remote::files::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Prepare, Sent, Watch};
+use waybill_admin::operations::files::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Prepare, Sent, Watch};
 use waybill_folders::Patterns;
 use waybill_ledger::manifest::{self, Metadata};
 use waybill_protocol::text::plain;

@@ -14,10 +14,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::{Duration, Instant};
-use waybill_admin::http::Hex;
-use waybill_admin::remote::files::{
-    BYTES_AT_ONCE, Begin, Complete, Find, Put, SUBMIT_PATH, Sent, Stage, Submitted, WRITE_PATH, pack,
+use waybill_admin::operations::files::{
+    Append, BYTES_AT_ONCE, Begin, Complete, Find, Put, PutSmall, Sent, Stage, StageSmall, Submit, Submitted, pack,
 };
+use waybill_admin::wire::Hex;
 use waybill_ledger::manifest::Metadata;
 use waybill_types::digest::Hasher;
 
@@ -149,10 +149,10 @@ impl Uploader<'_> {
         turn: &Turn<'_>,
     ) -> Result<Vec<Result<Sent, String>>, RemoteError> {
         if !self.can_stage {
-            return from_json(&remote.post(Put::PATH, body.clone()).await?);
+            return remote.ask(&PutSmall(body.clone())).await;
         }
         loop {
-            let node = from_json(&remote.post(Put::STAGE_PATH, body.clone()).await?)?;
+            let node = remote.ask(&StageSmall(body.clone())).await?;
             let staged_at = Instant::now();
             self.await_turn(remote, turn, node).await?;
             if staged_at.elapsed() < STAGED_FOR {
@@ -183,7 +183,7 @@ impl Uploader<'_> {
         node: u64,
     ) -> Result<Vec<Result<Sent, String>>, RemoteError> {
         let submitting = async {
-            let response = remote.open(SUBMIT_PATH, Bytes::new()).await?;
+            let response = remote.open(&Submit).await?;
             turn.note_submitted(node);
             from_json::<Submitted>(&remote.rest(response).await?)?.map_err(RemoteError::Unavailable)
         };
@@ -222,7 +222,7 @@ async fn write(
         // A terminal would wait for more after its end.
         let next = (bytes.len() == BYTES_AT_ONCE).then(|| start_reading(file, hasher.clone()));
         position += bytes.len() as u64;
-        remote.post(WRITE_PATH, bytes).await?;
+        remote.send(&Append(bytes)).await?;
         if meter.reach(position) {
             remote.note_progress();
             turn.note_progress();
@@ -240,7 +240,7 @@ async fn keeping_alive<T>(remote: &mut Remote, work: impl Future<Output = T>) ->
         if let Ok(done) = tokio::time::timeout(KEEP_ALIVE_EVERY, &mut work).await {
             return Ok(done);
         }
-        remote.post(WRITE_PATH, Bytes::new()).await?;
+        remote.send(&Append(Bytes::new())).await?;
     }
 }
 

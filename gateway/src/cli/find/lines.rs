@@ -1,7 +1,7 @@
 //! Records as lines of a table. They are other people's text, so all of it is quoted and escaped.
 
 use bytes::Bytes;
-use waybill_admin::remote::search::{Data, Found, Matched};
+use waybill_admin::operations::search::{Data, Found, Matched};
 use waybill_ledger::receipt::utc;
 use waybill_protocol::text::plain;
 use waybill_types::hex;

@@ -11,7 +11,7 @@ use super::{CliError, NodeArguments, Output, runtime, unwritten};
 use scan::{Scan, ScanArguments};
 use serde_json::{Value, json};
 use std::io::{self, BufWriter, Write};
-use waybill_admin::remote::search::{Criteria, Data, Found, Matched, Progress};
+use waybill_admin::operations::search::{Criteria, Data, Found, Matched, Progress};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {

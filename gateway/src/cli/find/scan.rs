@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
-use waybill_admin::remote::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
+use waybill_admin::operations::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
 use waybill_protocol::text::plain;
 use waybill_types::plural::count;
 

@@ -1,13 +1,12 @@
 //! `payload erase --key`: shows what would go, and erases it when asked again with `--yes`.
 
-use super::PATH;
 use crate::cli::find::{ByKeyArguments, Matches, lines};
 use crate::cli::output::complain;
-use crate::cli::remote::{Purpose, RemoteError, to_json};
+use crate::cli::remote::{Purpose, RemoteError};
 use crate::cli::{CliError, NodeArguments, Output};
 use serde_json::json;
-use waybill_admin::http::Erasing;
-use waybill_admin::remote::search::{Matched, Reach};
+use waybill_admin::operations::erasures::Erasing;
+use waybill_admin::operations::search::{Matched, Reach};
 use waybill_node::deletion::erase::check_reason;
 use waybill_protocol::text::plain;
 use waybill_types::Offset;
@@ -36,7 +35,7 @@ pub(super) async fn erase(
     for &(partition, first, last) in &ranges {
         let erasing =
             Erasing { topic: topic.to_owned(), partition: partition as i32, first, last, reason: reason.to_owned() };
-        match remote.post(PATH, to_json(&erasing)).await {
+        match remote.send(&erasing).await {
             Ok(answer) => {
                 out.say(format_args!("partition {partition}: {}", plain(String::from_utf8_lossy(&answer).trim_end())))?;
                 out.push("erased", range(&(partition, first, last)));

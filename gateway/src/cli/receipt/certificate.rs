@@ -11,7 +11,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
-use waybill_admin::remote::receipts::SignedGenesis;
+use waybill_admin::operations::receipts::SignedGenesis;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::receipt::Arrived;
 use waybill_protocol::batch::read_for_receipt;

@@ -3,16 +3,17 @@
 use super::by_key::Keyed;
 use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments, certificate, saved};
 use crate::cli::output::{remark, word};
-use crate::cli::remote::{Remote, RemoteError, from_json, malformed, to_json};
+use crate::cli::remote::{Remote, RemoteError, from_json, malformed};
 use crate::cli::{CliError, Output};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tempfile::NamedTempFile;
-use waybill_admin::remote::receipts::{Ending, OfFile, OfRecords, OwnCopy};
+use waybill_admin::dispatch::Request;
+use waybill_admin::operations::receipts::{Ending, OfFile, OfRecords, OwnCopy};
 use waybill_ledger::receipt::Exported;
 use waybill_protocol::text::plain;
 use waybill_types::plural::{agreeing, count};
@@ -47,10 +48,9 @@ pub(in crate::cli) async fn of_file(
     let FileArguments { topic, name, version, receiver, html, output } = arguments;
     certificate::remark_on_name(&output, html);
     let receiver = receiver.as_ref().map(OrgId::to_string);
-    let request = to_json(&OfFile { topic: topic.clone(), name: name.clone(), offset: version, receiver });
-    let path = if version.is_some() { OfFile::VERSION_PATH } else { OfFile::PATH };
+    let request = OfFile { topic: topic.clone(), name: name.clone(), offset: version, receiver };
     let (spool, exported, dropped) =
-        remote.retrying(async |remote| download(remote, path, &request, (&output, html)).await).await?;
+        remote.retrying(async |remote| download(remote, &request, &output, html).await).await?;
     if html {
         certificate::wrap(remote, &topic, &spool, &[]).await?;
     }
@@ -72,9 +72,7 @@ pub(in crate::cli) async fn own_copy(
     output: &Path,
     out: &Output,
 ) -> Result<(), CliError> {
-    let request = to_json(file);
-    let (spool, ..) =
-        remote.retrying(async |remote| download(remote, OwnCopy::PATH, &request, (output, false)).await).await?;
+    let (spool, ..) = remote.retrying(async |remote| download(remote, file, output, false).await).await?;
     save(spool, output, &format!("our copy of {:?}", file.name), out)
 }
 
@@ -84,18 +82,17 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
     let offsets = (bound(from).unwrap_or(0), bound(to).unwrap_or(Offset::MAX));
     let mut remote = node.connect().await?;
     let keyed = Keyed::find(arguments, &mut remote).await?;
-    let path = if keyed.is_some() { OfRecords::LISTED_PATH } else { OfRecords::PATH };
-    let request = to_json(&OfRecords {
+    let request = OfRecords {
         topic: topic.clone(),
         partition: *partition,
         offsets,
         receiver: receiver.as_ref().map(OrgId::to_string),
         whole_batches: *whole_batches,
         only: keyed.as_ref().map(Keyed::listed),
-    });
+    };
     let deadline = Instant::now() + EXPORT_TIMEOUT;
     let (spool, Exported { records, without_content, .. }, _) = loop {
-        match download(&mut remote, path, &request, (output, arguments.html)).await {
+        match download(&mut remote, &request, output, arguments.html).await {
             Err(RemoteError::Unavailable(_)) if Instant::now() < deadline => tokio::time::sleep(EXPORT_PAUSE).await,
             done => break done?,
         }
@@ -116,7 +113,7 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
         };
         certificate::wrap(&mut remote, topic, &spool, &marks).await?;
     }
-    save(spool, output, &format!("receipt for {}, with {}", arguments.request().1, count(records, "record")), out)?;
+    save(spool, output, &format!("receipt for {}, with {}", arguments.description(), count(records, "record")), out)?;
     out.fields(json!({ "records": records, "without_content": without_content }));
     if without_content > 0 {
         remark(&format!(
@@ -135,14 +132,14 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
 /// Into a file that only this user can read, and that goes if the export fails.
 async fn download(
     remote: &mut Remote,
-    path: &str,
-    request: &Bytes,
-    (output, is_for_certificate): (&Path, bool),
+    request: &impl Request,
+    output: &Path,
+    is_for_certificate: bool,
 ) -> Result<(NamedTempFile, Exported, Option<(String, Offset)>), RemoteError> {
     let failed = |error: io::Error| RemoteError::Refused(format!("{} cannot be written: {error}", output.display()));
     let folder = output.parent().filter(|_| can_be_replaced(output));
     let mut spool = folder.map_or_else(NamedTempFile::new, NamedTempFile::new_in).map_err(failed)?;
-    let mut response = remote.open(path, request.clone()).await?;
+    let mut response = remote.open(request).await?;
     let mut buffer = BytesMut::new();
     while let Some(bytes) = remote.next(&mut response).await? {
         if is_for_certificate && spool.stream_position().map_err(failed)? > RECEIPT_BYTES_MAX as u64 {

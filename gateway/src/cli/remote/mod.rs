@@ -1,5 +1,5 @@
-//! The client of commands that act as a user. It logs in on a Kafka listener, and then asks the routes of
-//! [`waybill_admin::remote`].
+//! The client of commands that act as a user. It logs in on a Kafka listener, and then sends the requests of
+//! [`waybill_admin::operations`].
 
 mod config;
 mod login;
@@ -13,15 +13,14 @@ use super::place::HEADING;
 use bytes::Bytes;
 use config::Config;
 use http_body_util::{BodyExt, Full};
+use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
-use hyper::{Method, Request, StatusCode};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use waybill_admin::remote::Question;
+use waybill_admin::dispatch::{Encoded, Question, Request};
 use waybill_node::listener::Address;
 use waybill_protocol::text::plain;
 use waybill_tasks::{Backoff, Tasks};
@@ -130,12 +129,12 @@ impl Remote {
 
     /// Asks once.
     pub async fn ask<Q: Question>(&mut self, question: &Q) -> Result<Q::Answer, RemoteError> {
-        from_json(&self.post(Q::PATH, to_json(question)).await?)
+        from_json(&self.send(question).await?)
     }
 
     /// Returns a whole response.
-    pub async fn post(&mut self, path: &str, body: Bytes) -> Result<Bytes, RemoteError> {
-        let response = self.open(path, body).await?;
+    pub async fn send(&mut self, request: &impl Request) -> Result<Bytes, RemoteError> {
+        let response = self.open(request).await?;
         self.rest(response).await
     }
 
@@ -145,8 +144,12 @@ impl Remote {
     }
 
     /// Returns a response that is read with [`Remote::next`].
-    pub async fn open(&mut self, path: &str, body: Bytes) -> Result<Incoming, RemoteError> {
-        let (status, response) = self.request(Method::POST, path, body).await?;
+    pub async fn open(&mut self, request: &impl Request) -> Result<Incoming, RemoteError> {
+        self.open_encoded(request.encode()).await
+    }
+
+    async fn open_encoded(&mut self, request: Encoded) -> Result<Incoming, RemoteError> {
+        let (status, response) = self.request(request).await?;
         if status.is_success() {
             return Ok(response);
         }
@@ -159,13 +162,10 @@ impl Remote {
     }
 
     /// Like [`Remote::open`], whatever the status.
-    pub async fn request(
-        &mut self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<(StatusCode, Incoming), RemoteError> {
-        let request = Request::builder().method(method).uri(path).header("host", "waybill").body(Full::new(body));
+    pub async fn request(&mut self, encoded: Encoded) -> Result<(StatusCode, Incoming), RemoteError> {
+        let Encoded { method, target, body } = encoded;
+        let request =
+            hyper::Request::builder().method(method).uri(target).header("host", "waybill").body(Full::new(body));
         let request = request.map_err(|error| RemoteError::Refused(error.to_string()))?;
         let mut link = match self.link.take().filter(|link| !link.sender.is_closed()) {
             Some(link) => link,
@@ -258,10 +258,6 @@ impl Remote {
             () = silence => Err(RemoteError::Unavailable(format!("{server} does not answer"))),
         }
     }
-}
-
-pub(super) fn to_json(request: &impl Serialize) -> Bytes {
-    serde_json::to_vec(request).expect("all keys are strings").into()
 }
 
 pub(super) fn from_json<T: DeserializeOwned>(response: &[u8]) -> Result<T, RemoteError> {

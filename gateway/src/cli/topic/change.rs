@@ -7,7 +7,7 @@ use crate::cli::{CliError, Output, confirm};
 use clap::value_parser;
 use serde_json::json;
 use std::collections::BTreeMap;
-use waybill_admin::remote::topics::{AddPartitions, Configure, Create, Created, Delete, Deleted, stored_size};
+use waybill_admin::operations::topics::{AddPartitions, Configure, Create, Created, Delete, Deleted, stored_size};
 use waybill_protocol::text::plain;
 use waybill_types::plural::count;
 

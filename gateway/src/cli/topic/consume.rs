@@ -2,15 +2,15 @@
 
 use super::print::{Encoding, FormatArguments};
 use crate::cli::output::complain;
-use crate::cli::remote::{Remote, RemoteError, malformed, to_json};
+use crate::cli::remote::{Remote, RemoteError, malformed};
 use crate::cli::{CliError, Output, unwritten};
 use bytes::Bytes;
 use clap::value_parser;
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use std::time::{Duration, Instant};
-use waybill_admin::remote::files::unpack;
-use waybill_admin::remote::records::{Fetched, Obstacle, OpenToRead, Read, Reading, Stretch};
+use waybill_admin::operations::files::unpack;
+use waybill_admin::operations::records::{Fetched, Obstacle, OpenToRead, Read, Reading, Stretch};
 use waybill_kafka::api::direct::{InvalidPosition, Located, Position};
 use waybill_ledger::receipt::Record;
 use waybill_protocol::batch::{Canonical, Header, read_each};
@@ -182,14 +182,14 @@ impl Consumer<'_> {
             let mut offsets = Vec::from_iter(self.cursors.iter().map(|(index, cursor)| (*index, cursor.next)));
             // Otherwise a busy partition could fill every response.
             offsets.rotate_left(turn % self.cursors.len());
-            let request = to_json(&Read {
+            let request = Read {
                 topic: reading.topic.clone(),
                 offsets,
                 is_read_committed: *isolation_level == Isolation::ReadCommitted,
                 // Our organisation signs for all that is fetched, whether it is printed or not.
                 is_one_batch: reading.is_lazy && (count.is_some() || *until_end),
-            });
-            let response = remote.retrying(async |remote| remote.post(Read::PATH, request.clone()).await).await?;
+            };
+            let response = remote.retrying(async |remote| remote.send(&request).await).await?;
             let (Fetched { partitions, partition_count }, mut batches) = unpack(&response).ok_or_else(malformed)?;
             let is_empty = batches.is_empty();
             let is_refused = partitions.iter().any(|(_, fetched)| fetched.is_err());

@@ -5,7 +5,7 @@ use crate::cli::output::harmless_json;
 use bytes::Bytes;
 use serde::Serialize;
 use std::io::{self, Write};
-use waybill_admin::remote::search::Data;
+use waybill_admin::operations::search::Data;
 use waybill_ledger::receipt::{Record, utc};
 use waybill_protocol::text::is_disruptive;
 

@@ -5,7 +5,7 @@ use super::input::{Input, InputError, find};
 use super::partitioner::partition_of;
 use super::{name_and_value, unescaped};
 use crate::cli::output::remark;
-use crate::cli::remote::{Remote, RemoteError, from_json, malformed};
+use crate::cli::remote::{Remote, RemoteError, malformed};
 use crate::cli::{CliError, Output};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -16,9 +16,8 @@ use std::ffi::OsString;
 use std::io::{IsTerminal, stdin};
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant, SystemTime};
-use waybill_admin::remote::files::pack;
-use waybill_admin::remote::records::{Obstacle, OpenToWrite, Write, Writing, Written};
-use waybill_admin::remote::search::Data;
+use waybill_admin::operations::records::{Obstacle, OpenToWrite, Write, WriteBatches, Writing, Written};
+use waybill_admin::operations::search::Data;
 use waybill_protocol::batch::build::Builder;
 use waybill_protocol::text::{grouped, plain};
 use waybill_types::Offset;
@@ -269,12 +268,12 @@ impl Producer<'_> {
     ) -> Result<Option<String>, RemoteError> {
         let batches = pending.iter().map(|batch| (batch.partition, batch.bytes.len())).collect();
         let contents = Vec::from_iter(pending.iter().map(|batch| batch.bytes.clone()));
-        let request = pack(&Write { topic: self.writing.topic.clone(), batches }, &contents);
-        let answer = remote.post(Write::PATH, request).await;
+        let request = WriteBatches { head: Write { topic: self.writing.topic.clone(), batches }, contents };
+        let answer = remote.ask(&request).await;
         if let Err(RemoteError::Unavailable(_)) = answer {
             pending.iter_mut().for_each(|batch| batch.may_be_written = true);
         }
-        let Written { offsets, partition_count } = from_json(&answer?)?;
+        let Written { offsets, partition_count } = answer?;
         if offsets.len() != pending.len() {
             return Err(malformed());
         }

@@ -3,7 +3,7 @@
 use crate::cli::remote::Remote;
 use crate::cli::table::{Table, or_dash};
 use crate::cli::{CliError, Output, unwritten};
-use waybill_admin::remote::topics::{Describe, Description, List, Partition, Setting, Summary, stored_size};
+use waybill_admin::operations::topics::{Describe, Description, List, Partition, Setting, Summary, stored_size};
 use waybill_protocol::text::plain;
 use waybill_types::calendar::utc;
 

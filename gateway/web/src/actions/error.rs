@@ -2,7 +2,7 @@
 
 use crate::request::NotANumber;
 use std::error::Error;
-use waybill_admin::commands::InvitationError;
+use waybill_admin::operations::invitations::InvitationError;
 use waybill_broker::files::FileError;
 use waybill_kafka::api::direct::{ChangeError, InvalidPosition};
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
@@ -46,11 +46,9 @@ pub(crate) enum ActionError {
     Denied(String),
     #[error(transparent)]
     Invitation(#[from] InvitationError),
-    #[error(transparent)]
-    Change(#[from] ChangeError),
     #[error("Not confirmed: {0}.")]
-    File(#[from] FileError),
-    /// The [`CommandError`](waybill_admin::commands::CommandError) of any command.
+    File(FileError),
+    /// The [`CommandError`](waybill_admin::dispatch::CommandError) of any command.
     #[error("{0}")]
     Command(Box<dyn Error + Send>),
 }

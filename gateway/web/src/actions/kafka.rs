@@ -2,11 +2,12 @@
 
 use super::{
     ADD_PARTITIONS, ActionError, CONFIGURE_TOPIC, CREATE_ACL, CREATE_TOPIC, DELETE_ACL, DELETE_GROUP, DELETE_TOPIC,
-    DELETE_USER, Done, RESET_OFFSETS, SET_PASSWORD,
+    DELETE_USER, Done, RESET_OFFSETS, SET_PASSWORD, execute,
 };
 use crate::request::{Fields, link};
 use crate::viewer::Viewer;
 use std::fmt::Debug;
+use std::sync::Arc;
 use waybill_broker::access::CLUSTER;
 use waybill_broker::broker::Broker;
 use waybill_kafka::api::direct::{AdminChange, apply};
@@ -14,7 +15,12 @@ use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind}
 use waybill_node::policy::NewTopic;
 use waybill_node::policy::settings::known_setting;
 
-pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, path: &str) -> Result<Done, ActionError> {
+pub(super) async fn perform(
+    broker: &Arc<Broker>,
+    viewer: &Viewer,
+    form: &Fields,
+    path: &str,
+) -> Result<Done, ActionError> {
     let (change, mut sentence) = parse(form, path)?;
     if let AdminChange::CreateAcl(acl) = &change
         && let Some(user) = acl.principal.strip_prefix("User:").filter(|user| *user != "*")
@@ -28,7 +34,7 @@ pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, pat
         AdminChange::DeleteGroup(_) => Some("/ui/groups".into()),
         _ => None,
     };
-    apply(broker, viewer.session().map_err(ActionError::Denied)?, change).await?;
+    execute(broker, viewer, change).await?;
     // `Create` does not imply `Describe`.
     let is_hidden = path == CREATE_TOPIC && viewer.topic(form.text("topic").trim()).is_err();
     Ok(Done { next: next.filter(|_| !is_hidden), ..sentence.into() })

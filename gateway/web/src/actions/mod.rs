@@ -1,4 +1,5 @@
-//! What the buttons do. Each gives an [`AdminCommand`] or makes a change of Kafka's, and both ask the gate: hiding a button protects nothing.
+//! What the buttons do. Each gives an [`AdminCommand`] to the dispatcher, which checks the permission: hiding a button
+//! protects nothing.
 
 mod error;
 mod kafka;
@@ -8,7 +9,10 @@ use super::request::Fields;
 use super::viewer::Viewer;
 use error::ActionError;
 use std::sync::Arc;
-use waybill_admin::commands::{self, AdminCommand, Deciding, Expecting};
+use waybill_admin::dispatch::{self, AdminCommand, CommandError};
+use waybill_admin::operations::alerts::Expecting;
+use waybill_admin::operations::files::RewriteVersion;
+use waybill_admin::operations::quarantine::Deciding;
 use waybill_broker::broker::Broker;
 
 pub(crate) const APPROVE: &str = "/ui/access/approve";
@@ -72,7 +76,7 @@ pub(crate) async fn perform(
                 .map(|_| format!("Alert {id} is marked as expected."))
         }
         RELEASE_BATCH | REJECT_BATCH => decide_batch(broker, viewer, form, path == RELEASE_BATCH).await,
-        REWRITE_FILE => Box::pin(rewrite_file(broker, viewer, form)).await,
+        REWRITE_FILE => rewrite_file(broker, viewer, form).await,
         _ => return kafka::perform(broker, viewer, form, path).await,
     };
     sentence.map(Done::from)
@@ -80,16 +84,17 @@ pub(crate) async fn perform(
 
 async fn execute(broker: &Arc<Broker>, viewer: &Viewer, command: impl AdminCommand) -> Result<String, ActionError> {
     let session = viewer.session().map_err(ActionError::Denied)?;
-    commands::execute(broker, session, command).await.map_err(|error| ActionError::Command(Box::new(error)))
+    dispatch::execute(broker, session, command).await.map_err(|error| ActionError::Command(Box::new(error)))
 }
 
-/// The sentence is logged, so it lacks the file's name.
-async fn rewrite_file(broker: &Broker, viewer: &Viewer, form: &Fields) -> Result<String, ActionError> {
+async fn rewrite_file(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields) -> Result<String, ActionError> {
     let session = viewer.session().map_err(ActionError::Denied)?;
     let offset = form.number("offset")?;
-    let file = broker.files.open(Some(session), form.text("topic")).await?.version(offset).await?;
-    let sinks = file.write_again(Some(form.text("sink"))).await?;
-    Ok(format!("Version {offset} is queued for {}.", sinks.join(", ")))
+    let command = RewriteVersion { topic: form.text("topic").into(), offset, sink: form.text("sink").into() };
+    dispatch::execute(broker, session, command).await.map_err(|error| match error {
+        CommandError::Failed(error) => ActionError::File(error),
+        denied => ActionError::Command(Box::new(denied)),
+    })
 }
 
 async fn decide_batch(

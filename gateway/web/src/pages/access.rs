@@ -6,7 +6,7 @@ use super::{Page, Unavailable, Visit, partners, requests};
 use crate::pages::lists::{List, search};
 use crate::pages::widgets::{Tone, badge, date, section, text, topic_link};
 use maud::{Markup, html};
-use waybill_admin::commands::verb;
+use waybill_admin::partners::verb;
 use waybill_node::registry::forwarding;
 use waybill_types::access::PartnerOperation;
 

@@ -8,7 +8,7 @@ use crate::pages::lists::List;
 use crate::pages::widgets::{choice, confirmed, date, end_date, form, panel, section, text};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
-use waybill_admin::commands::verb;
+use waybill_admin::partners::verb;
 use waybill_broker::access::rules::Rule;
 use waybill_types::access::{Grant, TopicPattern};
 

@@ -5,7 +5,7 @@ use crate::actions::{APPROVE, DECLINE};
 use crate::pages::lists::List;
 use crate::pages::widgets::{Tone, ago, badge, end_date, form, section, text};
 use maud::{Markup, html};
-use waybill_admin::commands::verb;
+use waybill_admin::partners::verb;
 use waybill_ledger::state_machine::{Offer, Request};
 use waybill_types::OrgId;
 use waybill_types::access::AccessRequest;

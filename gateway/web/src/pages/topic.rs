@@ -1,8 +1,9 @@
 //! One topic.
 
 use super::files::{self, Files};
-use super::partitions;
-use super::{Page, Unavailable, Visit, backlogs, batches, deliveries, find, grants, holds, records, settings, topics};
+use super::{
+    Page, Unavailable, Visit, backlogs, batches, deliveries, find, grants, holds, partitions, records, settings, topics,
+};
 use crate::pages::widgets::{date, facts, section, text};
 use crate::request::link;
 use maud::html;

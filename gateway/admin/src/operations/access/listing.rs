@@ -1,9 +1,10 @@
 //! Offers, requests and permissions between organisations: `/v1/access` for `waybill access`, and
 //! `/v1/permissions/TOPIC?at=TIME&format=json` for `waybill audit --permissions`.
 
-use super::call::Call;
-use super::query::{asks_for_json, is_json, pairs, time};
-use crate::commands::{describe, verb};
+use crate::dispatch::query::{asks_for_json, is_json, pairs, time};
+use crate::dispatch::{Call, Encoded, Format, Request};
+use crate::operations::access::describe;
+use crate::partners::verb;
 use crate::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,37 @@ use waybill_tasks::spawn_blocking;
 use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
 
+/// Lists grants in both directions, offers and requests.
+#[derive(Clone, Debug)]
+pub struct ListAccess {
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListAccess {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().query("format", self.format)
+    }
+}
+
+/// Lists who could read and write topics, and when.
+#[derive(Clone, Debug)]
+pub struct ListPermissions {
+    /// The only topic to list.
+    pub topic: Option<String>,
+    /// The only time to list, such as `2023-11-14T22:13:20Z`.
+    pub at: Option<String>,
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListPermissions {
+    fn encode(&self) -> Encoded {
+        let request = Encoded::at_second_path_if::<Self>(self.topic.is_some()).parameters(&self.topic);
+        request.query("format", self.format).optional("at", self.at.as_ref())
+    }
+}
+
 #[derive(Serialize)]
 struct Offer {
     owner: String,
@@ -32,7 +64,7 @@ struct Offer {
 }
 
 #[derive(Serialize)]
-struct Request {
+struct AskedAccess {
     partner: String,
     owner: String,
     topics: String,
@@ -53,7 +85,7 @@ struct Listed {
     unaccepted: Vec<UnacceptedGrants>,
     offers: Vec<Offer>,
     /// Unapproved requests from and to this organisation.
-    requests: Vec<Request>,
+    requests: Vec<AskedAccess>,
     /// Partners' topics that this organisation's clients know by a name of their own.
     names: Vec<Name>,
     /// The names and prefixes that are kept for topics of its own.
@@ -179,7 +211,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
     let ours = system
         .access_requests()
         .filter(|(partner, request, _)| **partner == ledgers.org || request.owner == ledgers.org);
-    let requests = ours.map(|(partner, request, made)| Request {
+    let requests = ours.map(|(partner, request, made)| AskedAccess {
         partner: partner.to_string(),
         owner: request.owner.to_string(),
         topics: request.topics.to_string(),
@@ -205,7 +237,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
 }
 
 /// Lists grants in both directions, offers and requests.
-pub(super) async fn tell(call: Call) -> Reply {
+pub(in crate::operations) async fn tell(call: Call) -> Reply {
     let mut listed = listed(call.ledgers());
     if call.is_insider() {
         listed.rules = call.ledgers().system().grants_of(&call.ledgers().org).iter().map(describe).collect();
@@ -247,7 +279,7 @@ fn table(listed: &Listed) -> String {
     if !requests.is_empty() {
         let _ = writeln!(out, "\n{:<20} {:<6} {:<32} {:<24}  PURPOSE", "ASKED BY", "TO", "TOPICS", "ON (UTC)");
     }
-    for Request { partner, owner, topics, access, asked, purpose, declined } in requests {
+    for AskedAccess { partner, owner, topics, access, asked, purpose, declined } in requests {
         let topics = format!("{owner}.{topics}");
         let _ = write!(out, "{partner:<20} {access:<6} {topics:<32} {asked:<24}  {}", plain(purpose));
         let _ = match declined {
@@ -289,7 +321,7 @@ fn table(listed: &Listed) -> String {
 }
 
 /// Who could use topics, and when.
-pub(super) async fn permissions(call: Call) -> Reply {
+pub(in crate::operations) async fn permissions(call: Call) -> Reply {
     let mut asked = PermissionQuery { topic: call.topic(), at_ms: None };
     let mut json = false;
     for (name, value) in pairs(call.query()) {

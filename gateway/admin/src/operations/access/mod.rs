@@ -1,10 +1,17 @@
 //! The rules for offers, requests and approvals between organisations.
 
-use super::{AccessError, AdminCommand, Applying, Authorised, names, with_fields};
+mod error;
+pub(super) mod listing;
+mod names;
+
+pub use error::AccessError;
+pub use listing::{ListAccess, ListPermissions};
+
+use crate::dispatch::{AdminCommand, Applying, Authorised, with_fields};
+use crate::partners::verb;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::access::Session;
 use waybill_broker::access::rules::{check_partner, replaced};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
@@ -135,11 +142,7 @@ pub enum AccessChange {
 impl AdminCommand for AccessChange {
     type Error = AccessError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.may_change_grants()
-    }
-
-    fn change(&self, _: &Broker) -> Change {
+    fn change(&self, _: &Broker) -> Option<Change> {
         let (resource, action, name) = match self {
             Self::Grant { topics, .. } => ("access", "grant", topics),
             Self::Revoke { topics, .. } => ("access", "revoke", topics),
@@ -154,7 +157,7 @@ impl AdminCommand for AccessChange {
             Self::Name { name, .. } => ("name", "bind", name),
         };
         let fields = ["partner", "owner", "topic", "read", "write", "until", "purpose", "reason", "withdraw"];
-        with_fields(Change::new(resource, action, name), self, &fields)
+        Some(with_fields(Change::new(resource, action, name), self, &fields))
     }
 
     fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
@@ -215,14 +218,6 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
         }
     };
     order(ledgers, proposal).await
-}
-
-/// What a partner asks to do, as operators write it.
-pub fn verb(operation: PartnerOperation) -> &'static str {
-    match operation {
-        PartnerOperation::Read => "read",
-        PartnerOperation::Write => "write",
-    }
 }
 
 fn offer(ledgers: &Ledgers, written: String, description: String) -> Result<Proposal, AccessError> {

@@ -7,7 +7,11 @@ use waybill_node::names::{Naming, events_topic};
 use waybill_node::policy::INTERNAL;
 use waybill_types::acceptance::Response;
 
-pub(super) async fn give(naming: &Naming, topic: PartnerTopic, name: String) -> Result<String, AccessError> {
+pub(in crate::operations) async fn give(
+    naming: &Naming,
+    topic: PartnerTopic,
+    name: String,
+) -> Result<String, AccessError> {
     let ledgers = &naming.ledgers;
     let org = ledgers.org.clone();
     if topic.owner == org {
@@ -42,7 +46,7 @@ pub(super) async fn give(naming: &Naming, topic: PartnerTopic, name: String) -> 
     Ok(done)
 }
 
-pub(super) async fn reserve(naming: &Naming, name: String) -> Result<String, AccessError> {
+pub(in crate::operations) async fn reserve(naming: &Naming, name: String) -> Result<String, AccessError> {
     check_plain(naming, &name)?;
     let done = match bound_topic(naming, &name) {
         Some(bound) => format!(
@@ -54,7 +58,7 @@ pub(super) async fn reserve(naming: &Naming, name: String) -> Result<String, Acc
     Ok(done)
 }
 
-pub(super) async fn free(naming: &Naming, name: String) -> Result<String, AccessError> {
+pub(in crate::operations) async fn free(naming: &Naming, name: String) -> Result<String, AccessError> {
     if naming.ledgers.organisation().meaning(&name).is_none() {
         return Err(AccessError::NameNotBound(name));
     }

@@ -14,21 +14,15 @@
 //! | `plan` | the steps from one state to another |
 //! | `state` | at the node: today's state, and taking a step |
 
-#[path = "plan.rs"]
 mod plan;
-#[path = "scalars.rs"]
 mod scalars;
-#[path = "state.rs"]
-mod state;
+pub(super) mod state;
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;
-#[path = "wanted.rs"]
 mod wanted;
 
 pub use plan::{Plan, Step};
-pub use state::Current;
-pub(crate) use state::{current, take};
+pub use state::{Current, ShowDeclaration};
 pub use wanted::{DeclarationError, Wanted};
 
 use serde::{Deserialize, Serialize};
@@ -68,11 +62,6 @@ pub struct Declaration {
     /// Of the file: the partners.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub partner: Vec<Declaration>,
-}
-
-impl Declaration {
-    /// Where today's state is told, and steps are taken.
-    pub const PATH: &str = "/v1/declaration";
 }
 
 /// As with `waybill partner limit`.

@@ -3,8 +3,10 @@
 use super::TopicEntry;
 use super::state::Current;
 use super::wanted::{DEFAULT_ENTITY, DeclarationError, Wanted};
-use crate::commands::{PartnerCommand, describe};
-use crate::feeds::FeedCommand;
+use crate::dispatch::{Encoded, Request};
+use crate::operations::access::describe;
+use crate::operations::feeds::FeedCommand;
+use crate::operations::partners::PartnerCommand;
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +43,12 @@ pub enum Step {
     RemoveAcl(Hex<Acl>),
     /// Sets or removes a quota.
     Quota(Hex<QuotaChange>),
+}
+
+impl Request for Step {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().json(self)
+    }
 }
 
 impl Step {

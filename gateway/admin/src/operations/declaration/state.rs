@@ -3,8 +3,9 @@
 use super::plan::{Step, entity_name, rate_name};
 use super::wanted::{DEFAULT_ENTITY, USER_PREFIX};
 use super::{Access, AclEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
-use crate::commands::execute;
+use crate::dispatch::{Call, Question, Request, execute};
 use crate::feeds::lasting_name;
+use crate::reply::{Refused, Reply, text};
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,16 @@ use waybill_types::calendar::utc;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Shows the node's state in the form of a file for `waybill apply`.
+#[derive(Clone, Debug)]
+pub struct ShowDeclaration;
+
+impl Request for ShowDeclaration {}
+
+impl Question for ShowDeclaration {
+    type Answer = Current;
+}
+
 /// What a plan needs to know of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Current {
@@ -49,7 +60,20 @@ pub struct Current {
     pub readable: BTreeSet<String>,
 }
 
-pub(crate) fn current(broker: &Broker, session: &Session) -> Current {
+pub(in crate::operations) async fn show(call: Call) -> Result<Current, Refused> {
+    call.check_sees_private_topics()?;
+    let broker = call.broker.clone();
+    broker.ledgers.organisation_loaded().await.map_err(|_| Refused::conflict("most of our nodes do not answer"))?;
+    Ok(current(&broker, &call.session))
+}
+
+pub(in crate::operations) async fn take_step(mut call: Call) -> Reply {
+    let step: Step = call.command().await?;
+    take(&call.broker, &call.session, step).await.map_err(Refused::conflict)?;
+    text("done")
+}
+
+fn current(broker: &Broker, session: &Session) -> Current {
     let ledgers = &broker.ledgers;
     let system = broker.ledgers.system();
     let now_ms = broker.ledgers.now_ms();
@@ -163,11 +187,7 @@ fn quota_entries(ledgers: &Ledgers) -> Vec<QuotaEntry> {
 }
 
 /// Each step has the checks, and the line in the audit log, of its own command.
-pub(crate) async fn take(
-    broker: &Arc<Broker>,
-    session: &Session,
-    step: Step,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn take(broker: &Arc<Broker>, session: &Session, step: Step) -> Result<(), Box<dyn Error + Send + Sync>> {
     let explained = |failure: Failure| failure.explain().to_string();
     let alter = async |removed: Option<Rule>, added: Option<Rule>| {
         let altered = session.alter_rules(Vec::from_iter(removed), Vec::from_iter(added), Instant::now() + TIMEOUT);

@@ -2,8 +2,10 @@
 
 use super::reading::{row, version};
 use super::{FILES_AT_ONCE, Row, Version};
-use crate::remote::call::Call;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call};
 use serde::{Deserialize, Serialize};
+use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
 use waybill_broker::files::{Activity, FileError, Listed, Search, Step};
 use waybill_types::Offset;
 use waybill_types::calendar::utc;
@@ -119,7 +121,35 @@ pub struct Rewrite {
     pub sink: Option<String>,
 }
 
-pub(in crate::remote) async fn list(
+/// Has one sink write a version again, for the web page. Unlike [`Rewrite`], it needs no file's name.
+pub struct RewriteVersion {
+    /// The file's topic.
+    pub topic: String,
+    /// The offset of the version's manifest.
+    pub offset: Offset,
+    /// The sink's path.
+    pub sink: String,
+}
+
+impl AdminCommand for RewriteVersion {
+    type Error = FileError;
+
+    fn change(&self, _: &Broker) -> Option<Change> {
+        None
+    }
+
+    /// The page logs the result, so that leaves out the file's name.
+    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<FileError> {
+        let RewriteVersion { topic, offset, sink } = self;
+        Box::pin(async move {
+            let file = broker.files.open(Some(&session), &topic).await?.version(offset).await?;
+            let sinks = file.write_again(Some(&sink)).await?;
+            Ok(format!("Version {offset} is queued for {}.", sinks.join(", ")))
+        })
+    }
+}
+
+pub(in crate::operations) async fn list(
     call: Call,
     ListVersions { topic, prefix, from }: ListVersions,
 ) -> Result<VersionPage, FileError> {
@@ -145,7 +175,7 @@ pub(in crate::remote) async fn list(
     Ok(VersionPage { versions, unknown: page.unknown, next: page.next })
 }
 
-pub(in crate::remote) async fn find(
+pub(in crate::operations) async fn find(
     call: Call,
     FindVersion { topic, name, offset }: FindVersion,
 ) -> Result<Version, FileError> {
@@ -154,7 +184,7 @@ pub(in crate::remote) async fn find(
     Ok(version(&file))
 }
 
-pub(in crate::remote) async fn log(call: Call, Log { topic, prefix, from }: Log) -> Result<LogPage, FileError> {
+pub(in crate::operations) async fn log(call: Call, Log { topic, prefix, from }: Log) -> Result<LogPage, FileError> {
     let topic = call.files(&topic).await?;
     match from {
         LogCursor::Offset(from) => {
@@ -170,7 +200,7 @@ pub(in crate::remote) async fn log(call: Call, Log { topic, prefix, from }: Log)
     }
 }
 
-pub(in crate::remote) async fn rewrite(
+pub(in crate::operations) async fn rewrite(
     call: Call,
     Rewrite { topic, name, offset, sink }: Rewrite,
 ) -> Result<Vec<String>, FileError> {

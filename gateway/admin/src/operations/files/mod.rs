@@ -1,23 +1,22 @@
 //! The requests of `waybill file`.
 //!
-//! Small files go hundreds at a time, in a [`Put`]. Another takes a [`Begin`], its bytes at [`WRITE_PATH`] and a [`Complete`], all on one
-//! connection. A version of a file is named by the offset of its manifest.
+//! Small files go hundreds at a time, in a [`PutSmall`]. A larger file takes a [`Begin`], one or more [`Append`]s and a
+//! [`Complete`], all on one connection. A version of a file is named by the offset of its manifest.
 //!
-//! To keep an order across connections, a command stages files instead, at [`Put::STAGE_PATH`] or with a [`Stage`]. They appear
-//! when it asks [`SUBMIT_PATH`] on the same connection.
+//! To keep an order across connections, a command stages files instead, with [`StageSmall`] or [`Stage`]. They appear
+//! when it sends [`Submit`] on the same connection.
 
-#[path = "history.rs"]
 pub(super) mod history;
-#[path = "reading.rs"]
 pub(super) mod reading;
-#[path = "sending.rs"]
 pub(super) mod sending;
-#[path = "staging.rs"]
 pub(super) mod staging;
 
-pub use history::{FindVersion, ListVersions, Log, LogCursor, LogLine, LogPage, Rewrite, VersionPage, VersionRow};
+pub use crate::uploads::Sent;
+pub use history::{
+    FindVersion, ListVersions, Log, LogCursor, LogLine, LogPage, Rewrite, RewriteVersion, VersionPage, VersionRow,
+};
 
-use super::Question;
+use crate::dispatch::{Encoded, Question, Request};
 use crate::wire::Hex;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -29,37 +28,34 @@ use waybill_types::{Digest, Offset};
 pub const FILES_AT_ONCE: usize = 256;
 /// The most bytes of files in one request.
 pub const BYTES_AT_ONCE: usize = 4 << 20;
-/// Appends its body to the connection's upload. An empty one also keeps a connection with staged files open.
-pub const WRITE_PATH: &str = "/v1/files/write";
-/// Submits the connection's staged files. The head of the response comes once they have their place in the node's order, and its
-/// body is a [`Submitted`].
-pub const SUBMIT_PATH: &str = "/v1/files/submit";
 
 /// The outcome of each staged file, or why all should be sent again.
 pub type Submitted = Result<Vec<Result<Sent, String>>, String>;
 
 macro_rules! questions {
-    ($($question:ty => $path:literal, $answer:ty;)*) => {$(
+    ($($question:ty => $answer:ty;)*) => {$(
         impl Question for $question {
-            const PATH: &'static str = $path;
             type Answer = $answer;
         }
     )*};
 }
 
 questions! {
-    Prepare => "/v1/files/prepare", Prepared;
-    Begin => "/v1/files/begin", u64;
-    Complete => "/v1/files/complete", Sent;
-    Stage => "/v1/files/stage", u64;
-    Watch => "/v1/files/watch", Vec<Fate>;
-    Find => "/v1/files/find", Option<Version>;
-    List => "/v1/files/list", Listed;
-    ListVersions => "/v1/files/versions", VersionPage;
-    FindVersion => "/v1/files/find-version", Version;
-    Log => "/v1/files/log", LogPage;
-    Rewrite => "/v1/files/rewrite", Vec<String>;
-    Remove => "/v1/files/remove", Option<Removed>;
+    Prepare => Prepared;
+    PutSmall => Vec<Result<Sent, String>>;
+    StageSmall => u64;
+    Submit => Submitted;
+    Begin => u64;
+    Complete => Sent;
+    Stage => u64;
+    Watch => Vec<Fate>;
+    Find => Option<Version>;
+    List => Listed;
+    ListVersions => VersionPage;
+    FindVersion => Version;
+    Log => LogPage;
+    Rewrite => Vec<String>;
+    Remove => Option<Removed>;
 }
 
 /// Creates a topic unless it exists, and checks that the user may write to it.
@@ -82,7 +78,7 @@ pub struct Prepared {
     pub end_offset: Option<Offset>,
 }
 
-/// Sends small files, [packed](pack) with their bytes. The answer has a `Result<Sent, String>` for each.
+/// Describes the small files of a [`PutSmall`] or a [`StageSmall`]. It is [packed](pack) with their bytes.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Put {
     /// Where to.
@@ -96,12 +92,29 @@ pub struct Put {
     pub resend_before: Vec<Offset>,
 }
 
-impl Put {
-    /// Its route.
-    pub const PATH: &str = "/v1/files/put";
-    /// The route that only stages the files. The answer is the node's id.
-    pub const STAGE_PATH: &str = "/v1/files/stage-small";
+/// Sends a packed [`Put`]. The answer has the outcome of each file.
+pub struct PutSmall(pub Bytes);
+
+impl Request for PutSmall {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().body(self.0.clone())
+    }
 }
+
+/// Like [`PutSmall`], but only stages the files. The answer is the node's id.
+pub struct StageSmall(pub Bytes);
+
+impl Request for StageSmall {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().body(self.0.clone())
+    }
+}
+
+/// Submits the connection's staged files. The head of the response comes once they have their place in the node's
+/// order, and its body once the ledger has decided on them.
+pub struct Submit;
+
+impl Request for Submit {}
 
 /// Begins or resumes the connection's upload. The answer is how many bytes it has.
 #[derive(Debug, Serialize, Deserialize)]
@@ -116,6 +129,15 @@ pub struct Begin {
     pub token: Option<String>,
 }
 
+/// Appends bytes to the connection's upload. An empty one also keeps a connection with staged files open.
+pub struct Append(pub Bytes);
+
+impl Request for Append {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().body(self.0.clone())
+    }
+}
+
 /// Makes a file of the connection's upload.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Complete {
@@ -126,17 +148,6 @@ pub struct Complete {
 /// Like [`Complete`], but only stages the file. The answer is the node's id.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Stage(pub Complete);
-
-/// A file is in its topic.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Sent {
-    /// Its version.
-    pub offset: Offset,
-    /// It was there before.
-    pub is_unchanged: bool,
-    /// The topic's contract quarantines it.
-    pub is_held: bool,
-}
 
 /// Asks what has become of files. The answer waits a few seconds for those that are not decided.
 #[derive(Debug, Serialize, Deserialize)]
@@ -240,9 +251,10 @@ pub struct Read {
     pub from: u64,
 }
 
-impl Read {
-    /// Its route.
-    pub const PATH: &str = "/v1/files/read";
+impl Request for Read {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().json(self)
+    }
 }
 
 /// Asks for small files. The answer [packs](pack) an `Option<Version>` for each with their bytes: none for one that needs a [`Read`].
@@ -254,9 +266,13 @@ pub struct ReadSmall {
     pub offsets: Vec<Offset>,
 }
 
+impl Request for ReadSmall {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().json(self)
+    }
+}
+
 impl ReadSmall {
-    /// Its route.
-    pub const PATH: &str = "/v1/files/read-small";
     /// The largest such file.
     pub const BYTES_MAX: u64 = 64 << 10;
 }

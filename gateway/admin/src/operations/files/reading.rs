@@ -1,7 +1,7 @@
 //! The requests that look at a topic of files.
 
 use super::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Find, List, Listed, Read, ReadSmall, Row, Version, Watch, pack};
-use crate::remote::call::Call;
+use crate::dispatch::Call;
 use crate::reply::{Refused, Reply, typed};
 use crate::wire::Hex;
 use axum::body::Body;
@@ -20,7 +20,7 @@ const BYTES: &str = "application/octet-stream";
 const WATCH_FOR: Duration = Duration::from_secs(3);
 const WATCH_EVERY: Duration = Duration::from_millis(25);
 
-pub(in crate::remote) async fn find(
+pub(in crate::operations) async fn find(
     call: Call,
     Find { topic, name, only_own, or_readable }: Find,
 ) -> Result<Option<Version>, FileError> {
@@ -34,7 +34,7 @@ pub(in crate::remote) async fn find(
     }
 }
 
-pub(in crate::remote) async fn list(call: Call, List { topic, prefix, after }: List) -> Result<Listed, FileError> {
+pub(in crate::operations) async fn list(call: Call, List { topic, prefix, after }: List) -> Result<Listed, FileError> {
     let topic = call.files(&topic).await?;
     let mut files = Vec::new();
     let page = topic.list(Listing { prefix: &prefix, delimiter: "", after: &after, limit: FILES_AT_ONCE }).await?;
@@ -45,7 +45,7 @@ pub(in crate::remote) async fn list(call: Call, List { topic, prefix, after }: L
     Ok(Listed { files, next: page.next })
 }
 
-pub(in crate::remote) async fn read(mut call: Call) -> Reply {
+pub(in crate::operations) async fn read(mut call: Call) -> Reply {
     let Read { topic, offset, from } = call.json().await?;
     let mut content = call.files(&topic).await?.version(offset).await?.read(from..u64::MAX);
     // A command whose transfer broke asks for the rest, and so learns the reason.
@@ -53,7 +53,7 @@ pub(in crate::remote) async fn read(mut call: Call) -> Reply {
     typed(BYTES, Body::from_stream(stream::iter(first.map(Ok)).chain(content)))
 }
 
-pub(in crate::remote) async fn read_small(mut call: Call) -> Reply {
+pub(in crate::operations) async fn read_small(mut call: Call) -> Reply {
     let ReadSmall { topic, offsets } = call.json().await?;
     if offsets.len() > FILES_AT_ONCE || !offsets.is_sorted() || offsets.last() == Some(&waybill_types::Offset::MAX) {
         return Err(Refused::bad_request(format!("ask for up to {FILES_AT_ONCE} files, in ascending order")));
@@ -76,7 +76,7 @@ pub(in crate::remote) async fn read_small(mut call: Call) -> Reply {
     typed(BYTES, pack(&versions, &contents))
 }
 
-pub(in crate::remote) async fn watch(call: Call, Watch { topic, offsets }: Watch) -> Result<Vec<Fate>, FileError> {
+pub(in crate::operations) async fn watch(call: Call, Watch { topic, offsets }: Watch) -> Result<Vec<Fate>, FileError> {
     if offsets.len() > FILES_AT_ONCE {
         return Err(FileError::Invalid(format!("ask for up to {FILES_AT_ONCE} files")));
     }

@@ -1,15 +1,15 @@
 //! The requests that change a topic of files.
 
 use super::{BYTES_AT_ONCE, Begin, Complete, Prepare, Prepared, Remove, Removed, Sent};
-use crate::remote::call::Call;
-use crate::reply::{Reply, text};
+use crate::dispatch::Call;
+use crate::reply::{Refused, Reply, text};
 use waybill_broker::files::{Commit, Condition, Description, File, FileError};
 use waybill_ledger::manifest::Metadata;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::partition::Withheld;
 use waybill_node::policy::settings::{default_of, topic_setting};
 
-pub(in crate::remote) async fn prepare(
+pub(in crate::operations) async fn prepare(
     call: Call,
     Prepare { topic, settings }: Prepare,
 ) -> Result<Prepared, FileError> {
@@ -29,10 +29,10 @@ pub(in crate::remote) async fn prepare(
     Ok(Prepared { is_created, differing, end_offset })
 }
 
-pub(in crate::remote) async fn begin(
+pub(in crate::operations) async fn begin(
     call: Call,
     Begin { topic, name, metadata, token }: Begin,
-) -> Result<u64, FileError> {
+) -> Result<u64, Refused> {
     let topic = call.files(&topic).await?;
     let attributes = Metadata::from_iter(token.map(|token| ("token".to_owned(), token)));
     let description = Description { name, metadata, attributes };
@@ -43,27 +43,27 @@ pub(in crate::remote) async fn begin(
         let upload = if let Some(upload) = earlier { upload } else { topic.begin(description).await? };
         upload.resume().await?
     };
-    Ok(call.connection.upload.lock().insert(writer).position())
+    Ok(call.login()?.uploads.writer.lock().insert(writer).position())
 }
 
-pub(in crate::remote) async fn write(mut call: Call) -> Reply {
-    let writer = call.connection.upload.lock().take();
-    let bytes = call.read(BYTES_AT_ONCE).await?;
-    if writer.is_none() && bytes.is_empty() && call.connection.staged.lock().is_some() {
+pub(in crate::operations) async fn write(mut call: Call) -> Reply {
+    let writer = call.login()?.uploads.writer.lock().take();
+    let bytes = call.read_from_user(BYTES_AT_ONCE).await?;
+    if writer.is_none() && bytes.is_empty() && call.login()?.uploads.staged.lock().is_some() {
         return text("");
     }
     let mut writer = writer.ok_or(FileError::NoUpload)?;
     writer.write(bytes).await?;
-    *call.connection.upload.lock() = Some(writer);
+    *call.login()?.uploads.writer.lock() = Some(writer);
     text("")
 }
 
-pub(in crate::remote) async fn complete(call: Call, Complete { sha256 }: Complete) -> Result<Sent, FileError> {
-    let writer = call.connection.upload.lock().take().ok_or(FileError::NoUpload)?;
-    writer.commit(Commit { sha256: Some(sha256.0), ..Commit::default() }).await.map(sent)
+pub(in crate::operations) async fn complete(call: Call, Complete { sha256 }: Complete) -> Result<Sent, Refused> {
+    let writer = call.login()?.uploads.writer.lock().take().ok_or(FileError::NoUpload)?;
+    Ok(sent(writer.commit(Commit { sha256: Some(sha256.0), ..Commit::default() }).await?))
 }
 
-pub(in crate::remote) async fn remove(
+pub(in crate::operations) async fn remove(
     call: Call,
     Remove { topic, name, erase }: Remove,
 ) -> Result<Option<Removed>, FileError> {

@@ -2,14 +2,15 @@
 
 use super::sending::sent;
 use super::{BYTES_AT_ONCE, Complete, FILES_AT_ONCE, Put, Sent, Stage, Submitted, unpack};
-use crate::remote::call::{Call, compact};
-use crate::reply::{JSON, Refused, Reply, typed};
+use crate::dispatch::Call;
+use crate::reply::{JSON, Refused, Reply, compact, typed};
+use crate::uploads::Staged;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::future::{join_all, ready};
 use futures_util::{FutureExt, stream};
 use tokio::sync::oneshot;
-use waybill_broker::files::{Commit, Description, File, FileError, FileTopic, Prepared};
+use waybill_broker::files::{Commit, Description, File, FileError, FileTopic};
 use waybill_ledger::manifest::NAME_BYTES_MAX;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::digest::Hasher;
@@ -21,47 +22,39 @@ const HEAD_BYTES_MAX: usize = 3 * NAME_BYTES_MAX * FILES_AT_ONCE;
 /// Resolves when the ledger has decided on each file of a request.
 type Outcomes = BoxFuture<'static, Result<Vec<Result<Sent, String>>, FileError>>;
 
-/// A file that waits for its turn.
-pub(in crate::remote) enum Staged {
-    /// It lacks only its manifest.
-    Prepared(Box<Prepared>),
-    /// The topic has it already, or does not take it.
-    Decided(Result<Sent, FileError>),
-}
-
-pub(in crate::remote) async fn put(mut call: Call) -> Reply {
+pub(in crate::operations) async fn put(mut call: Call) -> Reply {
     let staged = prepare_small(&mut call).await?;
     let outcomes = submit_in_order(&call.broker.tasks(), staged).await?;
     compact(&outcomes.await?)
 }
 
-pub(in crate::remote) async fn stage_small(mut call: Call) -> Reply {
+pub(in crate::operations) async fn stage_small(mut call: Call) -> Reply {
     let staged = prepare_small(&mut call).await?;
-    compact(&keep(&call, staged))
+    compact(&keep(&call, staged)?)
 }
 
-pub(in crate::remote) async fn stage(call: Call, Stage(Complete { sha256 }): Stage) -> Result<u64, FileError> {
-    let writer = call.connection.upload.lock().take().ok_or(FileError::NoUpload)?;
+pub(in crate::operations) async fn stage(call: Call, Stage(Complete { sha256 }): Stage) -> Result<u64, Refused> {
+    let writer = call.login()?.uploads.writer.lock().take().ok_or(FileError::NoUpload)?;
     let prepared = writer.prepare(Commit { sha256: Some(sha256.0), ..Commit::default() }).await?;
-    Ok(keep(&call, vec![Staged::Prepared(Box::new(prepared))]))
+    keep(&call, vec![Staged::Prepared(Box::new(prepared))])
 }
 
-pub(in crate::remote) async fn submit(call: Call) -> Reply {
-    let staged = call.connection.staged.lock().take().ok_or(FileError::NoUpload)?;
+pub(in crate::operations) async fn submit(call: Call) -> Reply {
+    let staged = call.login()?.uploads.staged.lock().take().ok_or(FileError::NoUpload)?;
     let outcomes = submit_in_order(&call.broker.tasks(), staged).await?;
     let body = outcomes.map(|outcomes| serde_json::to_vec::<Submitted>(&outcomes.map_err(|error| error.to_string())));
     typed(JSON, Body::from_stream(stream::once(body)))
 }
 
 /// Leaves files with the connection, in place of any earlier ones, and returns this node's id.
-fn keep(call: &Call, staged: Vec<Staged>) -> u64 {
-    *call.connection.staged.lock() = Some(staged);
-    call.broker.ledgers.node.0.into()
+fn keep(call: &Call, staged: Vec<Staged>) -> Result<u64, Refused> {
+    *call.login()?.uploads.staged.lock() = Some(staged);
+    Ok(call.broker.ledgers.node.0.into())
 }
 
 async fn prepare_small(call: &mut Call) -> Result<Vec<Staged>, Refused> {
     let malformed = || Refused::bad_request("there are too many files, or their sizes differ from those declared");
-    let body = call.read(HEAD_BYTES_MAX + BYTES_AT_ONCE).await?;
+    let body = call.read_from_user(HEAD_BYTES_MAX + BYTES_AT_ONCE).await?;
     let (Put { topic, metadata, files, resend_before }, rest) =
         unpack(&body.slice(..body.len().min(HEAD_BYTES_MAX))).ok_or_else(malformed)?;
     let mut contents = body.slice(body.len().min(HEAD_BYTES_MAX) - rest.len()..);

@@ -1,15 +1,13 @@
 //! `/v1/hidden-members`, for `waybill network hide-members`: `GET` says what the decision would mean, and `POST` votes.
 
-use super::call::Call;
-use super::query::asks_for_json;
-use crate::commands::{AdminCommand, Applying, Authorised, with_fields};
+use crate::dispatch::query::asks_for_json;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
 use crate::reply::{Reply, json, text};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::fmt::Write;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::state_machine::SystemState;
@@ -22,6 +20,19 @@ use waybill_types::{OrgId, Outcome, Rejection};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Shows the votes for hiding members so far, and the topics that bring members together.
+#[derive(Clone, Debug)]
+pub struct ShowHiding {
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ShowHiding {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().query("format", self.format)
+    }
+}
+
 /// Our organisation's vote that members do not see each other.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -29,11 +40,6 @@ pub struct Hiding {
     /// Whether an earlier vote is taken back instead.
     #[serde(default)]
     pub withdraw: bool,
-}
-
-impl Hiding {
-    /// Its route.
-    pub const PATH: &str = "/v1/hidden-members";
 }
 
 /// Why a vote was not cast or withdrawn.
@@ -65,13 +71,9 @@ pub enum HidingError {
 impl AdminCommand for Hiding {
     type Error = HidingError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.super_user("change the network")
-    }
-
-    fn change(&self, broker: &Broker) -> Change {
+    fn change(&self, broker: &Broker) -> Option<Change> {
         let network = &broker.ledgers.consensus.global().genesis().name;
-        with_fields(Change::new("network", "hide-members", network), self, &["withdraw"])
+        Some(with_fields(Change::new("network", "hide-members", network), self, &["withdraw"]))
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
@@ -111,7 +113,7 @@ async fn vote(ledgers: &Ledgers, is_given: bool) -> Result<(), HidingError> {
     ledgers.system_loaded(deadline).await.map_err(|_| HidingError::NotVisibleYet)
 }
 
-pub(super) async fn tell(call: Call) -> Reply {
+pub(in crate::operations) async fn tell(call: Call) -> Reply {
     let system = call.ledgers().system();
     let system = system.on_ledger();
     if !asks_for_json(call.query()) {

@@ -1,14 +1,13 @@
 //! Members' limits, for `waybill network limit`: `GET /v1/member-limits?format=json` lists them, and `POST` says what we allow.
 
-use super::call::Call;
-use super::query::{is_json, pairs};
-use crate::commands::{AdminCommand, Applying, Authorised, InvalidOrganisation, parse_organisation, with_fields};
+use crate::dispatch::query::only_format;
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
+use crate::operations::lookups::{InvalidOrganisation, parse_organisation};
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::state_machine::Usage;
@@ -22,6 +21,19 @@ use waybill_types::{OrgId, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Lists what members use of their limits.
+#[derive(Clone, Debug)]
+pub struct ListLimits {
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListLimits {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().query("format", self.format)
+    }
+}
+
 /// What an operator of the core allows a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,11 +44,6 @@ pub struct Limiting {
     pub measure: String,
     /// `None` for the default.
     pub limit: Option<u64>,
-}
-
-impl Limiting {
-    /// Where limits are listed, and commands taken.
-    pub const PATH: &str = "/v1/member-limits";
 }
 
 /// Why a member's limit was not set.
@@ -71,12 +78,8 @@ pub enum LimitingError {
 impl AdminCommand for Limiting {
     type Error = LimitingError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.may_change_grants()
-    }
-
-    fn change(&self, _: &Broker) -> Change {
-        with_fields(Change::new("network", "limit", &self.member), self, &["measure", "limit"])
+    fn change(&self, _: &Broker) -> Option<Change> {
+        Some(with_fields(Change::new("network", "limit", &self.member), self, &["measure", "limit"]))
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
@@ -125,11 +128,8 @@ struct Row {
 }
 
 /// What members use of their limits.
-pub(super) async fn tell(call: Call) -> Reply {
-    let format = pairs(call.query()).try_fold(false, |_, (name, value)| match name {
-        "format" => is_json(&value),
-        _ => Err(format!("{name}: unknown parameter; use format")),
-    });
+pub(in crate::operations) async fn tell(call: Call) -> Reply {
+    let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     let all = member_limits::concerning(&call.ledgers().system(), &call.ledgers().org);
     let row = |Usage { member, measure, used, limit }| Row {
         member: member.to_string(),
@@ -137,7 +137,7 @@ pub(super) async fn tell(call: Call) -> Reply {
         used,
         limit: (limit != Usage::UNSTATED).then_some(limit),
     };
-    match format.map_err(Refused::bad_request)? {
+    match is_json {
         true => json(&Vec::from_iter(all.into_iter().map(row))),
         false => text(table(&all)),
     }

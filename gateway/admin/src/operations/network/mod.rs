@@ -1,7 +1,14 @@
 //! Network changes: lists those on the ledger, and accepts new ones from an operator. The submitter needs no
 //! authentication, since the organisations' roots have signed the changes.
 
-use super::call::Call;
+pub mod hiding;
+pub mod member_limits;
+pub mod proposals;
+pub mod rules;
+pub mod takeovers;
+pub mod unpulled;
+
+use crate::dispatch::{Call, Encoded, Request};
 use crate::reply::{JSON, Refused, Reply, text, typed};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
@@ -12,10 +19,30 @@ use waybill_node::joining::{self, OrderError, ProposalError};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::only_copies::{self, Dismissal};
 use waybill_tasks::spawn_blocking;
-use waybill_types::plural;
-use waybill_types::{NetworkChange, NodeId};
+use waybill_types::{NetworkChange, NodeId, plural};
 
 const BODY_BYTES_MAX: usize = 16 << 20;
+
+/// Lists every change of the network so far, with its signatures, in the form of a genesis file.
+#[derive(Clone, Debug)]
+pub struct ListChanges;
+
+impl Request for ListChanges {}
+
+/// Submits signed changes of the network. The node sequences those that its ledger lacks.
+#[derive(Clone, Debug)]
+pub struct SubmitChanges<'a> {
+    /// All changes since the genesis.
+    pub changes: &'a [NetworkChange],
+    /// Whether nodes are dismissed even if batches are lost with them.
+    pub force: bool,
+}
+
+impl Request for SubmitChanges<'_> {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().flag("force", self.force).body(render_changes(self.changes))
+    }
+}
 
 /// Why a change of the network was not proposed, or is not in force.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +94,7 @@ pub(super) async fn take(mut call: Call) -> Reply {
         if ledgers.consensus.is_hidden() && org != ledgers.org {
             continue;
         }
-        let broker = &call.port.broker;
+        let broker = &call.broker;
         let is_forced = call.query() == "force";
         let begun = call.session.begin(noted(broker, "submit", &change).with("force", is_forced));
         begun
@@ -78,7 +105,7 @@ pub(super) async fn take(mut call: Call) -> Reply {
 }
 
 /// What the audit log says of a change of the network.
-pub(super) fn noted(broker: &Broker, action: &'static str, change: &NetworkChange) -> Change {
+fn noted(broker: &Broker, action: &'static str, change: &NetworkChange) -> Change {
     let what = describe(&broker.ledgers.consensus.roster(), change);
     Change::new("network", action, change.part.org.id.as_str()).with("change", what)
 }
@@ -92,7 +119,7 @@ async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Resul
     Ok(joining::order(ledgers, change).await?)
 }
 
-pub(super) async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), NetworkError> {
+async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), NetworkError> {
     let dismissal = only_copies::count(&broker.ledgers.consensus, broker.reconciler.as_deref(), &change.part).await;
     let dismissal = dismissal.map_err(NetworkError::Uncounted)?;
     if dismissal.count.batches == 0 { Ok(()) } else { Err(NetworkError::WouldLoseBatches(dismissal)) }

@@ -1,25 +1,32 @@
 //! `/v1/proposals`, for `waybill approve`, `role` and `remove`: changes of the network that wait for signatures.
 
-use super::call::Call;
-use super::network::{NetworkError, check_nothing_is_lost, noted};
-use crate::commands::{AdminCommand, Applying, Authorised, Inviter};
-use crate::reply::{Refused, Reply, json};
+use super::{NetworkError, check_nothing_is_lost, noted};
+use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request};
+use crate::reply::Refused;
 use crate::wire::Hex;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_identity::proposal::{Admission, Filed};
 use waybill_node::joining::{Approval, Pending};
-use waybill_protocol::error::Failure;
 use waybill_types::{Digest, NetworkChange, Signature};
 
 /// How long an answer waits for a signed change to come into force.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Lists the changes of the network that wait for signatures.
+#[derive(Clone, Debug)]
+pub struct ListProposals;
+
+impl Request for ListProposals {}
+
+impl Question for ListProposals {
+    type Answer = Vec<Proposed>;
+}
 
 /// A pending change, as a root needs it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,12 +70,7 @@ pub enum ProposalCommand {
     },
 }
 
-impl ProposalCommand {
-    /// Its route.
-    pub const PATH: &str = "/v1/proposals";
-}
-
-pub(super) async fn tell(call: Call) -> Reply {
+pub(in crate::operations) async fn tell(call: Call) -> Result<Vec<Proposed>, Refused> {
     let proposed = |Pending { filed, needs_us, waits_for, .. }| Proposed {
         id: Hex(filed.id),
         change: Hex(filed.proposal.change),
@@ -76,29 +78,25 @@ pub(super) async fn tell(call: Call) -> Reply {
         needs_us,
         waits_for,
     };
-    json(&call.port.broker.proposals.pending().into_iter().map(proposed).collect::<Vec<_>>())
-}
-
-/// What `waybill invite` needs to make a code.
-pub(super) async fn inviter(call: Call) -> Reply {
-    json(&Inviter::of(&call.port.broker).map_err(Refused::conflict)?)
+    Ok(call.broker.proposals.pending().into_iter().map(proposed).collect())
 }
 
 impl AdminCommand for ProposalCommand {
     type Error = NetworkError;
 
-    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.super_user("change the network")
-    }
-
-    fn change(&self, broker: &Broker) -> Change {
+    fn change(&self, broker: &Broker) -> Option<Change> {
         let (action, Hex(id)) = match self {
-            Self::Propose { change, force } => return noted(broker, "propose", &change.0).with("force", *force),
+            Self::Propose { change, force } => return Some(noted(broker, "propose", &change.0).with("force", *force)),
             Self::Approve { id, .. } => ("approve", id),
             Self::Decline { id } => ("decline", id),
         };
         let filed = broker.proposals.all().into_iter().find(|filed| filed.id == *id);
-        filed.map_or_else(|| Change::new("network", action, ""), |filed| noted(broker, action, &filed.proposal.change))
+        Some(
+            filed.map_or_else(
+                || Change::new("network", action, ""),
+                |filed| noted(broker, action, &filed.proposal.change),
+            ),
+        )
     }
 
     fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {

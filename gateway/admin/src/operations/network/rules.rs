@@ -1,8 +1,8 @@
 //! Which rules the network follows, and which nodes hold newer ones back.
 
-use super::call::Call;
+use crate::dispatch::{Call, Encoded, Format, Question, Request};
 use crate::reply::{Refused, Reply, json, text};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use waybill_broker::audit::Change;
@@ -10,6 +10,45 @@ use waybill_consensus::node::{NodeStatus, RulesStatus};
 use waybill_types::NodeId;
 
 const BODY_BYTES_MAX: usize = 64 << 10;
+
+/// Shows which rules are in force, and which nodes hold newer ones back.
+#[derive(Clone, Debug)]
+pub struct ShowRules {
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ShowRules {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().query("format", self.format)
+    }
+}
+
+/// The answer is in JSON only if the request asks for [`Format::Json`].
+impl Question for ShowRules {
+    type Answer = RulesInForce;
+}
+
+/// The part of the answer to [`ShowRules`] that commands act on, and that every release since 0.2 sends.
+#[derive(Serialize, Deserialize)]
+pub struct RulesInForce {
+    /// The rules that the network follows, such as `0.4`.
+    pub in_force: String,
+}
+
+/// Makes this node vote for newer rules without waiting for nodes that are down.
+#[derive(Clone, Debug)]
+pub struct LeaveOut {
+    /// The numbers of those nodes.
+    pub nodes: Vec<u32>,
+}
+
+impl Request for LeaveOut {
+    fn encode(&self) -> Encoded {
+        let nodes: Vec<String> = self.nodes.iter().map(u32::to_string).collect();
+        Encoded::of::<Self>().body(nodes.join(","))
+    }
+}
 
 #[derive(Serialize)]
 struct RulesReport {
@@ -35,13 +74,13 @@ struct NodeRules {
 }
 
 /// The state of the rules, as a table or as JSON.
-pub(super) async fn tell(call: Call) -> Reply {
+pub(in crate::operations) async fn tell(call: Call) -> Reply {
     let status = call.ledgers().consensus.rules();
     if call.query().split('&').any(|part| part == "format=json") { json(&told(&status)) } else { text(table(&status)) }
 }
 
 /// Takes a comma-separated list of nodes that are down. This node then votes for newer rules without waiting for them.
-pub(super) async fn leave_out(mut call: Call) -> Reply {
+pub(in crate::operations) async fn leave_out(mut call: Call) -> Reply {
     let body = call.read(BODY_BYTES_MAX, "too many nodes in one request").await?;
     let listed = String::from_utf8_lossy(&body);
     let numbers = listed.split(',').map(str::trim).filter(|number| !number.is_empty());

@@ -1,8 +1,8 @@
 //! The two halves of `waybill network take-over`: the steps for the root to sign, and the signed steps. Those of
 //! `waybill network recreate` take the same way back.
 
-use super::call::Call;
-use crate::reply::{Refused, Reply, json};
+use crate::dispatch::{Call, Encoded, Question, Request};
+use crate::reply::Refused;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -13,7 +13,56 @@ use waybill_types::{Codec, DecodeError, LedgerId, Membership, OrgId, Takeover, h
 /// Enough for the steps of 20,000 partitions.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// A partition whose replicas are lost. A GET lists them, a POST of a list of signed steps answers with the same.
+/// Lists the partitions whose replicas are lost, each with the step that the root must sign.
+#[derive(Clone, Debug)]
+pub struct PlanTakeovers {
+    /// The organisations whose nodes are not asked.
+    pub without: Vec<String>,
+}
+
+impl Request for PlanTakeovers {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().literal(&format!("without={}", self.without.join(",")))
+    }
+}
+
+impl Question for PlanTakeovers {
+    type Answer = Vec<Planned>;
+}
+
+/// Asks for the step that re-creates the system ledger.
+#[derive(Clone, Debug)]
+pub struct PlanFounding {
+    /// The organisations whose nodes are not asked.
+    pub without: Vec<String>,
+}
+
+impl Request for PlanFounding {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().literal(&format!("without={}", self.without.join(",")))
+    }
+}
+
+impl Question for PlanFounding {
+    type Answer = Founding;
+}
+
+/// Applies steps that the root has signed. Each is an encoded [`Takeover`] in hexadecimal.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct TakeOver(pub Vec<String>);
+
+impl Request for TakeOver {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().json(self)
+    }
+}
+
+impl Question for TakeOver {
+    type Answer = Vec<Planned>;
+}
+
+/// A partition whose replicas are lost.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Planned {
     /// The topic's name.
@@ -25,9 +74,6 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// The route. Its query is `without=ORG,ORG`, or empty.
-    pub const PATH: &str = "/v1/takeovers";
-
     fn new(ledgers: &Ledgers, ledger: LedgerId, step: Result<Takeover, impl ToString>) -> Self {
         let step = step.map(|step| hex::encode(&step.to_bytes())).map_err(|obstacle| obstacle.to_string());
         Planned { topic: name_of(ledgers, ledger), partition: ledger.partition, step }
@@ -68,9 +114,6 @@ pub struct Founding {
 }
 
 impl Founding {
-    /// The route, with the query of [`Planned::PATH`].
-    pub const PATH: &str = "/v1/founding";
-
     /// Decodes both.
     pub fn decode(&self) -> Result<(Takeover, Membership), StepError> {
         let replicas = hex::decode(&self.replicas).and_then(|bytes| Membership::from_bytes(&bytes.into()).ok());
@@ -78,11 +121,11 @@ impl Founding {
     }
 }
 
-pub(super) async fn plan_founding(call: Call) -> Reply {
+pub(in crate::operations) async fn plan_founding(call: Call) -> Result<Founding, Refused> {
     let node = &call.ledgers().consensus;
     let step = node.plan_founding(without(&call)?).await.map_err(Refused::conflict)?;
 
-    json(&Founding { step: hex::encode(&step.to_bytes()), replicas: hex::encode(&node.system_replicas().to_bytes()) })
+    Ok(Founding { step: hex::encode(&step.to_bytes()), replicas: hex::encode(&node.system_replicas().to_bytes()) })
 }
 
 /// The organisations in the query.
@@ -99,17 +142,17 @@ fn without(call: &Call) -> Result<BTreeSet<OrgId>, Refused> {
     names.split(',').filter(|name| !name.is_empty()).map(partner).collect()
 }
 
-pub(super) async fn plan(call: Call) -> Reply {
+pub(in crate::operations) async fn plan(call: Call) -> Result<Vec<Planned>, Refused> {
     let ledgers = call.ledgers();
     let plans = ledgers.consensus.plan_takeovers(without(&call)?).await;
     let mut planned: Vec<_> = plans.into_iter().map(|(ledger, step)| Planned::new(ledgers, ledger, step)).collect();
     planned.sort_by(|left, right| (&left.topic, left.partition).cmp(&(&right.topic, right.partition)));
-    json(&planned)
+    Ok(planned)
 }
 
-pub(super) async fn apply(mut call: Call) -> Reply {
+pub(in crate::operations) async fn apply(mut call: Call) -> Result<Vec<Planned>, Refused> {
     let body = call.read(BODY_BYTES_MAX, "too many takeovers in one request").await?;
-    let steps: Vec<String> = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
+    let TakeOver(steps) = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
     let ledgers = call.ledgers();
     let session = &call.session;
     let mut under_way = Vec::new();
@@ -124,5 +167,5 @@ pub(super) async fn apply(mut call: Call) -> Reply {
             Planned::new(ledgers, ledger, done.map(|()| step))
         });
     }
-    json(&join_all(under_way).await)
+    Ok(join_all(under_way).await)
 }

@@ -1,15 +1,28 @@
 //! `/v1/unpulled/ORG`, for `waybill remove`: the batches that would never arrive if an organisation left now.
 
-use super::call::Call;
-use super::query::only_format;
+use crate::dispatch::query::only_format;
+use crate::dispatch::{Call, Encoded, Format, Request};
 use crate::reply::{Refused, Reply, json, text};
 use serde::Serialize;
 use std::fmt::Write;
 use waybill_node::delivery::unpulled::{self, Count, Unpulled};
 use waybill_tasks::spawn_blocking;
+use waybill_types::OrgId;
 
-/// The route, without the organisation.
-pub const UNPULLED_PATH: &str = "/v1/unpulled";
+/// Lists the batches that would never arrive if an organisation left now.
+#[derive(Clone, Debug)]
+pub struct ListUnpulled {
+    /// The organisation that would leave.
+    pub organisation: OrgId,
+    /// Whether the node answers with a table or with JSON.
+    pub format: Format,
+}
+
+impl Request for ListUnpulled {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().parameters([&self.organisation]).query("format", self.format)
+    }
+}
 
 #[derive(Serialize)]
 struct Answer<'a> {
@@ -27,7 +40,7 @@ struct Row<'a> {
     batches: u64,
 }
 
-pub(super) async fn tell(call: Call) -> Reply {
+pub(in crate::operations) async fn tell(call: Call) -> Reply {
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     if !call.session.is_operator() {
         call.session.every_topic().map_err(Refused::denied)?;

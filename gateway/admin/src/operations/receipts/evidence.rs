@@ -1,8 +1,8 @@
 //! `/v1/receipts/TOPIC/PARTITION/OFFSET?format=1|2|auto` is the receipt of one offset, and `/v1/receipts/TOPIC?partition=P&from=O&to=O&receiver=ORG`
 //! a bundle. `/v1/forks/TOPIC/PARTITION` is the proof of a fork.
 
-use super::call::Call;
-use super::query::{number, pairs};
+use crate::dispatch::query::{number, pairs};
+use crate::dispatch::{Call, Encoded, Request};
 use crate::reply::{Refused, Reply, check_not_withheld, text, typed};
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -17,8 +17,69 @@ use waybill_types::{LedgerId, Offset, OrgId, Rules};
 /// Sections that wait for a slow reader.
 const SECTIONS_WAITING: usize = 2;
 
+/// Exports the receipt of one offset, without content.
+#[derive(Clone, Debug)]
+pub struct OfOffset {
+    /// The topic, by a name that the organisation's clients use.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The offset.
+    pub offset: Offset,
+    /// The receipt's format: `1`, `2` or `auto`. A node of release 0.1 ignores it, and answers in format 1.
+    pub format: String,
+}
+
+impl Request for OfOffset {
+    fn encode(&self) -> Encoded {
+        let parameters = [self.topic.clone(), self.partition.to_string(), self.offset.to_string()];
+        Encoded::of::<Self>().parameters(parameters).query("format", &self.format)
+    }
+}
+
+/// Exports a bundle of receipts, without content.
+#[derive(Clone, Debug)]
+pub struct OfRange {
+    /// The topic, by a name that the organisation's clients use.
+    pub topic: String,
+    /// The only partition to export.
+    pub partition: Option<u32>,
+    /// The first offset. The node refuses one that is out of range.
+    pub from: Option<i128>,
+    /// The last offset.
+    pub to: Option<i128>,
+    /// The only organisation whose deliveries are shown.
+    pub receiver: Option<OrgId>,
+}
+
+impl Request for OfRange {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>()
+            .parameters([&self.topic])
+            .optional("partition", self.partition)
+            .optional("from", self.from)
+            .optional("to", self.to)
+            .optional("receiver", self.receiver.as_ref())
+    }
+}
+
+/// Exports the proof that a partition has forked.
+#[derive(Clone, Debug)]
+pub struct OfFork {
+    /// The topic, by a name that the organisation's clients use.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+}
+
+impl Request for OfFork {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().parameters([self.topic.clone(), self.partition.to_string()])
+    }
+}
+
 /// In format 1 unless the query asks for another.
-pub(super) async fn of_offset(call: Call) -> Reply {
+pub(in crate::operations) async fn of_offset(call: Call) -> Reply {
     let ledgers = call.ledgers();
     let topic = call.topic().unwrap_or_default();
     let [partition, offset] = [1, 2].map(|index| call.parameter(index).unwrap_or_default());
@@ -51,12 +112,12 @@ pub(super) async fn of_offset(call: Call) -> Reply {
     text(exported.await?.map_err(refusal)?)
 }
 
-pub(super) async fn of_range(call: Call) -> Reply {
+pub(in crate::operations) async fn of_range(call: Call) -> Reply {
     let selection = selection(call.topic().unwrap_or_default(), call.query()).map_err(Refused::bad_request)?;
     bundle(call.ledgers(), selection).await
 }
 
-pub(super) async fn of_fork(call: Call) -> Reply {
+pub(in crate::operations) async fn of_fork(call: Call) -> Reply {
     let node = call.ledgers().consensus.clone();
     let topic = call.topic().unwrap_or_default();
     let partition = call.parameter(1).unwrap_or_default().parse::<u32>();

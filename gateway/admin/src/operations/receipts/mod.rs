@@ -1,20 +1,18 @@
-//! Receipts with content: of records, and of files.
+//! Receipts with content: of records, and of files. [`OfOffset`], [`OfRange`] and [`OfFork`] export evidence alone.
 //!
 //! An export can fail after its first bytes. So a response is pieces of the receipt, each after its length as a `u32`, then a
 //! length of 0, and then an [`Ending`] in JSON.
 
-#[path = "listed.rs"]
+pub(super) mod evidence;
 mod listed;
-#[path = "own_copy.rs"]
-mod own_copy;
+pub(super) mod own_copy;
 
+pub use evidence::{OfFork, OfOffset, OfRange};
 pub use listed::Listed;
 pub use own_copy::OwnCopy;
-pub(super) use own_copy::own_copy;
 
-use super::Question;
-use super::call::Call;
 use crate::content::{FileReceipt, TIMEOUT, WhichFile, charge_read, export_file, unexported, unread, unread_in};
+use crate::dispatch::{Call, Encoded, Question, Request};
 use crate::missing_evidence::MissingEvidence;
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
@@ -77,18 +75,18 @@ pub struct OfFile {
     pub receiver: Option<String>,
 }
 
-impl OfRecords {
-    /// Its route.
-    pub const PATH: &str = "/v1/receipts/records";
-    /// Its route with `only`, which release 0.3 would ignore at the other.
-    pub const LISTED_PATH: &str = "/v1/receipts/listed";
+impl Request for OfRecords {
+    /// Release 0.3 would ignore `only` at the first path.
+    fn encode(&self) -> Encoded {
+        Encoded::at_second_path_if::<Self>(self.only.is_some()).json(self)
+    }
 }
 
-impl OfFile {
-    /// Its route.
-    pub const PATH: &str = "/v1/receipts/file";
-    /// Its route with an `offset`, which release 0.3 would ignore at the other.
-    pub const VERSION_PATH: &str = "/v1/receipts/file-version";
+impl Request for OfFile {
+    /// Release 0.3 would ignore `offset` at the first path.
+    fn encode(&self) -> Encoded {
+        Encoded::at_second_path_if::<Self>(self.offset.is_some()).json(self)
+    }
 }
 
 /// Asks for the genesis file with its founders' signatures and without changes, which a certificate carries. Needs `Describe`.
@@ -99,7 +97,6 @@ pub struct SignedGenesis {
 }
 
 impl Question for SignedGenesis {
-    const PATH: &str = "/v1/receipts/genesis";
     type Answer = String;
 }
 
@@ -140,7 +137,8 @@ pub(super) async fn of_file(mut call: Call) -> Reply {
 }
 
 pub(super) async fn of_records(mut call: Call) -> Reply {
-    let request = serde_json::from_slice(&call.read(Listed::REQUEST_BYTES_MAX).await?).map_err(Refused::bad_request)?;
+    let request =
+        serde_json::from_slice(&call.read_from_user(Listed::REQUEST_BYTES_MAX).await?).map_err(Refused::bad_request)?;
     let OfRecords { topic, partition, offsets: (from, to), receiver, whole_batches, only } = request;
     let broker = call.broker;
     let session = call.session;

@@ -2,7 +2,7 @@
 
 use super::{BINARY, Ending, ending, piece};
 use crate::content::{TIMEOUT, charge_read, unread, unread_in};
-use crate::remote::call::Call;
+use crate::dispatch::{Call, Encoded, Request};
 use crate::reply::{Reply, typed};
 use axum::body::Body;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -30,12 +30,13 @@ pub struct OwnCopy {
     pub offset: Option<Offset>,
 }
 
-impl OwnCopy {
-    /// Its route.
-    pub const PATH: &str = "/v1/receipts/own-copy";
+impl Request for OwnCopy {
+    fn encode(&self) -> Encoded {
+        Encoded::of::<Self>().json(self)
+    }
 }
 
-pub(in crate::remote) async fn own_copy(mut call: Call) -> Reply {
+pub(in crate::operations) async fn send_copy(mut call: Call) -> Reply {
     let request: OwnCopy = call.json().await?;
     let broker = call.broker;
     let session = call.session;
