@@ -37,6 +37,8 @@ pub struct Ledgers {
     pub consensus: Node,
     /// Held while a change that may give access is checked and queued, so that the next check sees it.
     pub opening: Arc<tokio::sync::Mutex<()>>,
+    /// Held while this node reads and changes a topic's choices, so that its own commands do not race with each other.
+    pub choosing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A partition that this node serves.
@@ -168,6 +170,14 @@ impl Ledgers {
     pub async fn organisation_loaded(&self) -> Result<(), Refusal> {
         let here = self.consensus.organisation_barrier(LOADING_TIMEOUT).await;
         here.map_err(|_| Refusal::CoordinatorLoading)
+    }
+
+    /// Waits like [`organisation_loaded`](Self::organisation_loaded), but as long as a write would and with its error.
+    pub(crate) async fn catch_up_with_organisation(&self) -> Result<(), Refusal> {
+        self.consensus.organisation_barrier(ORGANISATION_TIMEOUT).await.map_err(|error| {
+            tracing::error!(%error, "the organisation's ledger does not answer");
+            Refusal::CoordinatorUnavailable
+        })
     }
 
     /// Waits until [`Ledgers::system`] shows all that our replica of the system ledger has executed so far.

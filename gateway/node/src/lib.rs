@@ -23,6 +23,7 @@
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`budgets`] | how much each partner can make our nodes hold |
 //! | [`feeds`] | what we expect of the topics that we read, and whether consumers get their senders |
+//! | `choices` | changing one of our choices as the reader of a topic, without undoing another |
 //! | [`delivery`] | permission checks, evidence and claims |
 //! | [`hurrying`] | when deferred evidence must not wait, and what a reader is told of missing evidence |
 //! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
@@ -53,6 +54,7 @@ pub mod acceptance;
 pub mod backup;
 pub mod branches;
 pub mod budgets;
+mod choices;
 pub mod contracts;
 pub mod controller;
 pub mod coordination;

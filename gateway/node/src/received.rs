@@ -4,13 +4,13 @@
 //! An operator can give lost ones up. Unlike for our own batches, that erases nothing: the organisation's ledger notes their offsets.
 
 use crate::ledgers::Ledgers;
-use crate::{holds, kept_files};
+use crate::{choices, holds, kept_files};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::Covered;
-use waybill_ledger::organisation::{Answer, Command, Configure, Configured};
+
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasure;
@@ -128,44 +128,32 @@ pub(crate) fn may_pull_again(node: &Node, replica: &ReplicaHandle, entry: &Batch
 
 /// The offsets at which an operator has given up lost batches.
 pub fn given_up(node: &Node, ledger: LedgerId) -> Vec<RangeInclusive<Offset>> {
-    let settings = node.organisation().settings(&Configured::Reading(ledger.topic));
-    let listed = settings.iter().filter(|(name, _)| *name == setting(ledger)).flat_map(|(_, list)| list.split(','));
+    parse_ranges(node.organisation().reading(ledger.topic, &setting(ledger)).as_deref())
+}
+
+fn parse_ranges(listed: Option<&str>) -> Vec<RangeInclusive<Offset>> {
     let parse = |range: &str| {
         let (first, last) = range.split_once('-')?;
         Some(first.parse().ok()?..=last.parse().ok()?)
     };
-    listed.filter_map(parse).collect()
+    listed.into_iter().flat_map(|list| list.split(',')).filter_map(parse).collect()
 }
 
 /// Adds to those, for all our nodes. Ranges before the log start are forgotten.
 pub(crate) async fn give_up(
     ledgers: &Ledgers,
     replica: &ReplicaHandle,
-    lost: impl IntoIterator<Item = RangeInclusive<Offset>>,
+    lost: Vec<RangeInclusive<Offset>>,
 ) -> Result<(), Refusal> {
     let ledger = replica.ledger;
-    let mut all = given_up(&ledgers.consensus, ledger);
-    all.retain(|range| *range.end() >= replica.reader.log_start_offset());
-    all.extend(lost);
-    let listed: Vec<_> = all.iter().map(|range| format!("{}-{}", range.start(), range.end())).collect();
-    choose(ledgers, ledger.topic, &setting(ledger), Some(listed.join(","))).await
-}
-
-/// Sets or removes one of our choices as a topic's reader, and keeps the others.
-pub(crate) async fn choose(
-    ledgers: &Ledgers,
-    topic: TopicId,
-    name: &str,
-    value: Option<String>,
-) -> Result<(), Refusal> {
-    let resource = Configured::Reading(topic);
-    let mut settings = ledgers.organisation().settings(&resource);
-    settings.retain(|(other, _)| other != name);
-    settings.extend(value.map(|value| (name.to_owned(), value)));
-    match ledgers.write_organisation(Command::Configure(Configure { resource, settings })).await? {
-        Answer::Refused(_) => Err(Refusal::LimitReached),
-        _ => Ok(()),
-    }
+    let add_lost = |listed: Option<&str>| {
+        let mut all = parse_ranges(listed);
+        all.retain(|range| *range.end() >= replica.reader.log_start_offset() && !lost.contains(range));
+        all.extend(lost.iter().cloned());
+        let listed: Vec<_> = all.iter().map(|range| format!("{}-{}", range.start(), range.end())).collect();
+        Some(listed.join(","))
+    };
+    choices::change(ledgers, ledger.topic, &setting(ledger), add_lost).await
 }
 
 fn setting(ledger: LedgerId) -> String {

@@ -148,6 +148,7 @@ impl Running<'_> {
             trades: false,
             consensus: node.clone(),
             opening: Default::default(),
+            choosing: Default::default(),
         };
         let monitor = Monitor::new(ledgers, None, RestoreCatchUp::default(), Startup::default());
         while !monitor.has_joined() && Instant::now() < deadline || node.has_unstarted() {

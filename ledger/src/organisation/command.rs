@@ -84,6 +84,8 @@ pub enum Command {
     EraseOwn(OwnErasure),
     /// A receipt archive reports how far it has come, or has been removed. Needs rules 0.4.
     ReceiptArchive((SinkId, Option<Archived>)),
+    /// Changes one of our choices as the reader of a topic, and keeps the others. Needs rules 0.5.
+    Choose(Choose),
 }
 codec_enum!(Command {
     1 => CommitOffsets(it),
@@ -116,6 +118,7 @@ codec_enum!(Command {
     45 => ReceiptArchive(it),
     46 => SaveShareGroup(it),
     50 => EraseOwn(it),
+    51 => Choose(it),
 });
 
 /// A coordinator's command.
@@ -225,6 +228,20 @@ pub struct Configure {
     pub settings: Vec<(String, String)>,
 }
 codec_struct!(Configure { resource, settings });
+
+/// Changes one setting of [`Configured::Reading`], provided that it still has the value which the proposer has seen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Choose {
+    /// The topic that the choice is about.
+    pub topic: TopicId,
+    /// The name of the setting.
+    pub name: String,
+    /// The value that the setting must have now, or `None` if it must be absent.
+    pub expected: Option<String>,
+    /// The new value, or `None` to remove the setting.
+    pub value: Option<String>,
+}
+codec_struct!(Choose { topic, name, expected, value });
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -383,5 +400,8 @@ pub enum Refusal {
     /// The organisation has reached its limit of committed offsets.
     #[error("the organisation has reached its limit of committed offsets")]
     TooManyOffsets = 16,
+    /// The setting does not have the value that a [`Choose`] expects.
+    #[error("the choice has changed since")]
+    ChoiceChanged = 17,
 }
 codec_enum!(Refusal as u8);

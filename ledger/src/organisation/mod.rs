@@ -31,8 +31,8 @@ pub use acls::{
 };
 pub use address_range::AddressRange;
 pub use command::{
-    Answer, AsCoordinator, Command, CommitOffsets, CommittedOffset, Configure, Configured, DeleteOffsets, OffsetCommit,
-    OffsetOutcome, ProducerIds, Refusal, SaveGroup,
+    Answer, AsCoordinator, Choose, Command, CommitOffsets, CommittedOffset, Configure, Configured, DeleteOffsets,
+    OffsetCommit, OffsetOutcome, ProducerIds, Refusal, SaveGroup,
 };
 pub use gateways::{AdvertisedListener, Coordination, Registration, SECRET_BYTES};
 pub use group_topics::{EarlyStart, FULL_NAME_BYTES_MAX, GROUP_TOPICS_MAX, GroupTopics, NoteTopics};

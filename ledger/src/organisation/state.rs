@@ -4,8 +4,8 @@ use super::access_keys::KeyList;
 use super::acls::Acls;
 use super::alerts::AlertList;
 use super::command::{
-    Answer, Command, CommitOffsets, CommittedOffset, Configure, Configured, DeleteOffsets, OffsetCommit, OffsetOutcome,
-    ProducerIds, Refusal, SaveGroup,
+    Answer, Choose, Command, CommitOffsets, CommittedOffset, Configure, Configured, DeleteOffsets, OffsetCommit,
+    OffsetOutcome, ProducerIds, Refusal, SaveGroup,
 };
 use super::events::EventLog;
 use super::gateways::{Gateways, StoredGateways};
@@ -237,6 +237,7 @@ impl State {
             Command::AlterAcls(change) => self.acls.alter(change),
             Command::Txn(command) => Ok(self.txn(command).map_or_else(Answer::TxnRefused, Answer::Txn)),
             Command::Configure(configure) => self.configure(configure),
+            Command::Choose(choose) => self.choose(choose),
             Command::Events(command) => Ok(Answer::Events(self.events.apply(command))),
             Command::Alerts(command) => Ok(Answer::Alerts(self.alerts.apply(command))),
             Command::AlterUsers(changes) => {
@@ -384,6 +385,17 @@ impl State {
             self.settings.insert(resource, settings);
         }
         Ok(Answer::Configured(had_settings))
+    }
+
+    fn choose(&mut self, Choose { topic, name, expected, value }: Choose) -> Result<Answer, Refusal> {
+        let resource = Configured::Reading(topic);
+        let mut settings = self.settings.get(&resource).cloned().unwrap_or_default();
+        let current = settings.extract_if(.., |(other, _)| *other == name).last().map(|(_, value)| value);
+        if current != expected {
+            return Err(Refusal::ChoiceChanged);
+        }
+        settings.extend(value.map(|value| (name, value)));
+        self.configure(Configure { resource, settings })
     }
 
     fn txn(&mut self, command: TxnCommand) -> Result<ProducerEpoch, TxnError> {

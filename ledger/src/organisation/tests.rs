@@ -240,6 +240,29 @@ fn quotas_are_in_a_snapshot_if_there_are_any() {
 }
 
 #[test]
+fn a_choice_changes_alone_and_only_from_the_expected_value() {
+    let organisation = organisation();
+    let empty = organisation.snapshot();
+    let topic = TopicId([7; 16]);
+    let choose = |name: &str, expected: Option<&str>, value: Option<&str>| {
+        let expected = expected.map(str::to_owned);
+        let value = value.map(str::to_owned);
+        ask(&organisation, Command::Choose(Choose { topic, name: name.into(), expected, value }))
+    };
+    assert_eq!(choose("a", None, Some("1")), Answer::Configured(false));
+    assert_eq!(choose("b", None, Some("2")), Answer::Configured(true));
+    assert_eq!(choose("a", None, Some("3")), Answer::Refused(Refusal::ChoiceChanged));
+    assert_eq!(choose("a", Some("2"), None), Answer::Refused(Refusal::ChoiceChanged));
+    assert_eq!(choose("a", Some("1"), Some("3")), Answer::Configured(true));
+    assert_eq!(organisation.reading(topic, "a").as_deref(), Some("3"));
+    assert_eq!(organisation.reading(topic, "b").as_deref(), Some("2"));
+
+    choose("a", Some("3"), None);
+    choose("b", Some("2"), None);
+    assert_eq!(organisation.snapshot(), empty);
+}
+
+#[test]
 fn settings_of_groups_are_bounded_and_in_a_snapshot_if_there_are_any() {
     let restored = organisation();
     let organisation = organisation();

@@ -10,7 +10,7 @@
 //! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
 //! | 0.3 | takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted entries append nothing; owners order their own topics, on one node or three, and keep private ones at home; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of files, and access keys for S3; schema topics; unsigned votes among one owner's replicas; rarer checkpoints on busy nodes |
 //! | 0.4 | organisations accept and decline what partners share, and reserve names; limits on what one organisation adds to the system ledger; retention is checked against the block's time; takeovers with a non-default gap or an earlier time; producer ids follow the clock; partitions grow to three replicas unasked; deleted records can be erased; nodes keep dropped files for sinks; receivers sign for commitments; cards; hidden members, and offers with an addressee; more organisations, grants and readers; share groups; a change of the network that could be a replay must name a role |
-//! | 0.5 | rewrites are copied before they are sequenced; a hurried node says when its evidence is not sequenced |
+//! | 0.5 | rewrites are copied before they are sequenced; a hurried node says when its evidence is not sequenced; a reader's choices change one at a time |
 //!
 //! # How a ledger switches to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
@@ -344,6 +344,11 @@ impl Rules {
 
     /// A node that is asked for its deferred evidence can answer that this was not sequenced in time.
     pub fn report_unsequenced_evidence(self) -> bool {
+        self >= Rules::FIFTH
+    }
+
+    /// An organisation's ledger can change one of a reader's choices about a topic without replacing the others.
+    pub fn change_single_choices(self) -> bool {
         self >= Rules::FIFTH
     }
 

@@ -240,6 +240,7 @@ impl Broker {
             trades,
             consensus: consensus.clone(),
             opening: Arc::default(),
+            choosing: Arc::default(),
         };
         let proposals = Proposals::open(ledgers.clone(), identity.clone(), &dir);
         let naming = Naming::new(ledgers.clone(), settings.plain_names.clone());

@@ -12,8 +12,8 @@ mod silence;
 pub use schedule::{Expectation, Schedule, ScheduleError};
 pub use silence::{follow, last_batch_ms, overdue_since};
 
+use crate::choices;
 use crate::ledgers::Ledgers;
-use crate::received;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use waybill_protocol::error::Refusal;
@@ -42,7 +42,7 @@ pub fn has_sender_header(ledgers: &Ledgers, topic: TopicId) -> bool {
 
 /// Makes that choice for all our nodes.
 pub async fn set_sender_header(ledgers: &Ledgers, topic: TopicId, is_wanted: bool) -> Result<(), Refusal> {
-    received::choose(ledgers, topic, HAS_SENDER, is_wanted.then(|| true.to_string())).await
+    choices::set(ledgers, topic, HAS_SENDER, is_wanted.then(|| true.to_string())).await
 }
 
 /// What we expect of a topic.
@@ -57,7 +57,7 @@ pub async fn expect(ledgers: &Ledgers, topic: TopicId, expectation: Option<Expec
     }
     let expecting = expectation.map(|expectation| Expecting { expectation, since_ms: ledgers.now_ms() });
     let stored = expecting.as_ref().map(serde_json::to_string).transpose().map_err(|_| Refusal::Internal)?;
-    received::choose(ledgers, topic, EXPECTS, stored).await
+    choices::set(ledgers, topic, EXPECTS, stored).await
 }
 
 /// The topics with either choice.

@@ -154,6 +154,20 @@ impl Sim {
         finished
     }
 
+    /// Starts several commands in the same step, each on a machine whose node is running. Panics unless all succeed.
+    #[track_caller]
+    pub fn waybill_at_once(&mut self, commands: &[(&str, &str)]) {
+        let mut running = Vec::new();
+        for (name, line) in commands {
+            running.push(command::spawn(self.machine(name), &format!("{line} --dir {name}"), Echo::Output));
+        }
+        for ((name, line), command) in commands.iter().zip(running) {
+            if let Err(said) = self.wait_for(command).result() {
+                panic!("`waybill {line}` has failed at {name}: {said}");
+            }
+        }
+    }
+
     /// Runs a command that must fail with exit code 1 and this reason.
     #[track_caller]
     pub fn refuses(&mut self, name: &str, line: &str, reason: &str) {

@@ -4,6 +4,7 @@ mod absences;
 mod archive_sources;
 mod attacks;
 mod branches;
+mod choices;
 mod clocks;
 mod common;
 mod copies;

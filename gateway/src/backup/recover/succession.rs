@@ -157,6 +157,7 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
         trades: prepared.has_connector,
         consensus: node.clone(),
         opening: Default::default(),
+        choosing: Default::default(),
     };
     let store = Branches::open(ledgers, connector.clone(), &case.scratch());
     let kept = async {

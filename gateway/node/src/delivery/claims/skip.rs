@@ -1,6 +1,7 @@
 //! Decides which missing batches our consumers skip: those that have left with their sender before we had them, those that we have lost
 //! and given up and, if our organisation chose so for the topic, those that it has claimed as not served.
 
+use crate::choices;
 use crate::ledgers::Ledgers;
 use crate::received::{self, Want, Wants};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub fn is_chosen(ledgers: &Ledgers, topic: TopicId) -> bool {
 
 /// Makes that choice for all our nodes.
 pub async fn choose(ledgers: &Ledgers, topic: TopicId, skip: bool) -> Result<(), Refusal> {
-    received::choose(ledgers, topic, SKIP.0, skip.then(|| SKIP.1.into())).await
+    choices::set(ledgers, topic, SKIP.0, skip.then(|| SKIP.1.into())).await
 }
 
 /// Whether consumers skip a batch that has just failed with this error.
