@@ -29,7 +29,8 @@
 //! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
 //! | [`kept_files`] | dropped files that stay until sinks have written them |
-//! | [`received`] | which of its partners' batches the organisation should have |
+//! | [`wanted`] | which batches a node should hold, and getting those that it lacks |
+//! | [`received`] | whether a partner can still supply a lost batch, and which ones an operator has given up |
 //! | [`unarchived`] | what removal and cuts leave until the receipt archives have written it |
 //! | [`whereabouts`] | which of the organisation's nodes have a batch in their stores |
 //! | `erasure_news` | asking other nodes for erasures that this one has missed |
@@ -88,4 +89,5 @@ pub mod registry;
 mod retry;
 pub mod siblings;
 pub mod unarchived;
+pub mod wanted;
 pub mod whereabouts;

@@ -8,9 +8,12 @@ use waybill_connector::{Connector, Holding};
 use waybill_consensus::node::Node;
 use waybill_consensus::peers::Service;
 use waybill_ledger::evidence::SourceError;
+use waybill_ledger::partition::BatchEntry;
 use waybill_types::{Codec, LedgerId, NodeId, Offset};
 
 const SIBLING_TIMEOUT: Duration = Duration::from_secs(10);
+/// Background work asks again later, so it does not wait as long for another node.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a batch is stored, with its key if it is sealed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +57,11 @@ pub async fn find(
         if open.is_empty() {
             break;
         }
-        let answer = ask(node, sibling, ledger, open.iter().map(|place| offsets[*place]).collect()).await;
+        let mut answer = None;
+        if node.responds(sibling) {
+            answer =
+                ask(node, sibling, ledger, open.iter().map(|place| offsets[*place]).collect(), SIBLING_TIMEOUT).await;
+        }
         for (asked, place) in open.into_iter().enumerate() {
             match answer.as_ref().map(|answer| answer.get(asked)) {
                 Some(Some(true)) => found[place] = Whereabouts::At(sibling),
@@ -66,13 +73,26 @@ pub async fn find(
     Ok(found)
 }
 
-/// `None` if the node is down, or cannot read its store.
-async fn ask(node: &Node, sibling: NodeId, ledger: LedgerId, offsets: Vec<Offset>) -> Option<Vec<bool>> {
-    if !node.responds(sibling) {
-        return None;
+/// Asks another of our nodes whether it can read each of these batches. The list is empty if that node does not say.
+/// Releases up to 0.2 cannot be asked, and are taken to have their copies.
+pub(crate) async fn held_by(node: &Node, sibling: NodeId, ledger: LedgerId, entries: &[Arc<BatchEntry>]) -> Vec<bool> {
+    if entries.is_empty() || siblings::is_outdated(node, sibling) {
+        return vec![true; entries.len()];
     }
+    let offsets = entries.iter().map(|entry| entry.base_offset).collect();
+    ask(node, sibling, ledger, offsets, BACKGROUND_TIMEOUT).await.unwrap_or_default()
+}
+
+/// `None` if the node is down, or cannot read its store.
+async fn ask(
+    node: &Node,
+    sibling: NodeId,
+    ledger: LedgerId,
+    offsets: Vec<Offset>,
+    timeout: Duration,
+) -> Option<Vec<bool>> {
     let request = (ledger, offsets).to_bytes();
-    let answer = node.call(sibling, Service::Holdings, request, SIBLING_TIMEOUT).await;
+    let answer = node.call(sibling, Service::Holdings, request, timeout).await;
     Vec::from_bytes(&answer.ok()?).ok()
 }
 

@@ -12,8 +12,8 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_ledger::partition::BatchEntry;
 use waybill_node::deletion::erasures_in_log;
-use waybill_node::received::Origin;
-use waybill_node::received::{self, Want, Wants};
+use waybill_node::received;
+use waybill_node::wanted::{self, Origin, Want, Wants};
 use waybill_types::{Commitment, LedgerId, Offset, OrgId};
 
 const AT_ONCE: usize = 1024;
@@ -90,13 +90,15 @@ fn is_gone(node: &Node, ledger: LedgerId, sender: &OrgId, batch: &Exported) -> R
     if entry.sender != *sender || !payloads(&entry).any(|payload| payload == batch.commitment) {
         return Ok(true);
     }
+    if Wants::of(node, &replica, std::slice::from_ref(&entry))?.want(&entry) == Want::No {
+        return Ok(true);
+    }
     if is_ours {
-        return Ok(!reader.is_live(&entry));
+        return Ok(false);
     }
     let replaced = entry.former().iter().find(|version| version.commitment == batch.commitment);
     let erasures = erasures_in_log(node, reader)?;
-    Ok(replaced.is_some_and(|version| version.erased_through < erasures.newest_in(&entry))
-        || Wants::of(node, &replica, std::slice::from_ref(&entry))?.want(&entry) == Want::No)
+    Ok(replaced.is_some_and(|version| version.erased_through < erasures.newest_in(&entry)))
 }
 
 fn payloads(entry: &BatchEntry) -> impl Iterator<Item = Commitment> {
@@ -112,12 +114,7 @@ pub(super) async fn missing(
     let reader = &replica.reader;
     let mut missing = Missing::default();
     for page in reader.pages(reader.log_start_offset()..) {
-        let mut entries = page?;
-        let wants = Wants::of(node, replica, &entries)?;
-        entries.retain(|entry| match origin {
-            Origin::Sent => entry.sender == *node.org() && reader.is_live(entry) && !entry.is_in_place(),
-            Origin::Received => wants.want(entry) == Want::Yes,
-        });
+        let entries = wanted::required(node, replica, origin, page?)?;
         let versions = entries.iter().flat_map(|entry| payloads(entry).map(|payload| (&**entry, payload)));
         let mut here = importer.has(&Vec::from_iter(versions)).await?.into_iter();
         for entry in entries {

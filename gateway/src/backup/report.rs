@@ -7,7 +7,7 @@ use super::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_consensus::node::{Node, Obstacle};
 use waybill_node::backup::{describe, takeovers_since};
-use waybill_node::received::Origin;
+use waybill_node::wanted::Origin;
 use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
 use waybill_types::{LedgerId, Takeover};

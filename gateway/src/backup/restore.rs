@@ -38,7 +38,7 @@ use waybill_ledger::roster::Roster;
 use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
 use waybill_node::health::some_of;
 use waybill_node::hurrying;
-use waybill_node::received::Origin;
+use waybill_node::wanted::Origin;
 use waybill_node::{data_dir, kept_files};
 use waybill_tasks::Tasks;
 use waybill_transport::Port;

@@ -15,7 +15,7 @@ use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::keyring::Keyring;
 use waybill_ledger::witness::Countersigned;
 use waybill_node::backup::{Completed, EXTRACT_FILE, Index, Piece, REMOVAL_FILE, Signed, State};
-use waybill_node::received::Origin;
+use waybill_node::wanted::Origin;
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
 use waybill_types::{Codec, NetworkChange, NodeEntry};

@@ -12,9 +12,9 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::lookup;
-use waybill_node::received::Origin;
 use waybill_node::reconcile::Reconciler;
 use waybill_node::reconcile::losses::{GiveUpError, Lack, Loss};
+use waybill_node::wanted::Origin;
 use waybill_protocol::error::Failure;
 use waybill_types::plural::{agreeing, count};
 

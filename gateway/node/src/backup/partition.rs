@@ -8,7 +8,7 @@ use super::run::{Failure, Output};
 use super::selection::{Page, Selection};
 use crate::deletion::erasures_in_log;
 use crate::payloads::at_once;
-use crate::received::Origin;
+use crate::wanted::Origin;
 use crate::{hurrying, participation};
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -2,8 +2,8 @@
 
 use super::run::Failure;
 use crate::deletion::erasures_in_log;
-use crate::received::{self, Origin, Want, Wants};
-use crate::{kept_files, siblings};
+use crate::kept_files;
+use crate::wanted::{self, Acquirer, Origin, Turns, Want, Wants};
 use std::ops::Range;
 use std::sync::Arc;
 use waybill_connector::{Connector, Holding};
@@ -11,7 +11,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::pages::Pages;
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::state_machine::{Erasures, authorise_sender};
+use waybill_ledger::state_machine::Erasures;
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, Offset};
 
@@ -53,8 +53,8 @@ impl SelectedPages<'_> {
         let first = self.pages.position();
         self.pages.skip_to(selection.start()?);
         let mut entries = self.pages.next_page()?;
-        let is_sent = selection.origin == Origin::Sent;
-        entries.retain(|entry| entry.base_offset >= first && (entry.sender == *selection.node.org()) == is_sent);
+
+        entries.retain(|entry| entry.base_offset >= first && Origin::of(selection.node, entry) == selection.origin);
         let page = match selection.origin {
             _ if entries.is_empty() => Page::default(),
             Origin::Sent => selection.sent(entries).await?,
@@ -108,29 +108,13 @@ impl<'a> Selection<'a> {
         if self.origin == Origin::Sent {
             return Ok(());
         }
-        let mut absent = self.absent(wanted.iter().map(|(entry, _)| entry.clone()).collect()).await?;
-        for sibling in siblings::connectors(self.node) {
-            if !absent.is_empty() && self.node.responds(sibling) {
-                self.connector.copy_from(sibling, &absent, false).await;
-                absent = self.absent(absent).await?;
-            }
-        }
-        let Some(config) = self.replica.reader.config() else { return Ok(()) };
-        absent.retain(|entry| {
-            received::may_pull_again(self.node, self.replica, entry) && self.connector.tally().room(&entry.sender) > 0
-        });
-        for of_sender in absent.chunk_by(|left, right| left.sender == right.sender) {
-            // A batch that is withheld has no permit.
-            let permits = of_sender.iter().flat_map(|entry| authorise_sender(&config, self.node.org(), entry));
-            self.connector.obtain(&Vec::from_iter(permits)).await;
-        }
+        let mut absent: Vec<_> = wanted.iter().map(|(entry, _)| entry.clone()).collect();
+        let mut holdings = self.connector.holdings(&absent).await?.into_iter();
+        absent.retain(|_| holdings.next().is_some_and(|holding| !holding.is_readable()));
+        // A backup has only one page under way, so it does not queue behind the reconciler's.
+        let turns = &Turns::default();
+        Acquirer { node: self.node, connector: self.connector, replica: self.replica, turns }.acquire(&absent).await;
         Ok(())
-    }
-
-    async fn absent(self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, Failure> {
-        let mut holdings = self.connector.holdings(&entries).await?.into_iter();
-        entries.retain(|_| holdings.next().is_some_and(|holding| !holding.is_readable()));
-        Ok(entries)
     }
 
     async fn search(
@@ -147,8 +131,8 @@ impl<'a> Selection<'a> {
         Ok(None)
     }
 
-    async fn sent(self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Page, Failure> {
-        entries.retain(|entry| self.replica.reader.is_live(entry) && !entry.is_in_place());
+    async fn sent(self, entries: Vec<Arc<BatchEntry>>) -> Result<Page, Failure> {
+        let mut entries = wanted::required(self.node, self.replica, Origin::Sent, entries)?;
         if !self.is_followed() {
             let mut holdings = self.connector.holdings(&entries).await?.into_iter();
             entries.retain(|_| holdings.next().is_some_and(|holding| holding.is_whole()));

@@ -1,4 +1,4 @@
-//! Gives this node every partner's batch that its organisation [should have](crate::received): from another of our nodes or, where we
+//! Gives this node every partner's batch that its organisation [should have](crate::wanted): from another of our nodes or, where we
 //! pull ahead, from its sender again. Nothing is pulled that we have not signed for.
 //!
 //! One [lane](super::lane) follows our receipts. A batch that they have passed over waits there until one covers it.
@@ -7,8 +7,8 @@ use super::fill::page;
 use super::lane::{Attempt, Kind, Lane, Open, Outcome};
 use super::{Shortfall, StepError, Work};
 use crate::payloads::at_once;
-use crate::received::{self, Origin, Want, Wants};
-use crate::siblings;
+use crate::received;
+use crate::wanted::{Origin, Want, Wants};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,16 +36,12 @@ pub(super) struct Copies {
     given_up: Vec<RangeInclusive<Offset>>,
 }
 
-/// A batch that this node lacks, and what our other nodes have said of it.
+/// A batch that we have signed for, and that this node cannot read.
 struct Absent {
     entry: Arc<BatchEntry>,
     want: Want,
     /// Whether the payload is here, and only its key is not.
     has_payload: bool,
-    /// One of our nodes may have it, and has not supplied it.
-    is_awaited: bool,
-    /// One has an earlier payload, which is not copied while the sender may supply the current one.
-    has_earlier: bool,
 }
 
 impl Work<'_> {
@@ -179,7 +175,7 @@ impl Work<'_> {
         let heard = self.partition.heard.lock().clone();
         entries.retain(|entry| {
             let is_erased = || heard.erasures.iter().any(|erasure| received::touches(erasure, entry));
-            entry.sender != *self.node.org()
+            Origin::of(self.node, entry) == Origin::Received
                 && replica.reader.is_live(entry)
                 && entry.last_offset() >= heard.log_start
                 && (replica.progress().borrow().takes_part() || !is_erased())
@@ -198,25 +194,14 @@ impl Work<'_> {
             wanted.iter().filter(|(_, want)| *want > Want::Unsigned).cloned().unzip();
         let holdings = self.connector.holdings(&entries).await?;
         let lacking = entries.into_iter().zip(wants).zip(holdings).filter(|(_, holding)| !holding.is_readable());
-        let absent = |((entry, want), holding): (_, Holding)| Absent {
-            entry,
-            want,
-            has_payload: holding.has_current,
-            is_awaited: false,
-            has_earlier: false,
-        };
+        let absent = |((entry, want), holding): (_, Holding)| Absent { entry, want, has_payload: holding.has_current };
         Ok(lacking.map(absent).collect())
     }
 
     /// Returns those that stay in the lane, by their first offsets.
-    async fn get_absent(
-        self,
-        replica: &ReplicaHandle,
-        mut absent: Vec<Absent>,
-    ) -> Result<Vec<(Offset, Open)>, StepError> {
+    async fn get_absent(self, replica: &ReplicaHandle, absent: Vec<Absent>) -> Result<Vec<(Offset, Open)>, StepError> {
         let asked: Vec<_> = absent.iter().map(|one| one.entry.clone()).collect();
-        let mut arriving = self.copy_from_siblings(&mut absent).await;
-        self.pull_again(replica, &absent).await;
+        let acquired = self.acquirer(replica).acquire(&asked).await;
 
         // They may have gone meanwhile. Without a replica that follows, the stores would not have refused them.
         let wanted = self.wanted_copies(replica, asked.clone())?;
@@ -229,83 +214,38 @@ impl Work<'_> {
         let left = self.absent(&wanted).await?;
         self.all.note_copied((wanted.len() - left.len()) as u64);
 
-        arriving.sort_unstable();
         let state = |now: &Absent| {
             let offset = now.entry.base_offset;
-            // Its key is being stored.
-            if arriving.binary_search(&offset).is_ok() {
-                return Some((offset, Open::Arriving));
-            }
-            let before = &absent[absent.binary_search_by_key(&offset, |one| one.entry.base_offset).ok()?];
-            Some((offset, self.why_absent(replica, &Absent { entry: now.entry.clone(), want: now.want, ..*before })?))
+            let place = asked.binary_search_by_key(&offset, |entry| entry.base_offset).ok()?;
+            let open = match acquired[place] {
+                // Its key is being stored.
+                Ok(()) => Open::Arriving,
+                Err(lack) => self.why_absent(replica, &absent[place], now.want, lack)?,
+            };
+            Some((offset, open))
         };
         Ok(left.iter().filter_map(state).collect())
     }
 
-    /// Takes the batches that a node supplies out of `absent`, and returns their first offsets.
-    async fn copy_from_siblings(self, absent: &mut Vec<Absent>) -> Vec<Offset> {
-        let turns = self.all.turns_at(self.node.org());
-        let _turn = turns.acquire().await;
-        let mut copied = Vec::new();
-        for sibling in siblings::connectors(self.node) {
-            let entries: Vec<_> = absent.iter().map(|one| one.entry.clone()).collect();
-            let mut held = Vec::new();
-            if self.node.responds(sibling) {
-                held = self.all.held_by(sibling, self.ledger, &entries).await;
-            }
-            absent.iter_mut().skip(held.len()).for_each(|one| one.is_awaited = true);
-            let mut held = held.into_iter();
-            let mut theirs: Vec<_> = absent.iter_mut().filter(|_| held.next() == Some(true)).collect();
-            for run in theirs.chunk_by_mut(|left, right| left.entry.sender == right.entry.sender) {
-                let entries: Vec<_> = run.iter().map(|one| one.entry.clone()).collect();
-                let takes_earlier = !received::can_come_from(self.node, self.ledger.topic, &entries[0].sender);
-                for (one, got) in run.iter_mut().zip(self.connector.copy_from(sibling, &entries, takes_earlier).await) {
-                    match got {
-                        Ok(()) => copied.push(one.entry.base_offset),
-                        Err(Lack::Outdated) => one.has_earlier = true,
-                        Err(_) => one.is_awaited = true,
-                    }
-                }
-            }
-            copied.sort_unstable();
-            absent.retain(|one| copied.binary_search(&one.entry.base_offset).is_err());
+    /// Says how a batch that could not be acquired stays in the lane, or returns `None` if it is not looked for again.
+    /// `want` is what the ledgers say after the attempt.
+    fn why_absent(self, replica: &ReplicaHandle, one: &Absent, want: Want, lack: Lack) -> Option<Open> {
+        if want < Want::Yes {
+            return (lack == Lack::Unavailable).then_some(QUIETLY);
         }
-        copied
-    }
-
-    /// Asks the senders that are up, where we pull ahead and they have room.
-    async fn pull_again(self, replica: &ReplicaHandle, absent: &[Absent]) {
-        let may_pull =
-            |one: &&Absent| one.want == Want::Yes && received::may_pull_again(self.node, replica, &one.entry);
-        let mut entries: Vec<_> = absent.iter().filter(may_pull).map(|one| one.entry.clone()).collect();
-        entries.sort_by(|left, right| left.sender.cmp(&right.sender));
-        for of_sender in entries.chunk_by(|left, right| left.sender == right.sender) {
-            // The stores show the outcome.
-            self.obtain(&replica.reader, of_sender).await;
-        }
-    }
-
-    /// `None` for a batch that is not looked for again.
-    fn why_absent(self, replica: &ReplicaHandle, one: &Absent) -> Option<Open> {
         let progress = *replica.progress().borrow();
         // A later block may erase it.
         let is_behind = progress.behind || progress.executed < self.node.global().whole_height(self.ledger);
         let has_room = self.connector.tally().room(&one.entry.sender) > 0;
-        let lack = match one.want {
-            Want::Yes if one.has_earlier => return Some(QUIETLY),
+        Some(match lack {
+            Lack::Outdated => QUIETLY,
             // We never had the key if its sender withholds it.
-            Want::Yes if one.has_payload && one.entry.send.sealing() == Some(Sealing::KeyOnReceipt) => {
-                return Some(QUIETLY);
-            }
+            _ if one.has_payload && one.entry.send.sealing() == Some(Sealing::KeyOnReceipt) => QUIETLY,
             // A full disk has its own alert, and must not keep a new node from becoming ready.
-            Want::Yes if one.is_awaited && !has_room => return Some(QUIETLY),
-            Want::Yes if one.is_awaited => Lack::Unavailable,
-            Want::Yes if received::can_come_from(self.node, self.ledger.topic, &one.entry.sender) => Lack::AtPartners,
-            Want::Yes if is_behind => return Some(Open::Arriving),
-            Want::Yes => Lack::Lost,
-            _ => return one.is_awaited.then_some(QUIETLY),
-        };
-        Some(Open::Lacking(lack))
+            Lack::Unavailable if !has_room => QUIETLY,
+            Lack::Lost if is_behind => Open::Arriving,
+            _ => Open::Lacking(lack),
+        })
     }
 
     /// The ranges of the received batches within these offsets that are still lost, each with its number of batches.

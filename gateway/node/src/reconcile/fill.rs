@@ -6,11 +6,11 @@
 
 use super::lane::{Attempt, Kind, Lane, Open, Outcome};
 use super::source::Source;
-use super::{Filling, Reconciler, Shortfall, StepError, Work};
+use super::{Filling, Shortfall, StepError, Work};
 use crate::delivery::unsigned;
 use crate::payloads::at_once;
-use crate::received::Origin;
-use crate::{holds, participation, siblings};
+use crate::wanted::{self, Origin, Turns};
+use crate::{holds, participation};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, HashMap};
@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+
 use tokio::sync::watch::error::RecvError;
 use tokio::time::{Instant, sleep, sleep_until};
 use waybill_connector::{Lack, STORE_EVERY, Tally};
@@ -26,7 +26,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::pages::PAGE_SIZE;
 use waybill_ledger::partition::{BatchEntry, Reader};
-use waybill_ledger::state_machine::authorise_sender;
+
 use waybill_storage::hint::Hint;
 use waybill_types::{LedgerId, Offset, OrgId};
 
@@ -41,8 +41,6 @@ const PULL_BYTES: u64 = 2 << 20;
 const VERIFY_EVERY: Duration = Duration::from_millis(500);
 /// A copy of a younger batch of ours may be on its way.
 const COPIED_AFTER_MS: u64 = 1_000;
-/// Pages that are under way from one organisation, over all partitions.
-const PAGES_PER_SENDER: usize = 4;
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -170,7 +168,7 @@ impl Work<'_> {
                     }
                     let is_eager = sender != self.node.org()
                         && pace.fresh_bytes >= PULL_BYTES
-                        && pace.reserved < PAGES_PER_SENDER - 1
+                        && pace.reserved < Turns::PAGES_PER_SENDER - 1
                         && pace.busy != Some(Kind::Fresh)
                         && lane.fresh().is_some_and(|fresh| fresh.end <= reader.high_watermark());
                     if is_eager && let Some(attempt) = lane.reserve(now) {
@@ -319,11 +317,12 @@ impl Work<'_> {
         let is_ours = sender == self.node.org();
         let (mut entries, mut end) =
             page(reader, attempt, if is_ours { Offset::MAX } else { reader.high_watermark() })?;
-        entries.retain(|entry| entry.sender == *sender && reader.is_live(entry) && !(is_ours && entry.is_in_place()));
-        entries.retain(|entry| !(is_ours && attempt.kind == Kind::Fresh && self.has_just_stored(entry)));
         let mut needs = if is_ours {
+            entries = wanted::required(self.node, replica, Origin::Sent, entries)?;
+            entries.retain(|entry| !(attempt.kind == Kind::Fresh && self.has_just_stored(entry)));
             self.sort_own(&entries, attempt).await
         } else {
+            entries.retain(|entry| entry.sender == *sender && reader.is_live(entry));
             self.all.await_first_count().await;
             self.all.await_siblings_copies().await;
             self.sort_partners(replica, &entries).await?
@@ -336,7 +335,12 @@ impl Work<'_> {
             entries.retain(|entry| entry.base_offset < end);
             needs.truncate(entries.len());
         }
-        let mut obtained = self.obtain(reader, &wanted).await.into_iter();
+        let obtained = if is_ours {
+            self.acquire_sent(replica, &wanted).await
+        } else {
+            self.acquirer(replica).pull_ahead(&wanted).await
+        };
+        let mut obtained = obtained.into_iter();
         let mut open = Vec::new();
         let mut follows = false;
         for (entry, need) in entries.iter().zip(needs) {
@@ -413,54 +417,6 @@ impl Work<'_> {
             _ => Need::Get,
         };
         Ok(entries.iter().enumerate().map(need).collect())
-    }
-
-    /// See [`Connector::obtain`](waybill_connector::Connector::obtain).
-    pub(super) async fn obtain(self, reader: &Reader, entries: &[Arc<BatchEntry>]) -> Vec<Result<(), Lack>> {
-        let Some(first) = entries.first() else { return Vec::new() };
-        let turns = self.all.turns_at(&first.sender);
-        let _turn = turns.acquire().await;
-        // A hold or a revocation may have come during the wait, or other partitions have used up the budget.
-        let is_allowed = first.sender == *self.node.org()
-            || self.node.replica(self.ledger).is_some_and(|it| holds::pulls_ahead(self.node, &it))
-                && self.connector.tally().has_room(&first.sender, self.ledger);
-        let permit = |entry| authorise_sender(&*reader.config()?, self.node.org(), entry).ok();
-        let Some(permits) = entries.iter().map(permit).collect::<Option<Vec<_>>>().filter(|_| is_allowed) else {
-            return vec![Err(Lack::Unavailable); entries.len()];
-        };
-        let mut obtained = self.connector.obtain(&permits).await;
-        if first.sender == *self.node.org() {
-            self.all.note_copied(obtained.iter().flatten().count() as u64);
-            self.await_reissues(entries, &mut obtained).await;
-        }
-        obtained
-    }
-
-    /// A batch is not lost while another of our nodes can read an earlier payload: that one puts it on the ledger again.
-    /// An earlier payload without its key is no copy, so a new node that has only that must wait too.
-    async fn await_reissues(self, entries: &[Arc<BatchEntry>], obtained: &mut [Result<(), Lack>]) {
-        let mut readable = Vec::new();
-        if obtained.contains(&Err(Lack::Outdated)) {
-            readable = self.all.has_each(entries).await.or_log("our other nodes are asked").unwrap_or_default();
-        }
-        let is_unreadable = |place: usize, got: Result<(), Lack>| match got {
-            Err(Lack::Lost) => !entries[place].former().is_empty(),
-            Err(Lack::Outdated) => readable.get(place) != Some(&true),
-            _ => false,
-        };
-        for sibling in siblings::upgraded_connectors(self.node) {
-            let lost = obtained.iter_mut().enumerate().filter(|(place, got)| is_unreadable(*place, **got));
-            let (lost, outcomes): (Vec<_>, Vec<_>) = lost.map(|(place, got)| (entries[place].clone(), got)).unzip();
-            let mut held = self.all.held_by(sibling, self.ledger, &lost).await.into_iter();
-            outcomes.into_iter().filter(|_| held.next() != Some(false)).for_each(|got| *got = Err(Lack::Unavailable));
-        }
-    }
-}
-
-impl Reconciler {
-    /// Limits the pages that are under way from an organisation's nodes.
-    pub(super) fn turns_at(&self, org: &OrgId) -> Arc<Semaphore> {
-        self.pulling.lock().entry(org.clone()).or_insert_with(|| Arc::new(Semaphore::new(PAGES_PER_SENDER))).clone()
     }
 }
 

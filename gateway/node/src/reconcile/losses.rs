@@ -10,13 +10,13 @@ use crate::deletion::erase::{EraseError, erase};
 use crate::ledgers::{Ledgers, Partition};
 use crate::payloads::at_once;
 use crate::received;
-use crate::received::Origin;
+use crate::wanted::{self, Origin};
 use std::error::Error;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 use tokio::time::Instant;
 pub use waybill_connector::Lack;
-use waybill_ledger::partition::Reader;
+use waybill_consensus::replica::ReplicaHandle;
 use waybill_protocol::error::Refusal;
 use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
@@ -92,7 +92,7 @@ impl Reconciler {
                 count += lost.iter().map(|(_, batches)| batches).sum::<u64>();
                 continue;
             }
-            let lost = self.work(&shared).confirm(&partition.replica.reader, loss.offsets, is_lost).await;
+            let lost = self.work(&shared).confirm(&partition.replica, loss.offsets, is_lost).await;
             for (offsets, batches) in lost.map_err(|error| GiveUpError::SearchFailed(error.into()))? {
                 for offsets in not_erased(&partition, &ledgers.org, offsets) {
                     erase(&partition, &ledgers.org, offsets, REASON, Instant::now() + ORDER_TIMEOUT).await?;
@@ -108,20 +108,20 @@ impl Work<'_> {
     /// The ranges of our batches within these offsets that are still lost, each with its number of batches.
     async fn confirm(
         self,
-        reader: &Reader,
+        replica: &ReplicaHandle,
         mut offsets: Range<Offset>,
         is_lost: impl Fn(Lack) -> bool,
     ) -> Result<Vec<(Range<Offset>, u64)>, StepError> {
         let mut lost: Vec<(Range<Offset>, u64)> = Vec::new();
         loop {
-            let (mut entries, end) =
-                page(reader, &Attempt { ranges: vec![offsets.clone()], kind: Kind::Repeated }, Offset::MAX)?;
+            let (entries, end) =
+                page(&replica.reader, &Attempt { ranges: vec![offsets.clone()], kind: Kind::Repeated }, Offset::MAX)?;
             if end <= offsets.start {
                 return Ok(lost);
             }
-            entries.retain(|entry| entry.sender == *self.node.org() && reader.is_live(entry) && !entry.is_in_place());
+            let mut entries = wanted::required(self.node, replica, Origin::Sent, entries)?;
             offsets.start = entries.split_off(at_once(&entries)).first().map_or(end, |next| next.base_offset);
-            for (entry, obtained) in entries.iter().zip(self.obtain(reader, &entries).await) {
+            for (entry, obtained) in entries.iter().zip(self.acquire_sent(replica, &entries).await) {
                 let end = entry.last_offset() + 1;
                 match lost.last_mut() {
                     _ if !obtained.is_err_and(&is_lost) => {}

@@ -48,8 +48,8 @@ mod status;
 pub use status::{Copying, Refusing, Shortfall, Status, mark_if_new};
 
 use crate::deletion::cleaner::{self, CleanError, Outdated};
-use crate::received::Origin;
 use crate::retry::Retry;
+use crate::wanted::{Acquirer, Origin, Turns};
 use crate::{erasure_news, unarchived};
 use lane::Lane;
 use parking_lot::Mutex;
@@ -69,7 +69,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::Heard;
 use waybill_ledger::organisation::sinks::Mark;
-use waybill_ledger::partition::ReadError;
+use waybill_ledger::partition::{BatchEntry, ReadError};
 use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasure;
 use waybill_storage::hint::Hint;
@@ -118,7 +118,7 @@ pub struct Reconciler {
     /// Signals when what has failed may succeed: a node is back, or the network has changed.
     hurry: watch::Sender<()>,
     /// The pages of batches that may be under way from each organisation.
-    pulling: Mutex<HashMap<OrgId, Arc<Semaphore>>>,
+    pulling: Turns,
     /// Whether the first count of partners' payloads is done.
     is_counted: watch::Sender<bool>,
     /// Until when pulling ahead waits for that.
@@ -198,7 +198,7 @@ impl Reconciler {
             tasks,
             partitions: Mutex::default(),
             hurry: watch::Sender::new(()),
-            pulling: Mutex::default(),
+            pulling: Turns::default(),
             is_counted: watch::Sender::new(false),
             counted_by: Instant::now() + counting::FIRST_COUNT_AWAITED,
             knows_sinks: AtomicBool::new(false),
@@ -485,6 +485,17 @@ impl<'a> Work<'a> {
         };
         let keeps_erased = self.all.keeps_erased.is_some();
         Ok(self.log(replica).replace_copies(state, &self.all.replacing, keeps_erased, archived).await?)
+    }
+
+    /// Gets or verifies batches that our organisation has sent, and counts them towards a new node's progress.
+    async fn acquire_sent(self, replica: &'a ReplicaHandle, entries: &[Arc<BatchEntry>]) -> Vec<Result<(), Lack>> {
+        let acquired = self.acquirer(replica).acquire(entries).await;
+        self.all.note_copied(acquired.iter().flatten().count() as u64);
+        acquired
+    }
+
+    fn acquirer(self, replica: &'a ReplicaHandle) -> Acquirer<'a> {
+        Acquirer { node: self.node, connector: self.connector, replica, turns: &self.all.pulling }
     }
 
     fn log(self, replica: &'a ReplicaHandle) -> cleaner::Log<'a> {

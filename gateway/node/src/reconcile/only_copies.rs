@@ -6,7 +6,7 @@
 use super::fill::page;
 use super::lane::{Attempt, Kind, Lane, Open};
 use super::{Partition, Reconciler, Source, StepError};
-use crate::received::Want;
+use crate::wanted::{self, Origin, Want};
 use crate::{siblings, whereabouts};
 use futures_util::future::join_all;
 use std::ops::Range;
@@ -25,7 +25,6 @@ use waybill_types::{Codec, LedgerId, NodeId, Offset, codec_struct};
 
 /// After this time a node answers with what it has counted so far.
 const COUNT_FOR: Duration = Duration::from_secs(5);
-const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between noting where the logs end and counting, in which copies that are under way arrive.
 const COPIED_AFTER: Duration = Duration::from_millis(500);
@@ -139,7 +138,8 @@ impl Counting<'_> {
             let mut here = self.all.has_each(&entries).await?.into_iter();
             entries.retain(|_| here.next() == Some(self.is_leaving));
             for other in &self.others {
-                let mut there = self.all.held_by(*other, reader.ledger(), &entries).await.into_iter();
+                let mut there =
+                    whereabouts::held_by(&self.all.node, *other, reader.ledger(), &entries).await.into_iter();
                 entries.retain(|_| there.next() != Some(true));
             }
             count.batches += entries.len() as u64;
@@ -157,8 +157,8 @@ impl Reconciler {
         let mut others = siblings::connectors(node);
         others.retain(|other| !leaving.contains(other) && node.responds(*other));
         let with_end = |partition: Arc<Partition>| {
-            let reader = Source::of(node, partition.ledger).replica()?.reader.clone();
-            Some((partition, reader.log_end_offset(), reader))
+            let replica = Source::of(node, partition.ledger).replica()?.clone();
+            Some((partition, replica.reader.log_end_offset(), replica))
         };
         let partitions: Vec<_> = self.partitions().into_iter().filter_map(with_end).collect();
         let mut received = Vec::new();
@@ -169,7 +169,7 @@ impl Reconciler {
         }
         sleep(if is_leaving && !received.is_empty() { RECEIVED_COPIED_AFTER } else { COPIED_AFTER }).await;
         let counting = Counting { all: self, others, is_leaving, until };
-        for (partition, log_end, reader) in partitions {
+        for (partition, log_end, replica) in partitions {
             let mut ranges = Vec::new();
             {
                 let filling = partition.filling.lock();
@@ -187,11 +187,8 @@ impl Reconciler {
                 ranges.push(unseen..log_end);
                 ranges.retain(|range| range.start < log_end);
             }
-            let sent = |mut entries: Vec<Arc<BatchEntry>>| {
-                entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry) && !entry.is_in_place());
-                Ok(entries)
-            };
-            counting.add(&mut count, &reader, ranges, sent).await?;
+            let sent = |entries| Ok(wanted::required(node, &replica, Origin::Sent, entries)?);
+            counting.add(&mut count, &replica.reader, ranges, sent).await?;
         }
         for (partition, replica, end) in received {
             let ranges = match is_leaving {
@@ -223,15 +220,5 @@ impl Reconciler {
     /// Whether each batch can be read here.
     pub(super) async fn has_each(&self, entries: &[Arc<BatchEntry>]) -> Result<Vec<bool>, StepError> {
         Ok(self.connector.holdings(entries).await?.iter().map(Holding::is_readable).collect())
-    }
-
-    /// The same for another node, as far as it says. Releases up to 0.2 say nothing, and are taken to have their copies.
-    pub(super) async fn held_by(&self, other: NodeId, ledger: LedgerId, entries: &[Arc<BatchEntry>]) -> Vec<bool> {
-        if entries.is_empty() || siblings::is_outdated(&self.node, other) {
-            return vec![true; entries.len()];
-        }
-        let request = (ledger, entries.iter().map(|entry| entry.base_offset).collect::<Vec<_>>()).to_bytes();
-        let answer = self.node.call(other, Service::Holdings, request, SIBLING_TIMEOUT).await;
-        answer.ok().and_then(|answer| Vec::from_bytes(&answer).ok()).unwrap_or_default()
     }
 }

@@ -4,7 +4,7 @@
 use super::source::Source;
 use super::{Partition, Reconciler, StepError, Work};
 use crate::payloads::at_once;
-use crate::received::Want;
+use crate::wanted::{self, Origin, Want};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -136,7 +136,7 @@ impl Work<'_> {
         pace: &mut Pace,
     ) -> Result<(), StepError> {
         let reader = &replica.reader;
-        let org = self.node.org();
+
         let mut entries = reader.pages(offsets).next_page()?;
         entries.retain(|entry| !entry.is_marker());
         let holdings = self.connector.holdings(&entries).await?;
@@ -157,12 +157,13 @@ impl Work<'_> {
         let missing = received.iter().zip(self.all.has_each(&received).await?).filter(|(_, is_here)| !is_here);
         self.reopen_received(missing.map(|(entry, _)| entry.base_offset..entry.last_offset() + 1).collect());
 
-        held.retain(|(entry, holding)| entry.sender == *org && reader.is_live(entry) && (reads || !holding.is_whole()));
-        let mut left: Vec<_> = held.into_iter().map(|(entry, _)| entry).filter(|it| !it.is_in_place()).collect();
+        held.retain(|(_, holding)| reads || !holding.is_whole());
+        let doubtful = held.into_iter().map(|(entry, _)| entry).collect();
+        let mut left = wanted::required(self.node, replica, Origin::Sent, doubtful)?;
         while !left.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
             let page: Vec<_> = left.drain(..at_once(&left)).filter(|entry| reader.is_live(entry)).collect();
-            let failed =
-                page.iter().zip(self.obtain(reader, &page).await).filter_map(|(entry, got)| Some((entry, got.err()?)));
+            let acquired = self.acquire_sent(replica, &page).await;
+            let failed = page.iter().zip(acquired).filter_map(|(entry, got)| Some((entry, got.err()?)));
             self.reopen(failed.map(|(entry, lack)| (entry.base_offset..entry.last_offset() + 1, lack)).collect());
             pace.rest().await;
         }

@@ -3,7 +3,7 @@
 use super::Reconciler;
 use super::lane::{Lane, Open};
 use crate::policy::settings::min_insync;
-use crate::received::Origin;
+use crate::wanted::Origin;
 use crate::{newest, siblings};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;

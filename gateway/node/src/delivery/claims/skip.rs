@@ -3,7 +3,8 @@
 
 use crate::choices;
 use crate::ledgers::Ledgers;
-use crate::received::{self, Want, Wants};
+use crate::received;
+use crate::wanted::{Want, Wants};
 use std::sync::Arc;
 use waybill_connector::DeliverError;
 use waybill_connector::pull::PullError;
