@@ -10,11 +10,13 @@
 //! | `received` | getting what we have signed for from our other nodes |
 //! | `own_copies` | reading what our own nodes have, without asking a partner |
 //! | `unseal`, `keys` | opening sealed batches, and fetching their keys |
+//! | `lost_keys` | whether a lost key means that its batch is lost |
 
 mod divert;
 mod flights;
 mod keys;
 mod landing;
+mod lost_keys;
 mod obtain;
 mod own_copies;
 mod received;
@@ -22,6 +24,7 @@ mod restore;
 mod unseal;
 
 pub use landing::STORE_EVERY;
+pub(crate) use lost_keys::KeyLoss;
 pub use obtain::Lack;
 pub use own_copies::OwnCopy;
 pub(crate) use unseal::Seal;

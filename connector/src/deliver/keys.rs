@@ -6,8 +6,9 @@
 
 use super::Delivery;
 use super::Seal;
+use super::lost_keys::KeyLoss;
 use crate::evidence::{Receipt, join};
-use crate::model::{BatchRef, DeliverError, Fate, PullError, Removal};
+use crate::model::{DeliverError, Fate, PullError, Removal};
 use crate::possession::Possession;
 use crate::sealing::cipher::DataKey;
 use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
-use waybill_storage::hint::Hint;
+
 use waybill_tasks::{Backoff, contain};
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset};
@@ -140,17 +141,6 @@ impl Delivery {
         });
         flight.possession = flight.possession.or(possession);
         Fetching { node, outcome: Some(flight.outcome.clone()) }
-    }
-
-    /// Whether a batch of ours has an earlier payload here that opens. If the current one's key is lost, it is rewritten from that.
-    pub(crate) async fn can_rewrite_again(&self, batch: &BatchRef) -> bool {
-        if !self.is_ours(batch) || batch.former.is_empty() {
-            return false;
-        }
-        let holdings = self.storage.holdings(std::slice::from_ref(batch)).await;
-        holdings
-            .or_log("no earlier payload stands in for one whose key is lost")
-            .is_some_and(|all| all[0].can_read_former)
     }
 }
 
@@ -441,9 +431,7 @@ impl Fetcher {
             }
             // A key goes with its payload. If that has been rewritten or removed since the job began, nothing is lost.
             Some(Err(error)) if error.is_key_lost() && self.is_current(job) => {
-                // A sibling may have the earlier payload that we lack. If none has, the reconciler reports the loss.
-                let is_shared_rewrite = !batch.former.is_empty() && !delivery.siblings(batch).is_empty();
-                if error == DeliverError::KeyLost && (is_shared_rewrite || delivery.can_rewrite_again(batch).await) {
+                if error == DeliverError::KeyLost && delivery.key_loss(batch).await != KeyLoss::Final {
                     tracing::debug!(ledger = %self.ledger, offset = batch.first, "no node has the key of a rewrite");
                     return Ok(false);
                 }

@@ -1,6 +1,6 @@
 //! Makes batches durable here, with their keys, although no consumer has asked for them.
 
-use super::{Cause, Delivery, Seal};
+use super::{Cause, Delivery, KeyLoss, Seal};
 use crate::model::{BatchRef, DeliverError, Verified};
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -58,7 +58,11 @@ impl Delivery {
                 Some(error) if self.awaits_sibling(&error) => Err(Lack::Unavailable),
                 Some(DeliverError::Pull(_)) => Err(Lack::AtPartners),
                 Some(DeliverError::KeyLost) if self.has_absent_receiver(batch) => Err(Lack::AtPartners),
-                Some(DeliverError::KeyLost) if holding.can_read_former => Err(Lack::Outdated),
+                Some(DeliverError::KeyLost) => match self.key_loss_with(batch, Some(holding)) {
+                    KeyLoss::RewrittenHere => Err(Lack::Outdated),
+                    // The connector cannot ask our other nodes what they hold, so the caller does that.
+                    KeyLoss::LeftToSiblings | KeyLoss::Final => Err(Lack::Lost),
+                },
                 Some(DeliverError::Outbox(_)) if holding.former.is_some() => Err(Lack::Outdated),
                 Some(_) => Err(Lack::Lost),
             };

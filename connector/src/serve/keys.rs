@@ -4,7 +4,7 @@ use super::Server;
 use super::answer::Caller;
 use super::body::AnswerBody;
 use super::limits::try_take;
-use crate::deliver::Seal;
+use crate::deliver::{KeyLoss, Seal};
 use crate::evidence::Event;
 use crate::model::{BatchRef, DeliverError, Fate, Refusal, read_groups};
 use crate::sealing::Slot;
@@ -190,7 +190,7 @@ async fn no_key(server: &Server, peer: &Peer, one: &Allowed, error: &DeliverErro
     let ledger = one.batch.ledger;
     let offset = one.batch.first;
     // If the batch was deleted or rewritten meanwhile, or is about to be, nothing is lost.
-    let will_change = error.is_key_lost() && server.delivery.can_rewrite_again(&one.batch).await;
+    let will_change = error.is_key_lost() && server.delivery.key_loss(&one.batch).await == KeyLoss::RewrittenHere;
     let has_changed = permitted(server, peer, ledger, offset, one.commitment).as_ref() != Ok(&one.batch);
     KeyReply::NoKey(match error {
         _ if has_changed || will_change || error.is_retriable() => NoKey::NotYet,
