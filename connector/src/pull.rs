@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use waybill_identity::complaint;
-use waybill_ledger::findings::{Check, Finding, Findings, Subject};
+use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_types::NodeId;
 
 pub(crate) mod allowance;
@@ -53,7 +53,7 @@ pub(crate) struct Pulled {
 #[derive(Debug)]
 pub(crate) struct Puller {
     pub context: NetworkContext,
-    pub findings: Findings,
+
     ledgers: Arc<dyn NodeLedgers>,
     options: PullOptions,
     pools: Pools,
@@ -96,7 +96,7 @@ impl Puller {
         let pace = options.bytes_per_second_limit.map(Pace::new);
         Puller {
             context,
-            findings: ledgers.findings(),
+
             ledgers,
             options,
             pools: Pools::default(),
@@ -311,7 +311,7 @@ impl Puller {
                 %mismatch, "a connector sent wrong bytes");
             let finding = Finding::failed(Check::WrongPayload, Subject::Node(node)).on(expected.ledger);
             let finding = finding.with("offset", expected.first).with("commitment", expected.commitment);
-            self.findings.raise(finding.with("mismatch", mismatch));
+            self.ledgers.findings().raise(finding.with("mismatch", mismatch));
             PullError::PeerMisbehaved { node, reason: mismatch.to_string() }
         })
     }

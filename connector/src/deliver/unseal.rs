@@ -89,7 +89,7 @@ impl Delivery {
 
     /// Reports a key from `node` that does not open its payload. Consumers see the same error as for a lost key.
     pub(super) fn wrong_key(&self, node: NodeId, ledger: LedgerId) -> DeliverError {
-        self.puller.findings.raise(Finding::failed(Check::WrongKey, Subject::Node(node)).on(ledger));
+        self.ledgers.findings().raise(Finding::failed(Check::WrongKey, Subject::Node(node)).on(ledger));
         counter!("waybill_connector_wrong_keys_total", "node" => node.to_string()).increment(1);
         PullError::KeyLost { node }.into()
     }

@@ -44,7 +44,7 @@ impl Caller {
         let Peer { org, node } = &*self.peer;
         tracing::info!(%org, %node, %reason, "refused a pull request");
         let finding = Finding::failed(check, Subject::Node(*node)).with("reason", reason);
-        server.delivery.puller.findings.raise(finding);
+        server.delivery.ledgers.findings().raise(finding);
     }
 }
 
