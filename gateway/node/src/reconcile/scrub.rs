@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_connector::Decided;
-use waybill_connector::store::Disposal;
+
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_types::Offset;
 
@@ -93,15 +93,11 @@ impl Work<'_> {
     /// Returns how many payloads and keys without labels the ledger accounts for.
     async fn scrub(self, reads: bool, pace: &mut Pace) -> Result<u64, StepError> {
         let source = Source::of(self.node, self.ledger);
-        let removed_before =
-            self.connector.progress().removed.read(self.ledger)?.unwrap_or(0).min(source.deleted_before());
+        let removed_before = self.removed_before(source.deleted_before())?;
         let mut kept_from = 0;
         for page in source.pages(0..removed_before) {
             let page = page?;
-            let (found, _) = self.connector.find(&page.payloads).await?;
-            if !found.is_empty() {
-                self.discard(&found, &[], Disposal::Destroy).await?;
-            }
+            self.destroy_returned(&page.payloads).await?;
             kept_from = page.offsets.end;
             pace.rest().await;
         }

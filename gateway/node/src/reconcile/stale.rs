@@ -11,11 +11,30 @@ use waybill_connector::store::Disposal;
 use waybill_connector::{Holding, Removal};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::BatchEntry;
+use waybill_types::Offset;
 
 /// How often to look whether all of a partition's rewrites have been seen.
 const REPLACED_POLL: Duration = Duration::from_millis(300);
 
 impl Work<'_> {
+    /// The offset before which the [removal](super::removal) has already taken the payloads of deleted batches. Its
+    /// cursor can be ahead of a replica that is catching up, so the ledger's log start bounds it.
+    pub(super) fn removed_before(self, log_start: Offset) -> Result<Offset, StepError> {
+        Ok(self.connector.progress().removed.read(self.ledger)?.unwrap_or(0).min(log_start))
+    }
+
+    /// Destroys those payloads of batches before [`removed_before`](Self::removed_before) that are in the stores again.
+    pub(super) async fn destroy_returned(self, payloads: &[Removal]) -> Result<(), StepError> {
+        if payloads.is_empty() {
+            return Ok(());
+        }
+        let (found, _) = self.connector.find(payloads).await?;
+        if !found.is_empty() {
+            self.discard(&found, &[], Disposal::Destroy).await?;
+        }
+        Ok(())
+    }
+
     /// Destroys the payloads of these batches that are erased, dropped, replaced, or before the log start and due.
     pub(super) async fn destroy_stale(
         self,
@@ -27,11 +46,12 @@ impl Work<'_> {
         let erasures = self.log(replica).erasures()?;
         let mut stale = Vec::new();
         let mut partners = Vec::new();
-        let removed_before = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
+        let removed_before = self.removed_before(reader.log_start_offset())?;
+        let mut removed = Vec::new();
         let mut dropped = Vec::new();
         for (entry, holding) in held {
-            if entry.last_offset() < removed_before.min(reader.log_start_offset()) {
-                stale.extend(Removal::all_of(entry));
+            if entry.last_offset() < removed_before {
+                removed.extend(Removal::all_of(entry));
             } else if erasures.touch(entry.base_offset, entry.last_offset()) {
                 let is_back = !keeps_erased && (holding.has_current || holding.former.is_some());
                 stale.extend(Removal::all_of(entry).filter(|_| is_back));
@@ -49,6 +69,7 @@ impl Work<'_> {
                 }
             }
         }
+        self.destroy_returned(&removed).await?;
         stale.extend(self.without_kept(dropped)?.iter().flat_map(|entry| self.discarded(entry)));
         while !partners.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
             match self.log(replica).replaced(partners.clone())? {
