@@ -13,7 +13,7 @@ use crate::keys::trailing_number;
 use crate::partition::{Boundary, Excerpt};
 use crate::tiles::TILE_WIDTH;
 use crate::witness::Countersigned;
-use std::collections::VecDeque;
+
 use std::ops::RangeInclusive;
 use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Codec, Commitment, LedgerId, Offset, OrgId, codec_struct};
@@ -94,16 +94,22 @@ impl GlobalLedger {
 
     /// What stays once the batches from `first` up to `end` are removed too.
     fn next_remnants(&self, ledger: LedgerId, first: Offset, end: Offset) -> Result<Vec<Remnant>, StoreError> {
-        let mut walk = self.walk(ledger, first);
-        let mut newest = VecDeque::new();
-        while let Some(batch) = walk.next_batch()?.filter(|it| it.base_offset < end) {
-            if newest.len() == BatchesRoot::COUNT_MAX {
-                newest.pop_front();
-            }
-            newest.push_back(batch);
+        // Only the last batches matter, so the stored runs are read backwards from `end`.
+        let stage = Stage::new(&self.archive);
+        let mut newest = Vec::new();
+        let mut before = end;
+        while before > first
+            && newest.len() < BatchesRoot::COUNT_MAX
+            && let Some((run_start, SentRun(run))) = stage.at_or_before(&Key::Sent(ledger, before - 1))?
+        {
+            newest.extend(
+                run.into_iter().rev().filter(|batch| batch.base_offset < end && *batch.offsets().end() >= first),
+            );
+            before = run_start as Offset;
         }
+        newest.truncate(BatchesRoot::COUNT_MAX);
         let mut remnants = self.remnants(ledger)?;
-        for batch in newest {
+        for batch in newest.into_iter().rev() {
             let payloads = self.payloads_of(ledger, std::slice::from_ref(&batch))?.into_iter().map(|it| it.1).collect();
             let (first, last) = batch.offsets().into_inner();
             remnants.push(Remnant { sender: batch.sender, first, last, payloads });
