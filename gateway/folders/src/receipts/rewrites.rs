@@ -3,7 +3,7 @@
 
 use super::Archive;
 use super::setbacks::Setback;
-use super::writing::read_own;
+use super::writing::read_first_own;
 use waybill_ledger::archiving::Cursor;
 use waybill_ledger::organisation::sinks::Mark;
 use waybill_node::own_batches::{self, Erased};
@@ -28,12 +28,18 @@ pub(super) async fn look_for(
 ) -> Result<(), Setback> {
     // A revocation does not end the wait, since a new grant brings the rewrite.
     let deleted_before = mark.deleted_before.min(archive.broker.ledgers.consensus.global().deleted_before(ledger));
-    for offset in cursor.unrewritten() {
-        if !read_own(archive, ledger, &[offset]).await?.is_empty() {
-            cursor.note_rewritten(offset);
-        } else if offset < deleted_before || !is_expected(archive, ledger, offset)? {
-            cursor.give_up_rewrite(offset);
+    let waiting = cursor.unrewritten();
+    let mut left = &waiting[..];
+    while !left.is_empty() {
+        let openings = read_first_own(archive, ledger, left).await?;
+        for (&offset, opening) in left.iter().zip(&openings) {
+            if opening.is_some() {
+                cursor.note_rewritten(offset);
+            } else if offset < deleted_before || !is_expected(archive, ledger, offset)? {
+                cursor.give_up_rewrite(offset);
+            }
         }
+        left = &left[openings.len()..];
     }
     Ok(())
 }

@@ -259,14 +259,23 @@ pub(super) async fn read_own(archive: &Archive, ledger: LedgerId, offsets: &[Off
     let mut openings = Openings::new();
     let mut next = 0;
     while next < offsets.len() {
-        let deadline = Instant::now() + READ_TIMEOUT;
-        let read = Box::pin(own_openings(&archive.broker.exchange, ledger, &offsets[next..], deadline));
-        for opening in read.await.map_err(|refusal| Setback::Unavailable(format!("our store: {refusal:?}")))? {
+        for opening in read_first_own(archive, ledger, &offsets[next..]).await? {
             openings.extend(opening.map(|opening| (offsets[next], opening)));
             next += 1;
         }
     }
     Ok(openings)
+}
+
+/// Reads as many of the first batches at these ascending offsets as fit into memory together, and at least one. A batch
+/// that our nodes do not have is `None`.
+pub(super) async fn read_first_own(
+    archive: &Archive,
+    ledger: LedgerId,
+    offsets: &[Offset],
+) -> Result<Vec<Option<Opening>>, Setback> {
+    let read = Box::pin(own_openings(&archive.broker.exchange, ledger, offsets, Instant::now() + READ_TIMEOUT));
+    read.await.map_err(|refusal| Setback::Unavailable(format!("our store: {refusal:?}")))
 }
 
 /// A batch that its sender has made unreadable gets only its evidence.
