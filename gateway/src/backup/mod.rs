@@ -5,6 +5,7 @@
 //! | `backup_files` | the files of a backup in its folder or bucket |
 //! | `source` | a backup as its root reads it |
 //! | `restore` | the steps of a restore, in their order |
+//! | `later_nodes` | what changes if another node was admitted after the backup |
 //! | `running`, `report` | getting admitted and taking ledgers over; what is lost, in words |
 //! | `recover` | finds out what a node needs, and does it with the other modules |
 //! | `directory` | the successor's configuration and keys |
@@ -13,6 +14,7 @@
 
 mod backup_files;
 mod directory;
+mod later_nodes;
 mod payloads;
 mod recover;
 mod rejoin;

@@ -10,6 +10,7 @@
 use super::Failure;
 use super::backup_files::BackupFiles;
 use super::directory::Directory;
+use super::later_nodes::LaterNodes;
 use super::payloads::{self, Imported};
 use super::rejoin::client::{RejoinClient, SystemCopy, with_successor};
 use super::rejoin::protocol;
@@ -33,7 +34,7 @@ use waybill_identity::Identity;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::{Answer, Inheritance};
-use waybill_ledger::partition::Reader;
+
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
 use waybill_node::health::some_of;
@@ -42,10 +43,10 @@ use waybill_node::wanted::Origin;
 use waybill_node::{data_dir, kept_files};
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
-use waybill_types::Rules;
+
 use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
-use waybill_types::takeover::{GAP, GAP_MAX};
+
 use waybill_types::{Codec, LedgerId, NetworkChange, NodeEntry, NodeId, OrgId};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -72,8 +73,7 @@ pub struct Restore {
     pub leaves_out_members: bool,
     /// How many offsets takeovers skip, if not the default.
     pub gap: Option<u32>,
-    /// The nodes that came after the backup, oldest first. They are filled in once it is open.
-    pub later_nodes: Vec<NodeId>,
+
     /// Whether what damaged pieces held is given up.
     pub skips_damaged: bool,
     /// Whether changes of the system ledger that only hidden members know of are given up.
@@ -88,6 +88,8 @@ impl Restore {
         let source = self.open(backup_files, say).await?;
         let directory = Directory::configure(self, &source)?;
         let state = directory.claim(&source)?;
+        // The batches are read here and again when they are imported. Damage must show before the root signs anything,
+        // and the ledgers that say which batches are still wanted are complete only afterwards.
         source.check_batches().await?;
         self.succeed(&source, &directory, state, say).await
     }
@@ -101,7 +103,7 @@ impl Restore {
         Inheritance::of(&source.state.organisation)?;
         let scratch = tempfile::tempdir()?;
         let seed = source.seed(scratch.path(), |_| true).await?;
-        self.allowing_for_later_nodes(&source, None)?.check_gap(seed.rules, say)?;
+        source.later_nodes(&Root::load(&self.root)?, None).check_gap(self.gap, seed.rules, say)?;
         let ledgers = source.index.ledgers.values().filter(|kept| kept.chain.is_some()).count();
         say(format!(
             "It can be read with this root: {}, and {} that {} to what was certified.",
@@ -160,9 +162,7 @@ impl Restore {
         say: Say<'_>,
     ) -> Result<(), Failure> {
         let tasks = Tasks::default();
-        let begun = NodeKeys::owner(&directory.process().keys).ok().map(|(_, node)| node);
-        let restore = self.allowing_for_later_nodes(source, begun)?;
-        let restored = Box::pin(restore.restore(source, directory, state, &tasks, say)).await;
+        let restored = Box::pin(self.restore(source, directory, state, &tasks, say)).await;
         tasks.shutdown().await;
         restored
     }
@@ -176,6 +176,8 @@ impl Restore {
         say: Say<'_>,
     ) -> Result<(), Failure> {
         let root = Root::load(&self.root)?;
+        let begun = NodeKeys::owner(&directory.process().keys).ok().map(|(_, node)| node);
+        let later_nodes = source.later_nodes(&root, begun);
         let data = &directory.process().data_dir;
         let earlier = Agreement::load(&directory.process().genesis).map(|it| it.changes().to_vec()).unwrap_or_default();
         let successor = directory.make_node(self, source, &root)?;
@@ -185,11 +187,11 @@ impl Restore {
         // Once the node has run, a ledger may have been taken over, and must stay as it is.
         let has_run = data_dir::journal(data).exists();
         let seed = source.seed(data, |_| !has_run).await?;
-        self.check_gap(seed.rules, say)?;
+        later_nodes.check_gap(self.gap, seed.rules, say)?;
 
         let rejoin = self.client(source, seed.system.clone())?;
         rejoin.learn(&Vec::from_iter(earlier.into_iter().take_while(|change| !admits(change, &successor))));
-        self.ask_around(&rejoin, &successor, &port, tasks).await?;
+        self.ask_around(&rejoin, &successor, &later_nodes, &port, tasks).await?;
         self.check_dismissal(&rejoin.agreement(), source, Some(successor.id))?;
         if !self.without.is_empty() && rejoin.must_recreate(&successor) {
             // Those that are left out may know an earlier successor, and would refuse a change that does not follow its admission.
@@ -213,6 +215,7 @@ impl Restore {
         let node = Node::start(parts).await?;
         let running = Running {
             restore: self,
+            later_nodes: &later_nodes,
             directory,
             rejoin: &rejoin,
             successor: &successor,
@@ -238,32 +241,6 @@ impl Restore {
         Ok(())
     }
 
-    /// This request, allowing for nodes that the source lacks. They may have taken partitions over, so members are waited for too.
-    pub(super) fn allowing_for_later_nodes(&self, source: &Source, successor: Option<NodeId>) -> Result<Self, Failure> {
-        let later_nodes = source.later_nodes(&Root::load(&self.root)?, successor);
-        let leaves_out_members = self.leaves_out_members && later_nodes.is_empty();
-        Ok(Restore { leaves_out_members, later_nodes, ..self.clone() })
-    }
-
-    /// How many offsets the takeover of a partition skips.
-    pub(super) fn gap_in(&self, reader: &Reader) -> u32 {
-        let may_lack_takeover =
-            self.later_nodes.last().is_some_and(|node| reader.membership().index_of(*node).is_none());
-        match self.gap {
-            Some(gap) => gap,
-            None if may_lack_takeover && reader.rules().is_some_and(Rules::takeovers_have_options) => {
-                GAP_MAX - self.room_for_later_node()
-            }
-            None => GAP,
-        }
-    }
-
-    /// How far the gap exceeds the previous successor's, and so how many of that node's records it skips. This halves with each
-    /// successor from one copy, which keeps the gap within [`GAP_MAX`].
-    fn room_for_later_node(&self) -> u32 {
-        (GAP_MAX - GAP).unbounded_shr(self.later_nodes.len() as u32)
-    }
-
     pub(super) fn client(&self, source: &Source, system: SystemCopy) -> Result<Arc<RejoinClient>, Failure> {
         Ok(Arc::new(RejoinClient::new(Root::load(&self.root)?, source.kept.clone(), source.agreement.clone(), system)))
     }
@@ -273,14 +250,15 @@ impl Restore {
         &self,
         rejoin: &Arc<RejoinClient>,
         successor: &NodeEntry,
+        later_nodes: &LaterNodes,
         port: &Port,
         tasks: &Tasks,
     ) -> Result<(), Failure> {
         protocol::serve(rejoin.clone(), port, tasks);
         port.start(tasks);
-        let is_awaited = |roster: &Roster, org: &OrgId| {
-            !(self.without.contains(org) || self.leaves_out_members && roster.is_member(org))
-        };
+        let leaves_out_members = later_nodes.let_members_be_left_out(self);
+        let is_awaited =
+            |roster: &Roster, org: &OrgId| !(self.without.contains(org) || leaves_out_members && roster.is_member(org));
         rejoin.ask_around(successor, port.route(false), is_awaited, Instant::now() + self.patience).await?;
         let agreement = rejoin.agreement();
         if let Some(unknown) =
@@ -299,25 +277,6 @@ impl Restore {
             .into()),
             None => Ok(()),
         }
-    }
-
-    pub(super) fn check_gap(&self, rules: Option<Rules>, say: Say<'_>) -> Result<(), Failure> {
-        match self.gap {
-            Some(_) if rules.is_some_and(|rules| !rules.takeovers_have_options()) => {
-                return Err("--gap needs rules 0.4: leave it out".into());
-            }
-            Some(gap) => say(gap_advice(gap)),
-            None => {}
-        }
-        if let Some(node) = self.later_nodes.last() {
-            let offsets = match self.gap.is_none() && rules.is_some_and(Rules::takeovers_have_options) {
-                true => format!("the gap grows, to skip up to {} records that it took", self.room_for_later_node()),
-                false => "its offsets are used again: a larger gap needs rules 0.4, and no --gap".to_owned(),
-            };
-            say(format!("Node {node} came after this copy, so all members are waited for."));
-            say(format!("In partitions of which nobody supplies its blocks, {offsets}."));
-        }
-        Ok(())
     }
 
     pub(super) fn check_dismissal(

@@ -2,6 +2,7 @@
 
 use super::Failure;
 use super::directory::Directory;
+use super::later_nodes::LaterNodes;
 use super::rejoin::client::RejoinClient;
 use super::rejoin::unrecorded::{following, unrecorded};
 use super::{Restore, Say};
@@ -30,6 +31,7 @@ pub(super) const NEEDS_OTHER_ROOTS: &str = "the system ledger has lost its quoru
 #[derive(Clone, Copy)]
 pub(super) struct Running<'a> {
     pub restore: &'a Restore,
+    pub later_nodes: &'a LaterNodes,
     pub directory: &'a Directory,
     pub rejoin: &'a RejoinClient,
     /// A new node, or the one that is left of several.
@@ -133,7 +135,7 @@ impl Running<'_> {
 
     fn sign(&self, mut step: Takeover) -> Takeover {
         if let Some(replica) = self.node.replica(step.last.ledger).filter(|it| it.ledger != LedgerId::SYSTEM) {
-            step.skipped = self.restore.gap_in(&replica.reader);
+            step.skipped = self.later_nodes.gap_in(&replica.reader, self.restore.gap);
         }
         Takeover { signature: self.rejoin.root.sign(&step.signed().0), ..step }
     }
@@ -184,8 +186,8 @@ impl Running<'_> {
     /// The organisations that are not waited for by now.
     fn without(&self) -> BTreeSet<OrgId> {
         let roster = self.node.roster();
-        let is_over =
-            self.restore.leaves_out_members && self.started.elapsed() >= MEMBERS_AWAITED.min(self.restore.patience);
+        let is_over = self.later_nodes.let_members_be_left_out(self.restore)
+            && self.started.elapsed() >= MEMBERS_AWAITED.min(self.restore.patience);
         let is_off = |org: &&OrgId| {
             roster.is_member(org) && roster.nodes_of(org).iter().any(|node| !self.node.responds(node.id))
         };

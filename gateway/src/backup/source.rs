@@ -1,5 +1,6 @@
 //! What a successor is made from: a backup as its root reads it, or what `waybill recover` has found on the node's own disk.
 
+use super::later_nodes::LaterNodes;
 use super::rejoin::client::SystemCopy;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -219,7 +220,7 @@ impl Source {
     }
 
     /// The nodes that the root has admitted after this state, other than `successor`, oldest first. Only partners may know their blocks.
-    pub fn later_nodes(&self, root: &Root, successor: Option<NodeId>) -> Vec<NodeId> {
+    pub fn later_nodes(&self, root: &Root, successor: Option<NodeId>) -> LaterNodes {
         let parts = self.noted_changes().iter().map(|change| &change.part).chain([root.part()]);
         let mut later = Vec::new();
         for node in parts.flat_map(|part| &part.nodes).map(|node| node.id) {
@@ -228,7 +229,7 @@ impl Source {
                 later.push(node);
             }
         }
-        later
+        LaterNodes(later)
     }
 
     /// The backup, unless there is none or it may be damaged.

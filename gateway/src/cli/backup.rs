@@ -95,7 +95,7 @@ impl TakeoverArguments {
             without: self.without.iter().map(|name| organisation(name)).collect::<Result<_, _>>()?,
             leaves_out_members: false,
             gap: self.gap.gap,
-            later_nodes: Vec::new(),
+
             skips_damaged: self.skip_damaged,
             loses_changes: self.lose_changes,
             patience: Duration::from_secs(self.wait),

@@ -14,6 +14,7 @@ use waybill_types::{Membership, NodeId, Takeover};
 
 use super::examination::NodeCopy;
 use super::{Case, Plan};
+use crate::backup::later_nodes::LaterNodes;
 use crate::backup::rejoin::client::{RejoinClient, SystemCopy};
 use crate::backup::running::Running;
 use crate::backup::source::Source;
@@ -122,7 +123,8 @@ fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Op
     ));
     plan.steps.push(format!("Takes them over. Their offsets jump by {}.", restore.gap.unwrap_or(GAP)));
     plan.lost.push("Writes that only the lost nodes had.".into());
-    restore.check_gap(Some(node.global().system().rules()), case.say)?;
+    // A node that goes on with its own disk knows of all the nodes that the root has admitted.
+    LaterNodes::default().check_gap(restore.gap, Some(node.global().system().rules()), case.say)?;
 
     let mut agreement = case.directory.load()?.agreement;
     agreement.catch_up(&node.global().network_changes()?)?;
@@ -138,10 +140,12 @@ async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor,
     let rejoin =
         &Arc::new(RejoinClient::new(Root::load(&restore.root)?, survivor.kept, survivor.agreement, survivor.system));
     let port = directory.port(prepared.ports).await?;
-    restore.ask_around(rejoin, successor, &port, tasks).await?;
+    let later_nodes = &LaterNodes::default();
+    restore.ask_around(rejoin, successor, later_nodes, &port, tasks).await?;
 
     let node = Node::start(directory.parts(prepared, port.clone())).await?;
-    let running = Running { restore, directory, rejoin, successor, node: &node, started: Instant::now(), say };
+    let running =
+        Running { restore, later_nodes, directory, rejoin, successor, node: &node, started: Instant::now(), say };
     let taken = async {
         running.get_admitted(&port).await?;
         running.catch_up().await;

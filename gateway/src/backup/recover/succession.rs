@@ -175,14 +175,15 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
 
 /// Fails unless the backup can be read, its ledgers continue those of the disk, the others will let the successor in, and its store answers.
 async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
-    let restore = case.asked.restore.allowing_for_later_nodes(source, None)?;
+    let restore = &case.asked.restore;
     let root = Root::load(&restore.root)?;
+    let later_nodes = source.later_nodes(&root, None);
     if source.agreement.roster().part(&source.lost.org).is_none_or(|part| part.org != root.part().org) {
         return Err(format!("{} is not the root of {}: check --root", restore.root.display(), source.lost.org).into());
     }
     source.check_batches().await?;
     let seed = source.seed(&case.scratch(), |_| true).await?;
-    restore.check_gap(seed.rules, case.say)?;
+    later_nodes.check_gap(restore.gap, seed.rules, case.say)?;
     if seed.rules.is_some_and(|rules| !rules.know_takeovers()) {
         return Err("a successor needs rules 0.3: replace this node by hand".into());
     }
@@ -191,7 +192,7 @@ async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
     let tasks = Tasks::default();
     let port = case.directory.port(case.directory.load()?.ports).await?;
     let checked = async {
-        restore.ask_around(&rejoin, &placeholder(&source.lost), &port, &tasks).await?;
+        restore.ask_around(&rejoin, &placeholder(&source.lost), &later_nodes, &port, &tasks).await?;
         restore.check_dismissal(&rejoin.agreement(), source, None)?;
         let data = &case.directory.process().data_dir;
         let payloads = case.directory.settings().payloads;
