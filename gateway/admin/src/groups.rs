@@ -38,7 +38,14 @@ pub struct Place<'a> {
 
 /// Asks the coordinator, if that is this node.
 pub async fn states(broker: &Broker) -> States {
-    let live = timeout(LIST_WITHIN, broker.groups.list()).await.ok().and_then(Result::ok).unwrap_or_default();
+    // The groups themselves come from the ledger. If the coordinator cannot answer, only their states are unknown.
+    let live = match timeout(LIST_WITHIN, broker.groups.list()).await {
+        Ok(Ok(live)) => live,
+        failed => {
+            tracing::debug!(refusal = ?failed.map(|answer| answer.err()), "the coordinator has not listed its groups");
+            Vec::new()
+        }
+    };
     let mut states: States = broker.groups.ledger().groups().into_iter().map(|name| (name, None)).collect();
     states.extend(live.into_iter().map(|group| (group.name, Some(group.state))));
     states

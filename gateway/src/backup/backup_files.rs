@@ -11,6 +11,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use waybill_connector::backup::{Destination, DestinationError};
 use waybill_node::backup::{BackupRequest, Index, IndexError, Piece, Signed};
+use waybill_storage::hint::Hint;
 use waybill_types::{Codec, NetworkChange, hex};
 
 const INDEX: &str = "waybill-backup";
@@ -113,7 +114,8 @@ impl BackupFiles {
 
     /// What [`note_successor`](Self::note_successor) has stored, unverified. A damaged file counts as none.
     pub(super) async fn successors(&self) -> Result<Vec<NetworkChange>, BackupError> {
-        Ok(self.0.read(SUCCESSORS).await?.and_then(|file| Codec::from_bytes(&file).ok()).unwrap_or_default())
+        let Some(file) = self.0.read(SUCCESSORS).await? else { return Ok(Vec::new()) };
+        Ok(Codec::from_bytes(&file).or_log("earlier restores from this backup are not allowed for").unwrap_or_default())
     }
 
     /// Stores the organisation's changes up to a successor's admission, for another restore from the same backup.
