@@ -43,7 +43,8 @@ DROPS_BEFORE = re.compile(r"\blet (?:Some\()?Ok\([^=]*= [^;{}|&]*$")
 BINDING = re.compile(r"\blet (?:mut )?(\w+) =[^;{}|]*$")
 # A walk over a partition yields results, and these adapters would end it silently at a page that cannot be read.
 DROPS_PAGES = re.compile(
-    r"\b(?:retained_|sent_)?pages\b(?:\((?:[^()]|\([^()]*\))*\))?(?:\s*\.(?:page_size|growing|ending_within|by_ref)\([^()]*\))*"
+    r"\b(?:retained_|sent_)?pages\b(?:\((?:[^()]|\([^()]*\))*\))?"
+    r"(?:\s*\.(?:page_size|growing|ending_within|by_ref)\([^()]*\))*"
     r"\s*\.(?:flatten\(\)|(?:map_while|filter_map|flat_map)\(Result::ok\))"
 )
 # Code that only tests run, and crates without any I/O.

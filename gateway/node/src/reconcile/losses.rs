@@ -3,8 +3,7 @@
 //! Giving up our own is an erasure. So every organisation's consumers skip the batches, and the ledger says who gave them up and when.
 //! Giving up [received ones](crate::received) concerns only our consumers.
 
-use super::fill::page;
-use super::lane::{Attempt, Kind, Lane, Open};
+use super::lane::{Lane, Open};
 use super::{Reconciler, StepError, Work};
 use crate::deletion::erase::{EraseError, erase};
 use crate::ledgers::{Ledgers, Partition};
@@ -109,18 +108,16 @@ impl Work<'_> {
     async fn confirm(
         self,
         replica: &ReplicaHandle,
-        mut offsets: Range<Offset>,
+        offsets: Range<Offset>,
         is_lost: impl Fn(Lack) -> bool,
     ) -> Result<Vec<(Range<Offset>, u64)>, StepError> {
         let mut lost: Vec<(Range<Offset>, u64)> = Vec::new();
-        loop {
-            let (entries, end) =
-                page(&replica.reader, &Attempt { ranges: vec![offsets.clone()], kind: Kind::Repeated }, Offset::MAX)?;
-            if end <= offsets.start {
-                return Ok(lost);
+        let mut pages = replica.reader.retained_pages(offsets);
+        while let Some(page) = pages.next() {
+            let mut entries = wanted::required(self.node, replica, Origin::Sent, page?)?;
+            if let Some(later) = entries.split_off(at_once(&entries)).first() {
+                pages.resume_at(later.base_offset);
             }
-            let mut entries = wanted::required(self.node, replica, Origin::Sent, entries)?;
-            offsets.start = entries.split_off(at_once(&entries)).first().map_or(end, |next| next.base_offset);
             for (entry, obtained) in entries.iter().zip(self.acquire_sent(replica, &entries).await) {
                 let end = entry.last_offset() + 1;
                 match lost.last_mut() {
@@ -132,6 +129,7 @@ impl Work<'_> {
                 }
             }
         }
+        Ok(lost)
     }
 }
 

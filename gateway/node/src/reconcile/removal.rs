@@ -78,7 +78,8 @@ impl Work<'_> {
             for page in source.pages(offsets.clone()) {
                 let page = page?;
                 let removed = self.discard(&page.payloads, &[], disposal).await?;
-                tracing::debug!(ledger = %self.ledger, before = page.offsets.end, removed.payloads, removed.bytes, "payloads removed");
+                let before = page.offsets.end;
+                tracing::debug!(ledger = %self.ledger, before, removed.payloads, removed.bytes, "payloads removed");
             }
         }
         self.destroy_listed(source, offsets.clone()).await?;
