@@ -14,13 +14,18 @@
 
 extern crate alloc;
 
+#[path = "../recovery/src/lib.rs"]
 pub mod backup;
 pub mod cli;
+#[path = "../setup/src/config/mod.rs"]
 pub mod config;
+#[path = "../setup/src/credentials/mod.rs"]
 pub mod credentials;
 pub mod dev;
+#[path = "../setup/src/joining/mod.rs"]
 pub mod joining;
 pub mod logging;
 pub mod node;
 mod renewal;
+#[path = "../setup/src/directory/mod.rs"]
 pub mod setup;

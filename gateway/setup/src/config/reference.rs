@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
-const MARK: &str = "<!-- The rest is generated from docs/examples by gateway/src/config/reference.rs. -->\n";
+const MARK: &str = "<!-- The rest is generated from docs/examples by gateway/setup/src/config/reference.rs. -->\n";
 
 /// The settings that were looked up, and the configuration or its mistakes as text.
 fn read(example: &Example, text: &str) -> (BTreeSet<String>, Result<String, String>) {
