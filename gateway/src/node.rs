@@ -9,12 +9,7 @@
 //! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers
 //! serves reads alone.
 
-use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig, TlsConfig};
-use crate::credentials::Root;
-use crate::credentials::certificates::Certificates;
-use crate::credentials::renewal::Current;
 use crate::renewal::Configured;
-use crate::setup::administrator;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
 use std::sync::Arc;
@@ -30,6 +25,11 @@ use waybill_kafka::server::{BoundListener, NoCertificate};
 use waybill_node::listener::{Address, Listener};
 use waybill_s3::S3Listener;
 use waybill_schemas::SchemaListener;
+use waybill_setup::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig, TlsConfig};
+use waybill_setup::credentials::Root;
+use waybill_setup::credentials::certificates::Certificates;
+use waybill_setup::credentials::renewal::Current;
+use waybill_setup::directory::administrator;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, TcpListener};
 use waybill_web::WebListener;
@@ -213,14 +213,14 @@ impl Node {
             (tls, matches!(tls_config, Some(TlsConfig::Issuer(_)))),
         ));
 
-        let removal = crate::backup::Removal::new(&agreement, &config.data_dir);
-        crate::backup::start(broker, identity.clone(), removal, &port, serving).await;
+        let removal = waybill_recovery::Removal::new(&agreement, &config.data_dir);
+        waybill_recovery::serve_successors(broker, identity.clone(), removal, &port, serving).await;
         if let Some(reason) = broker.ledgers.consensus.superseded() {
             node.shutdown().await;
             return Err(BrokerError::Node(reason.into()).into());
         }
         let folders = Folders::start(broker, &config.folders, serving);
-        crate::joining::start(config, &agreement, (broker.clone(), identity), serving);
+        waybill_setup::joining::start(config, &agreement, (broker.clone(), identity), serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
         let configured = Configured {
             file: config.file.clone(),

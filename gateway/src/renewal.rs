@@ -1,14 +1,14 @@
 //! What a running node reads again from the files of its configuration: all of it at SIGHUP, and certificates when they change.
 
-use crate::config::{reload_folders, reload_trust, reload_trust_files};
-use crate::credentials::NodeKeys;
-use crate::credentials::certificates::Certificates;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_broker::broker::Broker;
 use waybill_folders::Folders;
+use waybill_setup::config::{reload_folders, reload_trust, reload_trust_files};
+use waybill_setup::credentials::NodeKeys;
+use waybill_setup::credentials::certificates::Certificates;
 use waybill_tasks::blocking;
 
 /// Files are compared at this interval. That works on every file system, and through the links that Kubernetes and certbot

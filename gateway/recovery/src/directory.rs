@@ -1,15 +1,8 @@
 //! The successor's directory: its configuration, and its keys.
 
 use super::Failure;
-use super::restore::Restore;
+use super::request::Restore;
 use super::source::Source;
-use crate::config::Ports;
-use crate::config::{
-    ConnectorConfig, KEY_COMMAND, NodeConfig, Prepared, ProcessConfig, readers_of, setting_in, with_settings,
-};
-use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
-use crate::setup::service::Service;
-use crate::setup::{NodeDir, free_number, key_command};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,10 +14,14 @@ use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_node::backup::{EXTRACT_FILE, REMOVAL_FILE, RestoreState, S3_KEY_FILE};
 use waybill_node::data_dir;
-use waybill_storage::files;
-use waybill_storage::text_file;
-use waybill_transport::TcpListener;
-use waybill_transport::{Port, Route};
+use waybill_setup::config::{
+    ConnectorConfig, KEY_COMMAND, NodeConfig, Ports, Prepared, ProcessConfig, readers_of, setting_in, with_settings,
+};
+use waybill_setup::credentials::{CredentialsError, NodeKeys, Request, Root};
+use waybill_setup::directory::service::Service;
+use waybill_setup::directory::{NodeDir, free_number, key_command};
+use waybill_storage::{files, text_file};
+use waybill_transport::{Port, Route, TcpListener};
 use waybill_types::NodeEntry;
 
 pub(super) struct Directory {

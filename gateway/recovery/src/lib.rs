@@ -4,13 +4,18 @@
 //! |---|---|
 //! | `backup_files` | the files of a backup in its folder or bucket |
 //! | `source` | a backup as its root reads it |
-//! | `restore` | the steps of a restore, in their order |
+//! | `request`, `restore` | the options of a restore, and its steps in their order |
 //! | `later_nodes` | what changes if another node was admitted after the backup |
 //! | `running`, `report` | getting admitted and taking ledgers over; what is lost, in words |
 //! | `recover` | finds out what a node needs, and does it with the other modules |
 //! | `directory` | the successor's configuration and keys |
 //! | `rejoin` | how a successor, which no node knows yet, gets into the network |
 //! | `payloads` | the successor's payloads, and which are lost |
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
+
+// The macros that derive an encoding name this crate.
+extern crate alloc;
 
 mod backup_files;
 mod directory;
@@ -19,15 +24,16 @@ mod payloads;
 mod recover;
 mod rejoin;
 mod report;
+mod request;
 mod restore;
 mod running;
 mod source;
 
 pub use backup_files::{BackupError, BackupFiles, Checked, Updated};
 pub use recover::{Plan, Recover};
-pub(crate) use rejoin::removal::Removal;
-pub(crate) use rejoin::server::start;
-pub use restore::{Restore, Say, gap_advice};
+pub use rejoin::removal::Removal;
+pub use rejoin::server::serve_successors;
+pub use request::{Restore, Say, gap_advice};
 
 /// A message for the operator.
 type Failure = Box<dyn std::error::Error + Send + Sync>;

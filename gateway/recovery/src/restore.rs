@@ -15,72 +15,33 @@ use super::payloads::{self, Imported};
 use super::rejoin::client::{RejoinClient, SystemCopy, with_successor};
 use super::rejoin::protocol;
 use super::report::Report;
+use super::request::{Restore, Say};
 use super::running::{NEEDS_OTHER_ROOTS, Running};
 use super::source::Source;
-use crate::config::Ports;
-use crate::credentials::SigningKey;
-use crate::credentials::{NodeKeys, Root};
-use crate::setup::free_number;
-use crate::setup::{Listening, NodeDir};
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use waybill_consensus::node::Node;
-use waybill_consensus::node::Seeding;
+use waybill_consensus::node::{Node, Seeding};
 use waybill_consensus::wall_ms;
 use waybill_identity::Identity;
 use waybill_ledger::genesis::Agreement;
-use waybill_ledger::organisation::Command;
-use waybill_ledger::organisation::{Answer, Inheritance};
-
+use waybill_ledger::organisation::{Answer, Command, Inheritance};
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
 use waybill_node::health::some_of;
-use waybill_node::hurrying;
 use waybill_node::wanted::Origin;
-use waybill_node::{data_dir, kept_files};
+use waybill_node::{data_dir, hurrying, kept_files};
+use waybill_setup::config::Ports;
+use waybill_setup::credentials::{NodeKeys, Root, SigningKey};
+use waybill_setup::directory::free_number;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
-
 use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
-
 use waybill_types::{Codec, LedgerId, NetworkChange, NodeEntry, NodeId, OrgId};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Prints a line for the operator.
-pub type Say<'a> = &'a dyn Fn(String);
-
-/// What the operator has asked for.
-#[derive(Clone)]
-pub struct Restore {
-    /// The root's directory.
-    pub root: PathBuf,
-    /// The successor's directory.
-    pub dir: NodeDir,
-    /// What differs from the lost node's address and ports.
-    pub listening: Listening,
-    /// The successor's number, unless it is to be drawn.
-    pub id: Option<NodeId>,
-    /// Whether the organisation's other nodes are lost too.
-    pub dismisses_all: bool,
-    /// The organisations that are not waited for.
-    pub without: BTreeSet<OrgId>,
-    /// Whether members that are off count among them.
-    pub leaves_out_members: bool,
-    /// How many offsets takeovers skip, if not the default.
-    pub gap: Option<u32>,
-
-    /// Whether what damaged pieces held is given up.
-    pub skips_damaged: bool,
-    /// Whether changes of the system ledger that only hidden members know of are given up.
-    pub loses_changes: bool,
-    /// How long each step waits for other nodes.
-    pub patience: Duration,
-}
 
 impl Restore {
     /// Restores, and says what was lost.
@@ -405,14 +366,6 @@ fn loss_to_system_ledger(rejoin: &RejoinClient) -> Option<String> {
 
 fn admits(change: &NetworkChange, node: &NodeEntry) -> bool {
     change.part.nodes.iter().any(|other| other.id == node.id)
-}
-
-/// When a gap of this size is safe.
-pub fn gap_advice(gap: u32) -> String {
-    format!(
-        "A gap of {gap} is safe only if no partition took {gap} or more records after its newest copy. Otherwise offsets are used twice, and \
-         consumers that had read the lost records skip new ones."
-    )
 }
 
 /// Stands for a successor that has no keys yet. No node has its number.

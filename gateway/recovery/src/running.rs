@@ -1,12 +1,10 @@
 //! A node whose consensus runs inside a command, with the root at hand: it gets into the network, and takes ledgers over.
 
-use super::Failure;
 use super::directory::Directory;
 use super::later_nodes::LaterNodes;
 use super::rejoin::client::RejoinClient;
 use super::rejoin::unrecorded::{following, unrecorded};
-use super::{Restore, Say};
-use crate::credentials::Root;
+use super::{Failure, Restore, Say};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,6 +15,7 @@ use waybill_ledger::genesis::Agreement;
 use waybill_node::backup::RestoreCatchUp;
 use waybill_node::health::{Monitor, Startup};
 use waybill_node::ledgers::Ledgers;
+use waybill_setup::credentials::Root;
 use waybill_transport::Port;
 use waybill_types::entry::SystemChange;
 use waybill_types::{LedgerId, NodeEntry, OrgId, Takeover};

@@ -7,9 +7,7 @@ use std::path::Path;
 
 use super::Failure;
 use super::backup_files::BackupFiles;
-use crate::credentials::Root;
-use waybill_connector::backup::Exported;
-use waybill_connector::backup::RootOpener;
+use waybill_connector::backup::{Exported, RootOpener};
 use waybill_consensus::node::Seeding;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::global::GlobalLedger;
@@ -17,10 +15,10 @@ use waybill_ledger::keyring::Keyring;
 use waybill_ledger::witness::Countersigned;
 use waybill_node::backup::{Completed, EXTRACT_FILE, Index, Piece, REMOVAL_FILE, Signed, State};
 use waybill_node::wanted::Origin;
+use waybill_setup::credentials::Root;
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
-use waybill_types::{Codec, NetworkChange, NodeEntry};
-use waybill_types::{LedgerId, NodeId, OrgId, Rules};
+use waybill_types::{Codec, LedgerId, NetworkChange, NodeEntry, NodeId, OrgId, Rules};
 
 /// The state of a node of this root's organisation.
 pub(super) struct Source {

@@ -2,8 +2,8 @@
 
 use super::node::{self, Kind};
 use super::{CliError, DirArgument, Output};
-use crate::config::Example;
 use std::path::PathBuf;
+use waybill_setup::config::Example;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ConfigCommand {

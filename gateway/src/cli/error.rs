@@ -1,11 +1,6 @@
 //! Why a command has failed, by who is to blame. The text is one sentence for the operator.
 
 use super::remote::RemoteError;
-use crate::backup::BackupError;
-use crate::config::Mistakes;
-use crate::credentials::CredentialsError;
-use crate::joining::JoinError;
-use crate::setup::SetupError;
 use hyper::StatusCode;
 use std::error::Error;
 use std::io;
@@ -15,6 +10,11 @@ use waybill_admin::operations::invitations::InvitationError;
 use waybill_admin::operations::network::takeovers::StepError;
 use waybill_ledger::genesis::GenesisError;
 use waybill_protocol::text::plain;
+use waybill_recovery::BackupError;
+use waybill_setup::config::Mistakes;
+use waybill_setup::credentials::CredentialsError;
+use waybill_setup::directory::SetupError;
+use waybill_setup::joining::JoinError;
 
 /// `EX_CONFIG` of sysexits.h: starting again would not help.
 const MISCONFIGURED: u8 = 78;

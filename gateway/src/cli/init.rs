@@ -3,15 +3,15 @@
 use super::node::organisation;
 use super::output::{path, remark, word};
 use super::{CliError, Output, runtime};
-use crate::joining::{Guest, Joined, Progress, mail};
-use crate::setup::service::Service;
-use crate::setup::{Beginning, Further, Listening, NodeDir, Ports, client_host};
 use serde_json::json;
 use std::io::{IsTerminal, Read, stdin};
 use std::path::PathBuf;
 use waybill_consensus::wall_ms;
 use waybill_identity::invitation::Code;
 use waybill_protocol::text::plain;
+use waybill_setup::directory::service::Service;
+use waybill_setup::directory::{Beginning, Further, Listening, NodeDir, Ports, client_host};
+use waybill_setup::joining::{Guest, Joined, Progress, mail};
 use waybill_types::address::split_address;
 use waybill_types::network::Role;
 

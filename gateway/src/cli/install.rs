@@ -2,16 +2,16 @@
 
 use super::output::{complain, path};
 use super::{CliError, DirArgument, Output, secure};
-use crate::backup::BackupFiles;
-use crate::config::Purpose;
-use crate::setup::moving::Move;
-use crate::setup::securing::Securing;
-use crate::setup::service::{Account, Service, service_name};
-use crate::setup::{NodeDir, SetupError};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use waybill_broker::settings::Review;
+use waybill_recovery::BackupFiles;
+use waybill_setup::config::Purpose;
+use waybill_setup::directory::moving::Move;
+use waybill_setup::directory::securing::Securing;
+use waybill_setup::directory::service::{Account, Service, service_name};
+use waybill_setup::directory::{NodeDir, SetupError};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {

@@ -1,14 +1,14 @@
 //! `waybill keys`: encrypts and decrypts the keys of a node, a connector or a root.
 
-use super::output;
-use super::{CliError, DirArgument, Output};
-use crate::config::{self, KEY_COMMAND, KeyFiles, with_settings};
+use super::{CliError, DirArgument, Output, output};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, io};
 use waybill_identity::key_file::{self, Conversion, KeyCommand, ROOT_VARIABLE, TIMEOUT_MS_DEFAULT, VARIABLE};
+use waybill_setup::config;
+use waybill_setup::config::{KEY_COMMAND, KeyFiles, with_settings};
 use waybill_storage::text_file;
 
 #[derive(Debug, clap::Subcommand)]

@@ -8,7 +8,6 @@ use super::client::{Preferred, Target, ask, fetch_report, send, show_report};
 use super::error::AskError;
 use super::node::organisation;
 use super::{CliError, NodeArguments, Output, output};
-use crate::credentials::Root;
 use command::{CreateArguments, RulesArguments};
 use hyper::StatusCode;
 use serde_json::json;
@@ -20,6 +19,7 @@ use waybill_admin::operations::network::rules::{LeaveOut, RulesInForce, ShowRule
 use waybill_admin::operations::network::{ListChanges, SubmitChanges};
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes};
+use waybill_setup::credentials::Root;
 use waybill_types::address::place_of;
 use waybill_types::network::Role;
 use waybill_types::{NetworkChange, NodeEntry, OrgId, OrganisationNodes, Rules};

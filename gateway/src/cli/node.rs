@@ -2,11 +2,8 @@
 
 use super::output::path;
 use super::{CliError, DirArgument, Output};
-use crate::config::{ConnectorConfig, NodeConfig};
-use crate::credentials::{NodeKeys, Request};
 use crate::logging::{self, LogFormat};
 use crate::node::{Node, NodeError};
-use crate::setup::NodeDir;
 use serde_json::json;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -19,6 +16,9 @@ use waybill_broker::settings::Review;
 use waybill_consensus::node as consensus;
 use waybill_consensus::node::Stop;
 use waybill_identity::key_file;
+use waybill_setup::config::{ConnectorConfig, NodeConfig};
+use waybill_setup::credentials::{NodeKeys, Request};
+use waybill_setup::directory::NodeDir;
 use waybill_tasks::Tasks;
 use waybill_types::address::check_node_address;
 use waybill_types::{NodeEntry, NodeId, OrgId};

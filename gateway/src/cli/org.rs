@@ -3,9 +3,9 @@
 use super::node::organisation;
 use super::output::path;
 use super::{CliError, Output, card};
-use crate::credentials::{NodeKeys, Root};
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use waybill_setup::credentials::{NodeKeys, Root};
 use waybill_storage::files::{self, Readers};
 use waybill_types::{NodeEntry, NodeId, OrganisationNodes};
 

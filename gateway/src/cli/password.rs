@@ -1,11 +1,11 @@
 //! `waybill password`, and how commands ask for one.
 
 use super::{CliError, NodeArguments, Output, runtime};
-use crate::setup::administrator::Login;
 use console::Term;
 use serde_json::json;
 use std::io::{IsTerminal, stdin};
 use waybill_admin::operations::passwords::SetPassword;
+use waybill_setup::directory::administrator::Login;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {

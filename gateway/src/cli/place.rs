@@ -4,10 +4,10 @@ use super::CliError;
 use super::client::{DEV_DATA_DIR, Target, ask, fetch_report, find_dir};
 use super::remote::{LoginArguments, Purpose, Remote};
 use crate::dev::Endpoints;
-use crate::setup::NodeDir;
 use std::path::{Path, PathBuf};
 use waybill_admin::operations::cards::ListCards;
 use waybill_admin::operations::health::ShowStatus;
+use waybill_setup::directory::NodeDir;
 
 /// Where the help lists these options.
 pub(super) const HEADING: &str = "Choosing a node";

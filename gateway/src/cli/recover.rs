@@ -3,8 +3,6 @@
 use super::backup::{TakeoverArguments, run_with_node};
 use super::client::{Preferred, ask, send};
 use super::{CliError, NodeArguments, Output};
-use crate::backup::{Plan, Recover, Restore};
-use crate::setup::{Listening, NodeDir, become_owner};
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,6 +13,8 @@ use waybill_admin::operations::recovery::Recovering;
 use waybill_admin::status::Status;
 use waybill_node::data_dir;
 use waybill_node::health::Kind;
+use waybill_recovery::{Plan, Recover, Restore};
+use waybill_setup::directory::{Listening, NodeDir, become_owner};
 
 /// The problems that only a stopped node can be rid of, each with what is done then.
 const NEED_A_STOP: [(Kind, &str); 5] = [

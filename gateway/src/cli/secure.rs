@@ -2,11 +2,11 @@
 
 use super::output::{path, remark};
 use super::{CliError, DirArgument, Output};
-use crate::setup::NodeDir;
-use crate::setup::administrator::Login;
-use crate::setup::securing::{Secured, Securing};
 use serde_json::json;
 use waybill_broker::settings::{Review, Weakness};
+use waybill_setup::directory::NodeDir;
+use waybill_setup::directory::administrator::Login;
+use waybill_setup::directory::securing::{Secured, Securing};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {

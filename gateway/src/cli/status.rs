@@ -3,15 +3,15 @@
 use super::client::{Preferred, Target, ask};
 use super::output::word;
 use super::{CliError, NodeArguments, Output, runtime};
-use crate::credentials::NodeKeys;
-use crate::setup::NodeDir;
-use crate::setup::service::Service;
 use serde_json::json;
 use waybill_admin::operations::health::ShowStatus;
 use waybill_admin::partners::Unanswered;
 use waybill_admin::status::{Approval, Invited, Link, OutgoingName, PendingGrant, Request, Status};
 use waybill_consensus::node::Superseded;
 use waybill_node::data_dir;
+use waybill_setup::credentials::NodeKeys;
+use waybill_setup::directory::NodeDir;
+use waybill_setup::directory::service::Service;
 use waybill_types::plural::count;
 
 /// A longer list is cut. `--json` has all of it.

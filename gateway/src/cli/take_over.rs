@@ -4,10 +4,10 @@ use super::client::{Preferred, send};
 use super::error::AskError;
 use super::node::organisation;
 use super::{CliError, NodeArguments, Output};
-use crate::credentials::Root;
 use serde_json::json;
 use std::path::PathBuf;
 use waybill_admin::operations::network::takeovers::{PlanTakeovers, Planned, TakeOver};
+use waybill_setup::credentials::Root;
 use waybill_types::plural::count;
 use waybill_types::takeover::GAP;
 use waybill_types::{Codec, Takeover, hex};
@@ -54,7 +54,7 @@ pub(super) fn run(
         ));
     }
     if let Some(skipped) = *gap {
-        out.say(format_args!("{}", crate::backup::gap_advice(skipped)))?;
+        out.say(format_args!("{}", waybill_recovery::gap_advice(skipped)))?;
         for step in planned.iter_mut().flat_map(|planned| &mut planned.step) {
             *step = hex::encode(&Takeover { skipped, ..Planned::decode(step)? }.to_bytes());
         }

@@ -9,11 +9,11 @@
 //! The CA's private key is discarded immediately, since people may add this CA to their browsers.
 
 use super::network::{NetworkError, file_error};
-use crate::credentials::listeners::ListenerAuthority;
-use crate::credentials::write_private;
 use std::fs;
 use std::path::{Path, PathBuf};
 use waybill_auth::tls::TlsFiles;
+use waybill_setup::credentials::listeners::ListenerAuthority;
+use waybill_setup::credentials::write_private;
 use waybill_storage::files::{self, Readers};
 
 /// What listeners need, and what clients need.

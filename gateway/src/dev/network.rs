@@ -1,10 +1,10 @@
 //! The throw-away network of `waybill dev`: four organisations, their CAs, keys and genesis, made once per data directory.
 
-use crate::credentials::{Authority, CredentialsError, NodeKeys, SigningKey};
 use std::io;
 use std::path::{Path, PathBuf};
 use waybill_identity::{Identity, IdentityError};
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
+use waybill_setup::credentials::{Authority, CredentialsError, NodeKeys, SigningKey};
 use waybill_types::address::CHOSEN_AT_START;
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::{NodeId, OrgId, Rules};

@@ -13,8 +13,8 @@ use waybill_types::{Height, LedgerId};
 
 use super::Plan;
 use super::examination::{NodeCopy, incomplete};
-use crate::backup::Failure;
-use crate::backup::source::Source;
+use crate::Failure;
+use crate::source::Source;
 use waybill_types::plural::count;
 
 /// A peer answers only 16 of our calls at a time.

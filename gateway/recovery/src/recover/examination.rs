@@ -22,8 +22,8 @@ use waybill_types::takeover::GAP;
 use waybill_types::{Height, LedgerId, NodeId};
 
 use super::{Case, Plan};
-use crate::backup::Failure;
-use crate::backup::source::Source;
+use crate::Failure;
+use crate::source::Source;
 
 /// What in a data directory belongs to the node's key. A successor inherits the archive, and all that is not listed.
 pub(super) const OF_THE_KEY: [&str; 7] =

@@ -14,12 +14,12 @@ use waybill_types::{Membership, NodeId, Takeover};
 
 use super::examination::NodeCopy;
 use super::{Case, Plan};
-use crate::backup::later_nodes::LaterNodes;
-use crate::backup::rejoin::client::{RejoinClient, SystemCopy};
-use crate::backup::running::Running;
-use crate::backup::source::Source;
-use crate::backup::{Failure, payloads};
-use crate::credentials::Root;
+use crate::later_nodes::LaterNodes;
+use crate::rejoin::client::{RejoinClient, SystemCopy};
+use crate::running::Running;
+use crate::source::Source;
+use crate::{Failure, payloads};
+use waybill_setup::credentials::Root;
 use waybill_types::plural::{agreeing, count};
 
 /// The network as a node knows it that takes over from lost ones.

@@ -31,11 +31,11 @@ use waybill_types::calendar::utc;
 use super::directory::Directory;
 use super::source::Source;
 use super::{BackupFiles, Failure, Restore, Say};
-use crate::config::ProcessConfig;
-use crate::credentials::renewal::{self, Current};
-use crate::credentials::{NodeKeys, Root};
 use examination::Examination;
 use succession::Handover;
+use waybill_setup::config::ProcessConfig;
+use waybill_setup::credentials::renewal::Current;
+use waybill_setup::credentials::{NodeKeys, Root, renewal};
 
 /// What the operator has asked for.
 pub struct Recover {

@@ -30,11 +30,12 @@ use waybill_types::{Codec, LedgerId, NodeId, codec_struct};
 use super::comparison::{Comparison, compare};
 use super::examination::{Examination, NodeCopy, OF_THE_KEY};
 use super::{Case, Plan};
-use crate::backup::Failure;
-use crate::backup::report::SINCE_THE_COPY;
-use crate::backup::restore::{Restore, placeholder};
-use crate::backup::source::Source;
-use crate::credentials::{NodeKeys, Root};
+use crate::Failure;
+use crate::report::SINCE_THE_COPY;
+use crate::request::Restore;
+use crate::restore::placeholder;
+use crate::source::Source;
+use waybill_setup::credentials::{NodeKeys, Root};
 
 const FILE: &str = "handover";
 /// The files of a signing key. The successor inherits the other keys.

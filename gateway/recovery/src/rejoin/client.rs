@@ -3,8 +3,7 @@
 use super::protocol::{self, NetworkView, Side, holder};
 use super::server::SEEK_EVERY;
 use super::unrecorded::unrecorded;
-use crate::backup::Failure;
-use crate::credentials::Root;
+use crate::Failure;
 use futures_util::future::join_all;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::roster::{Roster, changes_shown_to};
+use waybill_setup::credentials::Root;
 use waybill_tasks::BoxFuture;
 use waybill_transport::Route;
 use waybill_types::{

@@ -9,7 +9,6 @@
 //! Changes prove themselves, so they may come from anybody. They go only to whoever has signed this TLS session with the key of a
 //! root or a node of the network. A dismissed node gets them up to its dismissal, and a hidden member only those that it may know.
 
-use crate::joining::wire::{self, receive, send};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +17,8 @@ use tokio_rustls::server::TlsStream;
 use waybill_consensus::node::Statement;
 use waybill_ledger::roster::Roster;
 use waybill_protocol::text::plain;
+use waybill_setup::joining::wire;
+use waybill_setup::joining::wire::{receive, send};
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, Route, TcpStream, dial};
 use waybill_types::address::split_address;

@@ -10,6 +10,8 @@ use waybill_node::backup::REMOVAL_FILE;
 use waybill_tasks::blocking;
 use waybill_types::NetworkChange;
 
+/// The changes that have removed this node's organisation, as far as the node has learned them from outside the system
+/// ledger.
 pub struct Removal {
     founders: Roster,
     file: SmallFile,

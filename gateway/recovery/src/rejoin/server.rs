@@ -44,7 +44,7 @@ struct RejoinServer {
 }
 
 /// Starts its jobs. If the node turns out to be dismissed, it has stopped by the time this returns.
-pub(crate) async fn start(broker: &Broker, identity: Arc<Identity>, removal: Removal, port: &Port, tasks: &Tasks) {
+pub async fn serve_successors(broker: &Broker, identity: Arc<Identity>, removal: Removal, port: &Port, tasks: &Tasks) {
     if let Err(error) = removal.keep().await {
         tracing::error!(%error, "the organisation's removal cannot be noted in the data directory, so backups may lack it");
     }

@@ -12,11 +12,7 @@ const INVALID_MAX: usize = 16;
 /// Those of the changes that `recorded` lacks. Both lists have an organisation's changes from its first on.
 ///
 /// `rules` are in force after the recorded ones. They decide whether a change that is listed once more may have been made again.
-pub(in crate::backup) fn unrecorded(
-    changes: &[NetworkChange],
-    recorded: &[NetworkChange],
-    rules: Rules,
-) -> Vec<NetworkChange> {
+pub(crate) fn unrecorded(changes: &[NetworkChange], recorded: &[NetworkChange], rules: Rules) -> Vec<NetworkChange> {
     // Without the signatures, of which two copies may have different ones.
     let content = |change: &NetworkChange| change.signed(&Digest::ZERO);
     let mut unmatched = BTreeMap::<_, usize>::new();
@@ -36,7 +32,7 @@ pub(in crate::backup) fn unrecorded(
 }
 
 /// Those of the changes that follow this roster, and the roster after them.
-pub(in crate::backup) fn following(roster: &Roster, mut changes: Vec<NetworkChange>) -> (Vec<NetworkChange>, Roster) {
+pub(crate) fn following(roster: &Roster, mut changes: Vec<NetworkChange>) -> (Vec<NetworkChange>, Roster) {
     let mut roster = roster.clone();
     let mut invalid = 0;
     changes.retain(|change| {

@@ -38,7 +38,8 @@ impl ProcessConfig {
         clashes.reduce(Mistakes::and).map_or(Ok(()), Err)
     }
 
-    pub(crate) fn check_data_dir(&self) -> Result<(), Mistakes> {
+    /// Checks that the node can write to its data directory.
+    pub fn check_data_dir(&self) -> Result<(), Mistakes> {
         data_dir::check_writable(&self.data_dir).map_err(|reason| {
             let remedy = "Set data.dir or WAYBILL_DATA_DIR to a directory that belongs to the node's user";
             self.wrong("data.dir", format!("the data directory {reason}. {remedy}"))

@@ -31,7 +31,8 @@ pub struct Described {
 
 impl Example {
     /// For `waybill node`.
-    pub const NODE: Self = Example { file_name: "node.toml", text: include_str!("../../../../docs/examples/node.toml") };
+    pub const NODE: Self =
+        Example { file_name: "node.toml", text: include_str!("../../../../docs/examples/node.toml") };
     /// For `waybill connector`.
     pub const CONNECTOR: Self =
         Example { file_name: "connector.toml", text: include_str!("../../../../docs/examples/connector.toml") };

@@ -18,7 +18,7 @@ pub struct Ports {
 
 impl Ports {
     /// Unless told otherwise, a node that partners can dial ignores `HTTPS_PROXY`, which may be set for its bucket.
-    pub(crate) fn of(node: &NodeEntry, uses_proxy: Option<bool>) -> Self {
+    pub fn of(node: &NodeEntry, uses_proxy: Option<bool>) -> Self {
         Ports {
             peer: !node.peer_address.is_empty(),
             connector: node.connector_address.as_ref().is_some_and(|address| *address != node.peer_address),

@@ -241,12 +241,12 @@ impl ProcessConfig {
     }
 
     /// The genesis file as the node whose keys are here sees it.
-    pub(crate) fn own_agreement(&self) -> Result<Agreement, Box<dyn std::error::Error + Send + Sync>> {
+    pub fn own_agreement(&self) -> Result<Agreement, Box<dyn std::error::Error + Send + Sync>> {
         Ok(self.seen_by(Agreement::load(&self.genesis)?, &NodeKeys::owner(&self.keys)?.0)?)
     }
 
     /// Writes the genesis file, and beside the node's data what only a removed organisation knows.
-    pub(crate) fn save_agreement(&self, agreement: &Agreement) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    pub fn save_agreement(&self, agreement: &Agreement) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         if agreement.roster().is_alone() {
             waybill_storage::files::store(&self.data_dir.join(REMOVAL_FILE), &agreement.changes().to_vec().to_bytes())?;
         }

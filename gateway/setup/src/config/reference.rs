@@ -7,7 +7,7 @@ use super::{ConnectorConfig, NodeConfig};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
 const MARK: &str = "<!-- The rest is generated from docs/examples by gateway/setup/src/config/reference.rs. -->\n";
 
 /// The settings that were looked up, and the configuration or its mistakes as text.

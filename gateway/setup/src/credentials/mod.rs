@@ -314,12 +314,12 @@ impl NodeKeys {
 }
 
 /// Replaces a key's file.
-pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), CredentialsError> {
+pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), CredentialsError> {
     key_file::write(path, bytes).map_err(file_error(path))
 }
 
 /// A new password or token: 192 random bits, as letters and digits.
-pub(crate) fn generate_secret() -> Result<String, CredentialsError> {
+pub fn generate_secret() -> Result<String, CredentialsError> {
     let random = ring::rand::generate::<[u8; 24]>(&SystemRandom::new());
     let random = random.map_err(|_| CredentialsError::Make("the system's random number generator failed".into()))?;
     Ok(random.expose().iter().map(|byte| format!("{byte:02x}")).collect())

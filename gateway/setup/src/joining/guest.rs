@@ -5,7 +5,7 @@
 use super::wire::{self, INVITER_BYTES_MAX};
 use crate::config::Heritage;
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
-use crate::setup::{Beginning, Further, Listening, NodeDir, Ports, SetupError};
+use crate::directory::{Beginning, Further, Listening, NodeDir, Ports, SetupError};
 use std::convert::Infallible;
 use std::time::Duration;
 use std::{env, io};

@@ -11,7 +11,7 @@ mod genesis;
 mod guest;
 mod host;
 pub mod mail;
-pub(crate) mod wire;
+pub mod wire;
 
 pub use guest::{Guest, JoinError, Joined, Progress};
 
@@ -24,7 +24,7 @@ use waybill_ledger::genesis::Agreement;
 use waybill_tasks::Tasks;
 
 /// Lets a node answer guests, and keep its genesis file current if it is configured to.
-pub(crate) fn start(
+pub fn start(
     config: &ProcessConfig,
     agreement: &Agreement,
     (broker, identity): (Arc<Broker>, Arc<Identity>),

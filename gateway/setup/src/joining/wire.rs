@@ -23,7 +23,8 @@ pub(super) const GUEST_BYTES_MAX: u32 = 32 << 10;
 /// The longest message of an inviter, which has the genesis with all its changes.
 pub(super) const INVITER_BYTES_MAX: u32 = 64 << 20;
 
-pub(crate) fn server_config() -> Result<ServerConfig, Box<dyn std::error::Error>> {
+/// Creates the TLS configuration of the side that answers, with a certificate that it makes up.
+pub fn server_config() -> Result<ServerConfig, Box<dyn std::error::Error>> {
     let key = crate::credentials::generate_key()?;
     let certificate = rcgen::CertificateParams::new(["join.waybill".to_owned()])?.self_signed(&key)?;
     let mut config = ServerConfig::builder_with_provider(tls_provider())
@@ -35,7 +36,7 @@ pub(crate) fn server_config() -> Result<ServerConfig, Box<dyn std::error::Error>
 }
 
 /// The guest's side of the handshake.
-pub(crate) async fn connect(alpn: &[u8], host: &str, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+pub async fn connect(alpn: &[u8], host: &str, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     let config = ClientConfig::builder_with_provider(tls_provider()).with_protocol_versions(&[&TLS13]);
     let config =
         config.map_err(io::Error::other)?.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate));
@@ -50,14 +51,14 @@ pub(crate) async fn connect(alpn: &[u8], host: &str, socket: TcpStream) -> io::R
 }
 
 /// Sends a message behind its length.
-pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Codec) -> io::Result<()> {
+pub async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Codec) -> io::Result<()> {
     let frame = message.to_bytes().to_bytes();
     stream.write_all(&frame).await?;
     stream.flush().await
 }
 
 /// Memory grows with the bytes that arrive, not with the length that is announced.
-pub(crate) async fn receive<T: Codec>(stream: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<T> {
+pub async fn receive<T: Codec>(stream: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<T> {
     let length = stream.read_u32().await?;
     let mut bytes = Vec::new();
     if length > bytes_max {

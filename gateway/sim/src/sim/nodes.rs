@@ -13,9 +13,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use waybill_checker::lapses::Cause;
-use waybill_gateway::config::{ConnectorConfig, NodeConfig, with_settings};
-use waybill_gateway::node::Stop;
-use waybill_gateway::node::{Node, NodeError};
+use waybill_gateway::node::{Node, NodeError, Stop};
+use waybill_setup::config::{ConnectorConfig, NodeConfig, with_settings};
 
 /// The time that `waybill node` takes to stop, at most.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(8);

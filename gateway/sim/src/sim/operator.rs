@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
-use waybill_gateway::credentials::NodeKeys;
+use waybill_setup::credentials::NodeKeys;
 
 pub(super) const PEER_PORT: u16 = 9094;
 

@@ -5,7 +5,6 @@ use super::trust::Identity;
 use super::{LoginArguments, trust};
 use crate::cli::CliError;
 use crate::cli::client::{DEV_DATA_DIR, find_dir};
-use crate::config::ClientListener;
 use crate::dev::Endpoints;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,6 +15,7 @@ use waybill_auth::oidc::http::Http;
 use waybill_auth::{Mechanism, keystore};
 use waybill_node::listener::{Address, SecurityProtocol};
 use waybill_protocol::properties;
+use waybill_setup::config::ClientListener;
 use waybill_storage::text_file;
 use waybill_transport::Route;
 
