@@ -166,6 +166,12 @@ impl Misdeeds {
         fs::write(&self.0, misdeeds).expect("a file of ours");
     }
 
+    /// Returns the file to which the node appends every frame that it gets from other nodes. It does so only if the
+    /// story has created that file before the node's start.
+    pub fn overheard_file(&self) -> PathBuf {
+        self.0.with_extension("overheard")
+    }
+
     /// Returns whether [`Self::set`] has been called for this node.
     pub fn exists(&self) -> bool {
         self.0.exists()

@@ -27,7 +27,7 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
         "acme",
         "default.ordering = \"owner\"\nsuper.users = \"User:ANONYMOUS\"\nlog.cleaner.backoff.ms = 200",
     );
-    let overheard = |name: &str| organisations.path().join(name).join("misdeeds.overheard");
+    let overheard = |name: &str| organisations.harness().misdeeds(name).overheard_file();
     OTHERS.iter().for_each(|name| fs::write(overheard(name), "").expect("a file of ours"));
     let start_others = || OTHERS.map(|name| organisations.spawn_corruptible(name));
     let mut nodes = Vec::from(start_others());
