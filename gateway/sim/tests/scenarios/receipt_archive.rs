@@ -141,12 +141,16 @@ fn signatures_and_the_end_of_a_transaction_are_archived_when_they_come() {
         configure(sim, "acme");
         sim.two_companies();
         trade(sim, "acme", "globex", "orders");
+        // The first batch must be settled, or the timing of the archive's rounds would decide what is written again.
+        archives(sim, "acme", &["received ", "Countersigned by globex"]);
         sim.kill("globex");
-        sim.send("acme", "orders", "4711=late");
-        archives(sim, "acme", &["\"late\"", "NOT COUNTERSIGNED"]);
+        for value in ["late", "later"] {
+            sim.send("acme", "orders", &format!("4711={value}"));
+            archives(sim, "acme", &[&format!("{value:?}"), "NOT COUNTERSIGNED"]);
+        }
         sim.kill_and_restart(&["acme"]);
         sim.start(&["globex"]);
-        archives(sim, "acme", &["\"late\"", "received ", "by globex"]);
+        archives(sim, "acme", &["\"late\"", "\"later\"", "received ", "globex"]);
         archives(sim, "acme", &["Countersigned by globex: 2 offsets"]);
 
         let producer = sim.producer("acme", Some("billing"));
