@@ -121,7 +121,7 @@ instructions *options:
 # Fuzz one decoder: `just fuzz ledger_execute 600`. The targets are listed in consensus/fuzz/README.md.
 fuzz target seconds="300":
     mkdir -p consensus/fuzz/work/{{target}}
-    cargo +nightly fuzz run --fuzz-dir consensus/fuzz {{target}} consensus/fuzz/work/{{target}} consensus/fuzz/corpus/{{target}} -- -max_total_time={{seconds}} -max_len=16384 -malloc_limit_mb=256
+    cargo +nightly fuzz run --fuzz-dir consensus/fuzz {{ if target =~ "^broker_" { "--features broker" } else { "" } }} {{target}} consensus/fuzz/work/{{target}} consensus/fuzz/corpus/{{target}} -- -max_total_time={{seconds}} -max_len=16384 -malloc_limit_mb=256
 
 # What the PBFT core costs, without disk and network: rounds, view changes, decoding.
 core-bench *options:

@@ -26,6 +26,12 @@ pub fn targets() -> Vec<waybill_types::fuzzing::Target> {
         &waybill_identity::fuzzing::TARGETS[..],
         &waybill_connector::fuzzing::TARGETS[..],
         &waybill_protocol::fuzzing::TARGETS[..],
+        #[cfg(feature = "broker")]
+        &waybill_auth::fuzzing::TARGETS[..],
+        #[cfg(feature = "broker")]
+        &waybill_folders::fuzzing::TARGETS[..],
+        #[cfg(feature = "broker")]
+        &waybill_setup::fuzzing::TARGETS[..],
     ]
     .concat()
 }

@@ -41,6 +41,10 @@ pub mod tls;
 mod turns;
 mod users;
 
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use certificates::fuzzing;
+
 pub use credential::{NoRandomness, derive};
 pub use credential::{from_salted_password, salt_anew};
 pub use logins::{Attempt, OnLogin};

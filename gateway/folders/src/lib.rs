@@ -41,6 +41,10 @@ mod source;
 mod state;
 mod system;
 
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use receipts::fuzzing;
+
 pub use medium::Medium;
 pub use patterns::{Patterns, TRIGGER_METADATA, split_extension, stems_of};
 pub use root::{Place, Root, TEMPORARY_PREFIX, check_name};

@@ -21,3 +21,7 @@ pub mod config;
 pub mod credentials;
 pub mod directory;
 pub mod joining;
+
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use config::fuzzing;

@@ -8,6 +8,10 @@ mod revocation;
 mod subject;
 mod trust;
 
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use revocation::fuzzing;
+
 pub use trust::{ClientAuth, Settings, Trust};
 
 use super::{Authenticated, Mechanism};

@@ -27,6 +27,10 @@ mod time_stamps;
 mod unsigned;
 mod writing;
 
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use time_stamps::fuzzing;
+
 use crate::session::{Status, open_state};
 use crate::settings::ReceiptArchiveSettings;
 use crate::state::{Row, State};

@@ -3,6 +3,9 @@
 //! It works beside the writing, from what the archive has, so an authority that is down delays nothing else. The answer is stored as
 //! it came. Whether its signer deserves trust is decided by whoever verifies it, with the authority's root certificate.
 
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+
 use super::Archive;
 use super::days::{CHECKSUMS, is_ours};
 use ring::rand::SystemRandom;
@@ -145,37 +148,31 @@ fn fields(value: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
 
 #[cfg(test)]
 mod tests {
+    use super::fuzzing::{ANSWER, QUERY};
     use super::*;
-
-    /// Written by `openssl ts -reply`, for [`query`].
-    const ANSWER: &[u8] = include_bytes!("granted.tsr");
-
-    fn query() -> Query {
-        Query { sha256: Digest([7; 32]), nonce: 0x8899_aabb_ccdd_eeff }
-    }
 
     #[test]
     fn only_the_answer_to_this_query_is_taken() {
-        assert_eq!(query().check(ANSWER), Ok(()));
-        for other in [Query { nonce: 1, ..query() }, Query { sha256: Digest([8; 32]), ..query() }] {
+        assert_eq!(QUERY.check(ANSWER), Ok(()));
+        for other in [Query { nonce: 1, ..QUERY }, Query { sha256: Digest([8; 32]), ..QUERY }] {
             assert!(other.check(ANSWER).unwrap_err().contains("another hash or nonce"));
         }
         let rejection = [0x30, 5, 0x30, 3, 2, 1, 2];
-        assert_eq!(query().check(&rejection), Err("it has refused, with status 2".into()));
+        assert_eq!(QUERY.check(&rejection), Err("it has refused, with status 2".into()));
         for other in [&[0x30, 5, 0x30, 3, 2, 1, 0][..], b"<html>", b""] {
-            assert!(query().check(other).unwrap_err().contains("no time stamp"), "{other:?}");
+            assert!(QUERY.check(other).unwrap_err().contains("no time stamp"), "{other:?}");
         }
     }
 
     #[test]
     fn no_truncated_answer_is_taken_nor_one_with_a_changed_hash_or_nonce() {
-        assert!((0..ANSWER.len()).all(|end| query().check(&ANSWER[..end]).is_err()));
+        assert!((0..ANSWER.len()).all(|end| QUERY.check(&ANSWER[..end]).is_err()));
         let place = |part: &[u8]| ANSWER.windows(part.len()).position(|it| it == part).map(|at| at..at + part.len());
-        let signed = [place(&query().sha256.0).unwrap(), place(&query().nonce.to_be_bytes()).unwrap()];
+        let signed = [place(&QUERY.sha256.0).unwrap(), place(&QUERY.nonce.to_be_bytes()).unwrap()];
         for (at, bit) in (0..ANSWER.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
             let mut changed = ANSWER.to_vec();
             changed[at] ^= 1 << bit;
-            let outcome = query().check(&changed);
+            let outcome = QUERY.check(&changed);
             assert!(outcome.is_err() || !signed.iter().any(|part| part.contains(&at)), "byte {at}");
         }
     }

@@ -1,5 +1,8 @@
 //! The file with the credentials of one source or sink: a line `VARIABLE=value` for each variable that would be in the environment.
 
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+
 use super::values::Environment;
 use std::collections::BTreeMap;
 use std::path::Path;

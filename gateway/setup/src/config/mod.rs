@@ -37,6 +37,10 @@ mod variables;
 mod weaknesses;
 mod web;
 
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use bucket_credentials::fuzzing;
+
 pub use connector::ConnectorConfig;
 pub use example::{Described, Example};
 pub use http_port::{HttpPort, TOKEN_FILE};

@@ -7,6 +7,8 @@
 //! - A CA whose issuer is not in the trust store is trusted by itself, as it is without lists.
 //! - A delta list is refused. Unless told otherwise, OpenSSL takes it for a complete one, and forgets earlier revocations.
 
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
 mod parts;
 #[cfg(test)]
 mod tests;
@@ -81,6 +83,12 @@ impl From<Objection> for rustls::Error {
 impl Revocations {
     /// Reads a file with one list in DER form, or any number in PEM. The error continues a sentence about that file.
     pub fn load(store: &[CertificateDer<'_>], file: &Path, is_strict: bool) -> Result<Self, String> {
+        let revocations = Self::without_lists(store, is_strict)?;
+        revocations.with_lists(&std::fs::read(file).map_err(|error| error.to_string())?)
+    }
+
+    /// Sorts the CAs of the trust store into roots and intermediates.
+    fn without_lists(store: &[CertificateDer<'_>], is_strict: bool) -> Result<Self, String> {
         const UNREADABLE: &str = "it cannot be applied, since a certificate of the trust store is malformed";
         let store: Vec<_> = store.iter().map(Certificate::parse).collect::<Result<_, _>>().map_err(|_| UNREADABLE)?;
         let is_root = |ca: &Certificate| ca.names_issuer(ca) || !store.iter().any(|other| ca.names_issuer(other));
@@ -98,12 +106,17 @@ impl Revocations {
         for authority in roots.iter().chain(&intermediates) {
             anchors.push(webpki::anchor_from_trusted_cert(&authority.der).map_err(|_| UNREADABLE)?.to_owned());
         }
-        let mut lists = read_lists(file)?;
-        if !is_strict {
+        Ok(Revocations { roots, anchors, intermediates, lists: Vec::new(), is_strict })
+    }
+
+    /// Takes the lists from the bytes of their file.
+    fn with_lists(self, file: &[u8]) -> Result<Self, String> {
+        let mut lists = parse_lists(file)?;
+        if !self.is_strict {
             // Of two lists from the same second, OpenSSL takes the first in the file, and release 0.3 the last.
             lists.reverse();
         }
-        Ok(Revocations { roots, anchors, intermediates, lists, is_strict })
+        Ok(Revocations { lists, ..self })
     }
 
     /// Checks a client's certificate, which came with these of its issuers.
@@ -302,12 +315,11 @@ fn shown(certificate: &Certificate) -> String {
     subject::of(&certificate.der).unwrap_or_else(|| "an authority".into())
 }
 
-fn read_lists(file: &Path) -> Result<Vec<List>, String> {
-    let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    let lists = match List::parse(&bytes) {
+fn parse_lists(bytes: &[u8]) -> Result<Vec<List>, String> {
+    let lists = match List::parse(bytes) {
         Ok(list) => vec![list],
         Err(_) => {
-            let text = keystore::tidy(&bytes);
+            let text = keystore::tidy(bytes);
             let sections = CertificateRevocationListDer::pem_slice_iter(text.as_bytes());
             let parsed = sections
                 .map(|der| List::parse(&der.map_err(keystore::damaged)?).map_err(|_| "a list is damaged".into()));

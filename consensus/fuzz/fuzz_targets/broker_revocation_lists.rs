@@ -1,0 +1,3 @@
+#![no_main]
+
+waybill_fuzz::fuzz!(waybill_auth::fuzzing::TARGETS);
