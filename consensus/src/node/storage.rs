@@ -81,6 +81,8 @@ impl Storage {
 
 /// Waits a while for the archive in a node's directory to be closed. Raft's own tasks may hold it for a moment after a shutdown.
 pub(super) async fn wait_until_closed(dir: &Path) {
+    // This polls because the archive's lock is a file lock. Another process may hold it, and the system offers no way
+    // to wait for such a lock with a time limit.
     let deadline = Instant::now() + CLOSED_WITHIN;
     while Table::is_open(&dir.join("archive")) && Instant::now() < deadline {
         sleep(LOOK_EVERY).await;
