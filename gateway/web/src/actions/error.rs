@@ -4,7 +4,7 @@ use crate::request::NotANumber;
 use std::error::Error;
 use waybill_admin::operations::invitations::InvitationError;
 use waybill_broker::files::FileError;
-use waybill_kafka::api::direct::{ChangeError, InvalidPosition};
+use waybill_kafka::api::direct::InvalidPosition;
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
 use waybill_types::{DecodeError, OrgId};
 

@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use waybill_broker::access::CLUSTER;
 use waybill_broker::broker::Broker;
-use waybill_kafka::api::direct::{AdminChange, apply};
+use waybill_kafka::api::direct::AdminChange;
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
 use waybill_node::policy::NewTopic;
 use waybill_node::policy::settings::known_setting;
