@@ -6,6 +6,7 @@ use clap::ArgGroup;
 use waybill_admin::feeds::Feed;
 use waybill_admin::operations::feeds::{FeedCommand, ListFeeds};
 use waybill_node::feeds::{Expectation, SENDER_HEADER};
+use waybill_types::columns::{Column, Columns};
 
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("change").multiple(true).requires("topic")), group(ArgGroup::new("expectation")))]
@@ -47,7 +48,7 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let runtime = runtime()?;
     let Some(topic) = topic else {
         let all: Vec<Feed> = runtime.block_on(ask(&address, &ListFeeds))?;
-        return out.show(&all, || table(&all));
+        return out.show(&all, || as_text(&all));
     };
     let expects = Some(Expectation { every, by, from, zone, days, holidays });
     let expects = expects.filter(|it| expect_nothing || *it != Expectation::default());
@@ -56,18 +57,18 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
 }
 
 /// The silent ones come first.
-fn table(all: &[Feed]) -> String {
+fn as_text(all: &[Feed]) -> String {
     if all.is_empty() {
         return "no topic expects anything: see `waybill feed --help`".into();
     }
     let mut all: Vec<_> = all.iter().collect();
     all.sort_by_key(|feed| feed.overdue_since.is_none());
-    let width = all.iter().map(|feed| feed.topic.len()).max().unwrap_or(0).max("TOPIC".len());
+    let topic = Column::left("TOPIC", 0).fitting(all.iter().map(|feed| &feed.topic));
+    let columns = Columns([topic, Column::left("LAST BATCH", 24), Column::rest("STATE")]);
     let row = |feed: &Feed| {
         let header = feed.sender_header.then(|| format!("has the header {SENDER_HEADER}"));
         let state = Vec::from_iter(Some(feed.standing()).filter(|it| !it.is_empty()).into_iter().chain(header));
-        format!("{:width$}  {:24}  {}", feed.topic, feed.last_batch_in_words(), state.join("; "))
+        columns.row([&feed.topic, &feed.last_batch_in_words(), &state.join("; ")])
     };
-    let heading = format!("{:width$}  {:24}  STATE", "TOPIC", "LAST BATCH");
-    Vec::from_iter([heading].into_iter().chain(all.into_iter().map(row))).join("\n")
+    Vec::from_iter([columns.heading()].into_iter().chain(all.into_iter().map(row))).join("\n")
 }

@@ -10,6 +10,7 @@ use waybill_admin::partners::Partner;
 use waybill_admin::profile::{Noted, Profile};
 use waybill_protocol::text::parse_size;
 use waybill_types::OrgId;
+use waybill_types::columns::{Column, Columns};
 
 /// More topics of one partner are only counted.
 const TOPICS_MAX: usize = 20;
@@ -73,7 +74,7 @@ pub(super) fn run(Arguments { command, node }: Arguments, out: &Output) -> Resul
     let command = match command.unwrap_or(PartnerSubcommand::List) {
         PartnerSubcommand::List => {
             let all = runtime()?.block_on(ask(&address, &ListPartners))?;
-            return out.show(&all, || table(&all));
+            return out.show(&all, || as_text(&all));
         }
         PartnerSubcommand::Show { partner } => {
             let one = runtime()?.block_on(profile(&address, partner))?;
@@ -144,16 +145,20 @@ fn report(profile: &Profile) -> String {
     out.trim_end().to_owned()
 }
 
-fn table(all: &[Partner]) -> String {
+fn as_text(all: &[Partner]) -> String {
     if all.is_empty() {
         return "the network has no other organisation: `waybill invite NAME` adds one".into();
     }
-    let row = |name: &str, [state, bytes, partitions]: [String; 3]| {
-        format!("{name:<16} {state:<22} {bytes:<27} {partitions}")
-    };
-    let mut lines = vec![row("ORGANISATION", ["ITS GRANTS", "STORED HERE", "UNUSED PARTITIONS"].map(String::from))];
+    let columns = Columns([
+        Column::left("ORGANISATION", 16).close(),
+        Column::left("ITS GRANTS", 22).close(),
+        Column::left("STORED HERE", 27).close(),
+        Column::rest("UNUSED PARTITIONS"),
+    ]);
+    let mut lines = vec![columns.heading()];
     for partner in all {
-        lines.push(row(&partner.organisation, partner.cells()));
+        let [state, bytes, partitions] = partner.cells();
+        lines.push(columns.row([&partner.organisation, &state, &bytes, &partitions]));
         lines.extend(partner.topics.iter().take(TOPICS_MAX).map(|(topic, state)| format!("    {topic}: {state}")));
         if partner.topics.len() > TOPICS_MAX {
             lines.push(format!("    and {} more: --json lists them", partner.topics.len() - TOPICS_MAX));

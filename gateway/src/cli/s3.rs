@@ -7,6 +7,7 @@ use serde_json::json;
 use waybill_admin::operations::keys::{Create, Created, List, Listed, Revoke};
 use waybill_protocol::text::plain;
 use waybill_types::calendar::utc;
+use waybill_types::columns::{Column, Columns};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct S3Arguments {
@@ -69,9 +70,11 @@ async fn ask(mut remote: Remote, command: KeyCommand, out: &Output) -> Result<()
             out.document(as_json(&remote.ask(&List { user, all }).await?))
         }
         KeyCommand::List { user, all } => {
-            let row = |Listed { user, created_ms, id }| format!("\n{id:20}  {:24}  {}", utc(created_ms), plain(&user));
+            let columns = Columns([Column::left("KEY", 20), Column::left("CREATED (UTC)", 24), Column::rest("USER")]);
+            let row =
+                |Listed { user, created_ms, id }| format!("\n{}", columns.row([&id, &utc(created_ms), &plain(&user)]));
             let rows: String = remote.ask(&List { user, all }).await?.into_iter().map(row).collect();
-            out.say(format_args!("{:20}  {:24}  USER{rows}", "KEY", "CREATED (UTC)"))
+            out.say(format_args!("{}{rows}", columns.heading()))
         }
         KeyCommand::Revoke { id } => {
             let user = remote.ask(&Revoke { id: id.clone() }).await?;

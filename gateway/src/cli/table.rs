@@ -3,24 +3,27 @@
 use super::Output;
 use super::output::harmless_json;
 use serde::Serialize;
+use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
 use waybill_protocol::text::plain;
+use waybill_types::columns::{Column, Columns};
 
 /// The headings of the columns that are aligned to the right.
 const NUMBERS: [&str; 2] = ["bytes", "version"];
 
 pub(super) struct Table<const N: usize> {
-    headings: [&'static str; N],
+    /// The columns can only grow from page to page.
+    columns: Columns<N>,
     is_json: bool,
-    /// They can only grow from page to page.
-    widths: [usize; N],
     has_begun: bool,
 }
 
 impl<const N: usize> Table<N> {
     pub fn new(headings: [&'static str; N], out: &Output) -> Self {
         out.claim();
-        Table { headings, is_json: out.is_json(), widths: [0; N], has_begun: false }
+        let column =
+            |heading| if NUMBERS.contains(&heading) { Column::right(heading, 0) } else { Column::left(heading, 0) };
+        Table { columns: Columns(headings.map(column)), is_json: out.is_json(), has_begun: false }
     }
 
     pub fn print<T: Serialize>(&mut self, rows: Vec<T>, cells: fn(T) -> [String; N]) -> io::Result<()> {
@@ -30,22 +33,17 @@ impl<const N: usize> Table<N> {
             return out.flush();
         }
 
-        let mut lines = Vec::from_iter((!self.has_begun).then(|| self.headings.map(str::to_owned)));
-        self.has_begun = true;
-        lines.extend(rows.into_iter().map(|row| cells(row).map(|cell| plain(&cell))));
-        for line in &lines {
-            self.widths.iter_mut().zip(line).for_each(|(width, cell)| *width = cell.chars().count().max(*width));
+        let lines = Vec::from_iter(rows.into_iter().map(|row| cells(row).map(|cell| plain(&cell))));
+        // The last column keeps its width of 0, so that lines are not padded at their ends.
+        for (index, column) in self.columns.0.iter_mut().enumerate().take(N - 1) {
+            *column = column.fitting(lines.iter().map(|line| &line[index]));
+        }
+        if !self.has_begun {
+            writeln!(out, "{}", self.columns.heading())?;
+            self.has_begun = true;
         }
         for line in &lines {
-            for (column, (cell, width)) in line.iter().zip(self.widths).enumerate() {
-                if column == N - 1 {
-                    writeln!(out, "{cell}")?;
-                } else if NUMBERS.contains(&self.headings[column]) {
-                    write!(out, "{cell:>width$}  ")?;
-                } else {
-                    write!(out, "{cell:width$}  ")?;
-                }
-            }
+            writeln!(out, "{}", self.columns.row(line.each_ref().map(|cell| cell as &dyn Display)))?;
         }
         out.flush()
     }

@@ -6,6 +6,7 @@ use crate::state_machine::SystemState;
 use serde::Serialize;
 use std::io::{self, Write};
 use waybill_types::calendar::utc;
+use waybill_types::columns::{Column, Columns};
 use waybill_types::hex;
 use waybill_types::{Digest, Height, LedgerId, NodeId, Signature};
 
@@ -89,6 +90,13 @@ pub fn evidence<'a>(
     Ok(recorded.map(move |recorded| Ok(told(global, &system, &recorded?))))
 }
 
+const COLUMNS: Columns<4> = Columns([
+    Column::left("TOPIC-PARTITION", 24).close(),
+    Column::right("BLOCK", 17),
+    Column::left("TIME (UTC)", 24),
+    Column::rest("STORY"),
+]);
+
 /// Writes a table with two lines per equivocation: what was signed, and who reported it. Returns the number of
 /// equivocations.
 pub fn write_evidence_table(
@@ -99,15 +107,16 @@ pub fn write_evidence_table(
     for row in rows {
         let row = row.map_err(io::Error::other)?;
         if count == 0 {
-            writeln!(out, "{:<24} {:>17}  {:<24}  STORY", "TOPIC-PARTITION", "BLOCK", "TIME (UTC)")?;
+            writeln!(out, "{}", COLUMNS.heading())?;
         }
         count += 1;
         let place = format!("{}-{}", row.topic, row.partition);
         let Equivocation { recorded, height, accused, replica, epoch, kind, view, sequence, .. } = &row;
-        write!(out, "{place:<24} {height:>17}  {recorded:<24}  {accused} signed conflicting messages: ")?;
+        write!(out, "{} signed conflicting messages: ", COLUMNS.row([&place, height, recorded, accused]))?;
         writeln!(out, "{kind}, view {view}, sequence {sequence}, as replica {replica} of epoch {epoch}")?;
         let [first, second] = row.votes.each_ref().map(|vote| vote.digest.get(..16).unwrap_or(&vote.digest));
-        writeln!(out, "{:<24} {:>17}  {:<24}  {first} and {second}, reported by {}", "", "", "", row.reporter)?;
+        let story = format!("{first} and {second}, reported by {}", row.reporter);
+        writeln!(out, "{}", COLUMNS.row([&"", &"", &"", &story]))?;
     }
     if count == 0 {
         // Scripts take this exact line for the all-clear.

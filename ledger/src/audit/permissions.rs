@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use waybill_types::access::PartnerOperation;
 use waybill_types::calendar::utc;
+use waybill_types::columns::{Column, Columns};
 use waybill_types::entry::SystemChange;
 use waybill_types::{Leaf, LedgerEntry, OrgId, TopicId};
 
@@ -164,12 +165,19 @@ pub fn write_permissions_table(rows: &[Permission], out: &mut dyn Write) -> io::
         writeln!(out, "nobody could use it")?;
         return Ok(0);
     }
-    writeln!(out, "{:<32} {:<20} {:<6} {:<24}  UNTIL (UTC)", "TOPIC", "ORGANISATION", "ACCESS", "FROM (UTC)")?;
+    let columns = Columns([
+        Column::left("TOPIC", 32).close(),
+        Column::left("ORGANISATION", 20).close(),
+        Column::left("ACCESS", 6).close(),
+        Column::left("FROM (UTC)", 24),
+        Column::rest("UNTIL (UTC)"),
+    ]);
+    writeln!(out, "{}", columns.heading())?;
     for Permission { topic, owner, organisation, access, from, until, unaccepted, hold } in rows {
         let topic = format!("{owner}.{topic}");
         let until = until.as_deref().unwrap_or("now");
         let remark = unaccepted.map(|why| format!(" ({why})")).unwrap_or_default();
-        writeln!(out, "{topic:<32} {organisation:<20} {access:<6} {from:<24}  {until}{remark}")?;
+        writeln!(out, "{}{remark}", columns.row([&topic, organisation, access, from, &until]))?;
         if let Some(hold) = hold {
             writeln!(out, "{:<32} {hold}", "")?;
         }

@@ -3,7 +3,15 @@
 use super::{AuditError, Delivery, Event, Row, Rows};
 use serde::Serialize;
 use std::io::{self, Write};
+use waybill_types::columns::{Column, Columns};
 use waybill_types::plural::count;
+
+const COLUMNS: Columns<4> = Columns([
+    Column::left("TOPIC-PARTITION", 24).close(),
+    Column::right("OFFSETS", 17),
+    Column::left("TIME (UTC)", 24),
+    Column::rest("STORY"),
+]);
 
 /// Writes rows as a table: one line per batch, followed by its events for each organisation. Returns the number of
 /// batches.
@@ -13,7 +21,7 @@ pub fn write_table(rows: Rows<'_>, out: &mut dyn Write) -> Result<u64, io::Error
     for row in rows {
         let row = row.map_err(io::Error::other)?;
         if count == 0 {
-            writeln!(out, "{:<24} {:>17}  {:<24}  STORY", "TOPIC-PARTITION", "OFFSETS", "TIME (UTC)")?;
+            writeln!(out, "{}", COLUMNS.heading())?;
         }
         count += 1;
         write_row(&row, out)?;
@@ -56,14 +64,11 @@ fn write_row(row: &Row, out: &mut dyn Write) -> io::Result<()> {
         Some((piece, file)) => format!("{piece} of file {file}"),
         None => count(row.record_count, "record"),
     };
-    writeln!(
-        out,
-        "{place:<24} {offsets:>17}  {:<24}  sent by {}: {what}, {} bytes, commitment {commitment}",
-        row.sent, row.sender, row.size_bytes
-    )?;
+    let story = format!("sent by {}: {what}, {} bytes, commitment {commitment}", row.sender, row.size_bytes);
+    writeln!(out, "{}", COLUMNS.row([&place, &offsets, &row.sent, &story]))?;
     for (org, delivery) in &row.organisations {
         for (verb, event) in told(delivery) {
-            write!(out, "{:<24} {:>17}  {:<24}  {verb} {org}", "", "", event.time)?;
+            write!(out, "{}", COLUMNS.row([&"", &"", &event.time, &format!("{verb} {org}")]))?;
             if !event.complete {
                 write!(out, ", partly: {} of {} records", event.records, row.record_count)?;
             }

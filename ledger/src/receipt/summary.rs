@@ -4,6 +4,7 @@ use super::{Content, Level, Story};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use waybill_types::calendar::utc;
+use waybill_types::columns::{Column, Columns};
 use waybill_types::plural::{count, grouped};
 use waybill_types::{Offset, OrgId};
 
@@ -85,9 +86,10 @@ impl fmt::Display for Summary {
                 }
             }
         }
-        writeln!(f, "\n{:16}  {:>12}  ORGANISATION", "LEVEL", "OFFSETS")?;
+        let columns = Columns([Column::left("LEVEL", 16), Column::right("OFFSETS", 12), Column::rest("ORGANISATION")]);
+        writeln!(f, "\n{}", columns.heading())?;
         for ((level, org), offsets) in &self.levels {
-            writeln!(f, "{level:16}  {offsets:12}  {org}")?;
+            writeln!(f, "{}", columns.row([level, offsets, org]))?;
         }
         writeln!(f)?;
         if self.shown > 0 {

@@ -8,6 +8,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use waybill_types::Offset;
 use waybill_types::calendar::utc;
+use waybill_types::columns::{Column, Columns};
 
 /// How many ranges of offsets one sentence names. The table has all.
 const RANGES_NAMED_MAX: usize = 8;
@@ -69,17 +70,24 @@ impl<'a> Summary<'a> {
             return writeln!(f, "\nFrom {sender} to {receiver}: nothing");
         }
         writeln!(f, "\nFrom {sender} to {receiver}:")?;
-        let width = topics.iter().map(|((_, topic), _)| topic.len()).fold("TOPIC".len(), usize::max);
-        let mut row = |name: &str, [batches, records, files, bytes, signed]: [String; 5]| {
-            writeln!(f, "  {name:width$}  {batches:>9}  {records:>11}  {files:>7}  {bytes:>14}  {signed:>10}")
+        let columns = Columns([
+            Column::left("TOPIC", 0).fitting(topics.iter().map(|((_, topic), _)| topic)),
+            Column::right("BATCHES", 9),
+            Column::right("RECORDS", 11),
+            Column::right("FILES", 7),
+            Column::right("BYTES", 14),
+            Column::right("SIGNED FOR", 10),
+        ]);
+        writeln!(f, "  {}", columns.heading())?;
+        let mut row = |name: &str, [batches, records, files, bytes, signed]: Totals| {
+            writeln!(f, "  {}", columns.row([&name, &batches, &records, &files, &bytes, &signed]))
         };
-        row("TOPIC", ["BATCHES", "RECORDS", "FILES", "BYTES", "SIGNED FOR"].map(str::to_owned))?;
         let mut all = Totals::default();
         for ((_, topic), totals) in topics {
             add(&mut all, *totals);
-            row(topic, totals.map(|count| count.to_string()))?;
+            row(topic, *totals)?;
         }
-        row("total", all.map(|count| count.to_string()))
+        row("total", all)
     }
 
     fn missing(&self) -> Vec<String> {

@@ -17,6 +17,7 @@
 //! | [`hex`] | byte strings in hexadecimal |
 //! | [`calendar`] | ledger time as RFC 3339 text |
 //! | [`plural`] | numbers with their nouns, for messages |
+//! | [`columns`] | the layout of tables that nodes and commands print |
 //! | [`address`] | the syntax of nodes' addresses |
 //! | [`ids`] | organisations, nodes, topics, ledgers, clusters |
 //! | [`digest`] | SHA-256 with domain tags, the payload [`Commitment`] |
@@ -63,6 +64,7 @@ pub mod card;
 pub mod checkpoint;
 pub mod claims;
 pub mod codec;
+pub mod columns;
 pub mod conditions;
 pub mod digest;
 pub mod entry;

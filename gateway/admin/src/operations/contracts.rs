@@ -19,6 +19,7 @@ use waybill_broker::broker::Broker;
 use waybill_broker::topics::install;
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::Failure;
+use waybill_types::columns::{Column, Columns};
 use waybill_types::hex;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -153,17 +154,23 @@ pub(super) async fn list(call: Call) -> Reply {
     }
     let all: Vec<_> =
         topics.into_iter().map(|((name, owner, sha256), topics)| Installed { name, owner, sha256, topics }).collect();
-    if only_format(call.query()).map_err(Refused::bad_request)? { json(&all) } else { text(installed_table(&all)) }
+    if only_format(call.query()).map_err(Refused::bad_request)? { json(&all) } else { text(as_text(&all)) }
 }
 
-fn installed_table(all: &[Installed]) -> String {
+fn as_text(all: &[Installed]) -> String {
     if all.is_empty() {
         return "no contracts are installed\n".into();
     }
-    let mut out = format!("{:<20} {:<12} {:<64}  TOPICS\n", "CONTRACT", "OWNER", "SHA-256");
+    let columns = Columns([
+        Column::left("CONTRACT", 20).close(),
+        Column::left("OWNER", 12).close(),
+        Column::left("SHA-256", 64),
+        Column::rest("TOPICS"),
+    ]);
+    let mut out = columns.heading() + "\n";
     for Installed { name, owner, sha256, topics } in all {
-        let topics = if topics.is_empty() { "(unused)".into() } else { topics.join(", ") };
-        let _ = writeln!(out, "{name:<20} {owner:<12} {sha256}  {topics}");
+        let topics = if topics.is_empty() { "(unused)".to_owned() } else { topics.join(", ") };
+        let _ = writeln!(out, "{}", columns.row([name, owner, sha256, &topics]));
     }
     out
 }

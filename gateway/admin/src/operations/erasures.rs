@@ -25,6 +25,7 @@ use waybill_node::lookup;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_types::LedgerEntry;
+use waybill_types::columns::{Column, Columns};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -138,7 +139,7 @@ pub(super) async fn tell(call: Call) -> Reply {
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     check_not_withheld(ledgers, &topic, None)?;
     let erased = erased(ledgers, &topic).map_err(Refused::not_found)?;
-    if is_json { json(&erased) } else { text(table(&erased)) }
+    if is_json { json(&erased) } else { text(as_text(&erased)) }
 }
 
 fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
@@ -195,27 +196,30 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
     Ok(all)
 }
 
-fn table(erased: &[Erased]) -> String {
+fn as_text(erased: &[Erased]) -> String {
     if erased.is_empty() {
         return "nothing is erased\n".into();
     }
-    let mut out = format!("{:<9} {:<24} {:<24}  REASON\n", "PARTITION", "OFFSETS", "ON (UTC)");
+    let columns = Columns([
+        Column::left("PARTITION", 9).close(),
+        Column::left("OFFSETS", 24).close(),
+        Column::left("ON (UTC)", 24),
+        Column::rest("REASON"),
+    ]);
+    let mut out = columns.heading() + "\n";
     for Erased { partition, first, last, ordered, reason, copies, own_copies_only } in erased {
-        let _ = writeln!(out, "{partition:<9} {:<24} {ordered:<24}  {}", format!("{first}-{last}"), plain(reason));
+        let _ = writeln!(out, "{}", columns.row([partition, &format!("{first}-{last}"), ordered, &plain(reason)]));
         if *own_copies_only {
-            let _ = writeln!(out, "{:60}  only our own copies: after a removal, no partner hears of it", "");
+            let remark = "only our own copies: after a removal, no partner hears of it";
+            let _ = writeln!(out, "{}", columns.row([&"", &"", &"", &remark]));
         }
         for Answer { organisation, copies, since, reason } in copies {
-            let _ = match copies {
-                Copies::Destroyed => writeln!(out, "{:34} {since:<24}  {organisation} has destroyed its copies", ""),
-                Copies::Kept => {
-                    let reason = plain(reason.as_deref().unwrap_or_default());
-                    writeln!(out, "{:34} {since:<24}  {organisation} keeps its copies: {reason}", "")
-                }
-                Copies::Silent => {
-                    writeln!(out, "{:34} {since:<24}  {organisation} has not reported on its copies since then", "")
-                }
+            let outcome = match copies {
+                Copies::Destroyed => "has destroyed its copies".to_owned(),
+                Copies::Kept => format!("keeps its copies: {}", plain(reason.as_deref().unwrap_or_default())),
+                Copies::Silent => "has not reported on its copies since then".to_owned(),
             };
+            let _ = writeln!(out, "{}", columns.row([&"", &"", since, &format!("{organisation} {outcome}")]));
         }
     }
     out

@@ -17,6 +17,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_observe::detector::Signal;
 use waybill_protocol::text::plain;
 use waybill_tasks::spawn_blocking;
+use waybill_types::columns::{Column, Columns};
 
 /// Lists the holds in force.
 #[derive(Clone, Debug)]
@@ -139,7 +140,7 @@ pub(super) async fn tell(call: Call) -> Reply {
     let ledgers = call.ledgers().clone();
     let rows = spawn_blocking("http-request", move || rows(&ledgers)).await?;
     let rows = rows.map_err(|error| Refused::internal(format!("the ledger cannot be read: {error}")))?;
-    if is_json { json(&rows) } else { text(table(&rows)) }
+    if is_json { json(&rows) } else { text(as_text(&rows)) }
 }
 
 fn rows(ledgers: &Ledgers) -> Result<Vec<Row>, StoreError> {
@@ -157,15 +158,22 @@ fn rows(ledgers: &Ledgers) -> Result<Vec<Row>, StoreError> {
     holds::list(ledgers).into_iter().map(row).collect()
 }
 
-fn table(rows: &[Row]) -> String {
+fn as_text(rows: &[Row]) -> String {
     if rows.is_empty() {
         // Scripts take this exact line for the all-clear.
         return "no partner is held\n".into();
     }
-    let mut out = format!("{:<24} {:<16} {:<6}  {:<24}  REASON\n", "TOPIC", "PARTNER", "PAUSED", "SINCE (UTC)");
+    let columns = Columns([
+        Column::left("TOPIC", 24).close(),
+        Column::left("PARTNER", 16).close(),
+        Column::left("PAUSED", 6),
+        Column::left("SINCE (UTC)", 24),
+        Column::rest("REASON"),
+    ]);
+    let mut out = columns.heading() + "\n";
     for Row { topic, owner, partner, paused, since, reason, partitions } in rows {
         let topic = format!("{owner}.{topic}");
-        let _ = writeln!(out, "{topic:<24} {partner:<16} {paused:<6}  {since:<24}  {}", plain(reason));
+        let _ = writeln!(out, "{}", columns.row([&topic, partner, paused, since, &plain(reason)]));
         for Reach { partition, last_offset, end_offset } in partitions {
             let has = last_offset.map_or("has pulled nothing".into(), |last| format!("has data up to offset {last}"));
             let _ =

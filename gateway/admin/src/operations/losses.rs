@@ -16,6 +16,7 @@ use waybill_node::reconcile::Reconciler;
 use waybill_node::reconcile::losses::{GiveUpError, Lack, Loss};
 use waybill_node::wanted::Origin;
 use waybill_protocol::error::Failure;
+use waybill_types::columns::{Column, Columns};
 use waybill_types::plural::{agreeing, count};
 
 /// Lists the batches that this node should have, and lacks.
@@ -153,16 +154,25 @@ pub(super) async fn tell(call: Call) -> Reply {
     let losses = reconciler(&call.broker).map_err(Refused::not_found)?.losses();
     let mut lost: Vec<_> = losses.into_iter().filter_map(describe).collect();
     lost.sort_by(|left, right| left.topic.cmp(&right.topic));
-    if is_json { json(&lost) } else { text(table(&lost)) }
+    if is_json { json(&lost) } else { text(as_text(&lost)) }
 }
 
 fn reconciler(broker: &Broker) -> Result<&Reconciler, GivingUpError> {
     broker.reconciler.as_deref().ok_or(GivingUpError::NoPayloads)
 }
 
-fn table(lost: &[Lost]) -> String {
-    let Some(width) = lost.iter().map(|lost| lost.topic.len().max(5)).max() else { return "nothing is lost\n".into() };
-    let mut out = format!("{:<width$}  {:<9} {:<24} {:<8} STATE\n", "TOPIC", "PARTITION", "OFFSETS", "BATCHES");
+fn as_text(lost: &[Lost]) -> String {
+    if lost.is_empty() {
+        return "nothing is lost\n".into();
+    }
+    let columns = Columns([
+        Column::left("TOPIC", 0).fitting(lost.iter().map(|lost| &lost.topic)),
+        Column::left("PARTITION", 9).close(),
+        Column::left("OFFSETS", 24).close(),
+        Column::left("BATCHES", 8).close(),
+        Column::rest("STATE"),
+    ]);
+    let mut out = columns.heading() + "\n";
     for Lost { topic, partition, first, last, batches, received, state } in lost {
         let state = match state {
             State::AtPartners if *received => "received, and only their sender may have them",
@@ -171,7 +181,7 @@ fn table(lost: &[Lost]) -> String {
             State::Awaited => "they wait for a store, or for another of our nodes",
             State::Lost => "lost",
         };
-        let _ = writeln!(out, "{topic:<width$}  {partition:<9} {:<24} {batches:<8} {state}", format!("{first}-{last}"));
+        let _ = writeln!(out, "{}", columns.row([topic, partition, &format!("{first}-{last}"), batches, &state]));
     }
     out + "Take them from a backup with `waybill recover`, or let consumers skip them: waybill payload lost --skip --topic TOPIC\n"
 }

@@ -20,6 +20,7 @@ use waybill_ledger::receipt::utc;
 use waybill_node::contracts::quarantine::{self, DecideError, Decided};
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
+use waybill_types::columns::{Column, Columns};
 use waybill_types::conditions::Ruling;
 
 /// Lists the batches that a topic's contract quarantines.
@@ -175,23 +176,26 @@ pub(super) async fn quarantined(call: Call) -> Reply {
     if only_format(call.query()).map_err(Refused::bad_request)? {
         json(&quarantined)
     } else {
-        text(table(&quarantined))
+        text(as_text(&quarantined))
     }
 }
 
-fn table(quarantined: &[Quarantined]) -> String {
+fn as_text(quarantined: &[Quarantined]) -> String {
     if quarantined.is_empty() {
         // Scripts take this exact line for the all-clear.
         return "nothing is held\n".into();
     }
-    let mut out = format!("{:<9} {:<16} {:<16} {:<24}  REASON\n", "PARTITION", "OFFSETS", "SENDER", "DEADLINE (UTC)");
+    let columns = Columns([
+        Column::left("PARTITION", 9).close(),
+        Column::left("OFFSETS", 16).close(),
+        Column::left("SENDER", 16).close(),
+        Column::left("DEADLINE (UTC)", 24),
+        Column::rest("REASON"),
+    ]);
+    let mut out = columns.heading() + "\n";
     for Quarantined { partition, first, last, sender, deadline, reason } in quarantined {
-        let _ = writeln!(
-            out,
-            "{partition:<9} {:<16} {sender:<16} {deadline:<24}  {}",
-            format!("{first}-{last}"),
-            plain(reason)
-        );
+        let offsets = format!("{first}-{last}");
+        let _ = writeln!(out, "{}", columns.row([partition, &offsets, sender, deadline, &plain(reason)]));
     }
     out
 }

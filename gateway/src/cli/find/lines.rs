@@ -4,9 +4,16 @@ use bytes::Bytes;
 use waybill_admin::operations::search::{Data, Found, Matched};
 use waybill_ledger::receipt::utc;
 use waybill_protocol::text::plain;
+use waybill_types::columns::{Column, Columns};
 use waybill_types::hex;
 
-pub(in crate::cli) const HEADING: &str = "PARTITION  OFFSET      SENT (UTC)                BY          KEY AND VALUE";
+pub(in crate::cli) const COLUMNS: Columns<5> = Columns([
+    Column::left("PARTITION", 9),
+    Column::left("OFFSET", 10),
+    Column::left("SENT (UTC)", 24),
+    Column::left("BY", 10),
+    Column::rest("KEY AND VALUE"),
+]);
 const CHARACTERS_SHOWN: usize = 80;
 
 /// A record of a batch.
@@ -15,7 +22,7 @@ pub(in crate::cli) fn line(batch: &Matched, record: &Found) -> String {
     let key = preview(record.key.as_ref());
     let value = preview(record.value.as_ref());
     let note = batch.note.as_ref().map(|note| format!("  ({note})")).unwrap_or_default();
-    plain(&format!("{partition:<9}  {:<10}  {}  {sender:<10}  {key}  {value}{note}", record.offset, utc(batch.sent_ms)))
+    plain(&COLUMNS.row([partition, &record.offset, &utc(batch.sent_ms), sender, &format!("{key}  {value}{note}")]))
 }
 
 /// Drops what no line shows.

@@ -79,7 +79,7 @@ impl Printer {
             match (self.is_json, has_begun) {
                 (true, false) => write!(self.out, "{{\"matches\":[\n{}", to_json(batch, record))?,
                 (true, true) => write!(self.out, ",\n{}", to_json(batch, record))?,
-                (false, false) => writeln!(self.out, "{}\n{}", lines::HEADING, lines::line(batch, record))?,
+                (false, false) => writeln!(self.out, "{}\n{}", lines::COLUMNS.heading(), lines::line(batch, record))?,
                 (false, true) => writeln!(self.out, "{}", lines::line(batch, record))?,
             }
         }

@@ -77,7 +77,7 @@ fn goes_whole(batch: &Matched) -> bool {
 }
 
 fn show(batches: &[Matched], out: &Output) -> Result<(), CliError> {
-    out.say(format_args!("{:<9}  {}", "ERASE", lines::HEADING))?;
+    out.say(format_args!("{:<9}  {}", "ERASE", lines::COLUMNS.heading()))?;
     for batch in batches {
         let label = match reach(batch) {
             Reach::Nothing => "cannot",

@@ -37,7 +37,7 @@ impl Keyed {
         }
         let Matches { batches, progress, .. } = by_key.search(remote, topic, false, UNDONE).await?;
         let all = batches.iter().flat_map(|batch| batch.records.iter().map(move |record| lines::line(batch, record)));
-        remark(lines::HEADING);
+        remark(&lines::COLUMNS.heading());
         all.take(MATCHES_LISTED).for_each(|line| remark(&line));
         if progress.matches > MATCHES_LISTED as u64 {
             remark(&format!("and {} more", progress.matches - MATCHES_LISTED as u64));

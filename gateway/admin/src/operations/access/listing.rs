@@ -19,6 +19,7 @@ use waybill_protocol::text::plain;
 use waybill_tasks::spawn_blocking;
 use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
+use waybill_types::columns::{Column, Columns};
 
 /// Lists grants in both directions, offers and requests.
 #[derive(Clone, Debug)]
@@ -249,23 +250,48 @@ pub(in crate::operations) async fn tell(call: Call) -> Reply {
         listed.names.clear();
         listed.reserved.clear();
     }
-    if asks_for_json(call.query()) { json(&listed) } else { text(table(&listed)) }
+    if asks_for_json(call.query()) { json(&listed) } else { text(as_text(&listed)) }
 }
 
-fn table(listed: &Listed) -> String {
+const GRANTED: Columns<4> = Columns([
+    Column::left("GRANTED TO US", 32).close(),
+    Column::left("TO", 6).close(),
+    Column::left("STATE", 12).close(),
+    Column::rest("UNTIL (UTC)"),
+]);
+const OFFERS: Columns<3> =
+    Columns([Column::left("OFFERED", 32).close(), Column::left("ACCESS", 12).close(), Column::rest("DESCRIPTION")]);
+const REQUESTS: Columns<5> = Columns([
+    Column::left("ASKED BY", 20).close(),
+    Column::left("TO", 6).close(),
+    Column::left("TOPICS", 32).close(),
+    Column::left("ON (UTC)", 24),
+    Column::rest("PURPOSE"),
+]);
+const UNACCEPTED: Columns<3> =
+    Columns([Column::left("NOT ACCEPTED BY", 20).close(), Column::left("STATE", 12).close(), Column::rest("TOPICS")]);
+const NAMES: Columns<2> = Columns([Column::left("NAME", 32).close(), Column::rest("STANDS FOR")]);
+const PENDING: Columns<4> = Columns([
+    Column::left("PENDING SINCE (UTC)", 24),
+    Column::left("AT OUR NODES", 14).close(),
+    Column::left("WAITS FOR", 20).close(),
+    Column::rest("CHANGE"),
+]);
+
+fn as_text(listed: &Listed) -> String {
     let Listed { organisation, granted, rules, unaccepted, offers, requests, names, reserved, pending } = listed;
     let mut out = String::new();
     if !granted.is_empty() {
-        let _ = writeln!(out, "{:<32} {:<6} {:<12} UNTIL (UTC)", "GRANTED TO US", "TO", "STATE");
+        let _ = writeln!(out, "{}", GRANTED.heading());
         for Granted { topic, access, until, state } in granted {
-            let _ = writeln!(out, "{topic:<32} {access:<6} {state:<12} {}", until.as_deref().unwrap_or("-"));
+            let _ = writeln!(out, "{}", GRANTED.row([topic, access, state, &until.as_deref().unwrap_or("-")]));
         }
         out += "\n";
     }
     if offers.is_empty() {
         out += "nobody offers topics\n";
     } else {
-        let _ = writeln!(out, "{:<32} {:<12} DESCRIPTION", "OFFERED", "ACCESS");
+        let _ = writeln!(out, "{}", OFFERS.heading());
     }
     for Offer { owner, topics, description, allowed, to } in offers {
         let to = to.as_ref().map(|to| format!(" (only to {to})")).unwrap_or_default();
@@ -274,14 +300,15 @@ fn table(listed: &Listed) -> String {
             (false, true) => "allowed",
             (false, false) => "ask for it",
         };
-        let _ = writeln!(out, "{:<32} {state:<12} {}{to}", format!("{owner}.{topics}"), plain(description));
+        let description = plain(description) + &to;
+        let _ = writeln!(out, "{}", OFFERS.row([&format!("{owner}.{topics}"), &state, &description]));
     }
     if !requests.is_empty() {
-        let _ = writeln!(out, "\n{:<20} {:<6} {:<32} {:<24}  PURPOSE", "ASKED BY", "TO", "TOPICS", "ON (UTC)");
+        let _ = writeln!(out, "\n{}", REQUESTS.heading());
     }
     for AskedAccess { partner, owner, topics, access, asked, purpose, declined } in requests {
         let topics = format!("{owner}.{topics}");
-        let _ = write!(out, "{partner:<20} {access:<6} {topics:<32} {asked:<24}  {}", plain(purpose));
+        out += &REQUESTS.row([partner, access, &topics, asked, &plain(purpose)]);
         let _ = match declined {
             Some(reason) => writeln!(out, " (declined: {})", plain(reason)),
             None => writeln!(out),
@@ -291,31 +318,31 @@ fn table(listed: &Listed) -> String {
         let _ = writeln!(out, "\nRULES FOR PARTNERS\n{}", rules.join("\n"));
     }
     if !unaccepted.is_empty() {
-        let _ = writeln!(out, "\n{:<20} {:<12} TOPICS", "NOT ACCEPTED BY", "STATE");
+        let _ = writeln!(out, "\n{}", UNACCEPTED.heading());
     }
     for UnacceptedGrants { partner, state, topics } in unaccepted {
         let shown = Vec::from_iter(topics.iter().take(TOPICS_SHOWN).map(String::as_str)).join(", ");
-        let _ = write!(out, "{partner:<20} {state:<12} {shown}");
+        out += &UNACCEPTED.row([partner, state, &shown]);
         let _ = match topics.len().saturating_sub(TOPICS_SHOWN) {
             0 => writeln!(out),
             more => writeln!(out, " and {more} more: see --json"),
         };
     }
     if !names.is_empty() {
-        let _ = writeln!(out, "\n{:<32} STANDS FOR", "NAME");
+        let _ = writeln!(out, "\n{}", NAMES.heading());
     }
     for Name { name, topic } in names {
-        let _ = writeln!(out, "{name:<32} {topic}");
+        let _ = writeln!(out, "{}", NAMES.row([name, topic]));
     }
     if !reserved.is_empty() {
         let _ = writeln!(out, "\nRESERVED NAMES\n{}", reserved.join("\n"));
     }
     if !pending.is_empty() {
-        let _ = writeln!(out, "\n{:<24}  {:<14} {:<20} CHANGE", "PENDING SINCE (UTC)", "AT OUR NODES", "WAITS FOR");
+        let _ = writeln!(out, "\n{}", PENDING.heading());
     }
     for Pending { made, change, in_force_here, waits_for } in pending {
         let here = if *in_force_here { "in force" } else { "not yet" };
-        let _ = writeln!(out, "{made:<24}  {here:<14} {:<20} {change}", waits_for.join(", "));
+        let _ = writeln!(out, "{}", PENDING.row([made, &here, &waits_for.join(", "), change]));
     }
     out
 }

@@ -15,6 +15,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_node::registry::{self, member_limits};
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::grouped;
+use waybill_types::columns::{Column, Columns};
 use waybill_types::entry::SystemChange;
 use waybill_types::limits::{LimitMember, Measure};
 use waybill_types::{OrgId, Outcome};
@@ -139,19 +140,26 @@ pub(in crate::operations) async fn tell(call: Call) -> Reply {
     };
     match is_json {
         true => json(&Vec::from_iter(all.into_iter().map(row))),
-        false => text(table(&all)),
+        false => text(as_text(&all)),
     }
 }
 
-fn table(all: &[Usage]) -> String {
+fn as_text(all: &[Usage]) -> String {
     if all.is_empty() {
         return "no organisation has limits: they apply to members, from rules 0.4 on\n".into();
     }
-    let mut out = format!("{:<20} {:<13} {:>18}  LIMIT\n", "MEMBER", "MEASURE", "USED");
+    let columns = Columns([
+        Column::left("MEMBER", 20).close(),
+        Column::left("MEASURE", 13).close(),
+        Column::right("USED", 18),
+        Column::rest("LIMIT"),
+    ]);
+    let mut out = columns.heading() + "\n";
     for usage @ Usage { member, measure, used, limit } in all {
         let used = if (*measure, *used) == (Measure::LedgerBytes, 0) { "little".into() } else { grouped(*used) };
         let state = if usage.is_over() { " (exceeded)" } else { "" };
-        let _ = writeln!(out, "{:<20} {measure:<13} {used:>18}  {}{state}", member.as_str(), amount(*limit));
+        let limit = amount(*limit) + state;
+        let _ = writeln!(out, "{}", columns.row([&member.as_str(), measure, &used, &limit]));
     }
     out
 }

@@ -8,6 +8,7 @@ use std::fmt::Write;
 use waybill_broker::audit::Change;
 use waybill_consensus::node::{NodeStatus, RulesStatus};
 use waybill_types::NodeId;
+use waybill_types::columns::{Column, Columns};
 
 const BODY_BYTES_MAX: usize = 64 << 10;
 
@@ -76,7 +77,11 @@ struct NodeRules {
 /// The state of the rules, as a table or as JSON.
 pub(in crate::operations) async fn tell(call: Call) -> Reply {
     let status = call.ledgers().consensus.rules();
-    if call.query().split('&').any(|part| part == "format=json") { json(&told(&status)) } else { text(table(&status)) }
+    if call.query().split('&').any(|part| part == "format=json") {
+        json(&told(&status))
+    } else {
+        text(as_text(&status))
+    }
 }
 
 /// Takes a comma-separated list of nodes that are down. This node then votes for newer rules without waiting for them.
@@ -90,7 +95,7 @@ pub(in crate::operations) async fn leave_out(mut call: Call) -> Reply {
     let change = Change::new("rules", "leave-out", "").with("nodes", nodes.iter().map(|it| it.0).collect::<Vec<_>>());
     let begun = call.session.begin(change);
     begun.end_with_result(node.leave_out(nodes)).map_err(Refused::conflict)?;
-    text(table(&node.rules()))
+    text(as_text(&node.rules()))
 }
 
 fn told(status: &RulesStatus) -> RulesReport {
@@ -114,10 +119,16 @@ fn told(status: &RulesStatus) -> RulesReport {
     }
 }
 
-fn table(status: &RulesStatus) -> String {
+fn as_text(status: &RulesStatus) -> String {
     let RulesReport { in_force, newest_known, members_awaited_until, nodes } = told(status);
     let mut out = format!("rules {in_force} are in force, and this node's program knows {newest_known}\n\n");
-    let _ = writeln!(out, "{:>10}  {:24} {:10} {:8}", "NODE", "ORGANISATION", "RELEASE", "KNOWS");
+    let columns = Columns([
+        Column::right("NODE", 10),
+        Column::left("ORGANISATION", 24).close(),
+        Column::left("RELEASE", 10).close(),
+        Column::left("KNOWS", 8),
+    ]);
+    let _ = writeln!(out, "{}", columns.heading());
     for NodeRules { node, organisation, core, release, knows_rules, connected, left_out, outdated, .. } in &nodes {
         let remark = match (connected, left_out, outdated) {
             (false, true, _) => "is away, and left out",
@@ -129,7 +140,7 @@ fn table(status: &RulesStatus) -> String {
             (true, ..) => "",
         };
         let said = |word: &Option<String>| word.clone().unwrap_or_else(|| "-".into());
-        let line = format!("{node:>10}  {organisation:24} {:10} {:8} {remark}", said(release), said(knows_rules));
+        let line = columns.row([node, organisation, &said(release), &said(knows_rules)]) + " " + remark;
         let _ = writeln!(out, "{}", line.trim_end());
     }
     if in_force == newest_known {
