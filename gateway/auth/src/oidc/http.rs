@@ -6,10 +6,10 @@ use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_tasks::{BoxFuture, blocking};
-use waybill_transport::http::client::{Client, Proxies, Request, Settings};
+use waybill_transport::http::client::{Client, Proxies, Request, Response, Settings};
 use waybill_transport::is_loopback;
 
-pub use waybill_transport::http::client::Url;
+pub use waybill_transport::http::client::{RequestError, Url};
 
 /// For a whole request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,7 +62,7 @@ impl Http {
     pub fn get(&self, url: &Url) -> BoxFuture<'static, Result<Value, String>> {
         let http = self.clone();
         let url = url.clone();
-        Box::pin(async move { answer(http.client(&url).await?.get(&url), JSON).await })
+        Box::pin(async move { Ok(answer(http.client(&url).await?.get(&url), JSON).await?) })
     }
 
     /// Fetches a set of keys, with a bearer token if the provider wants one.
@@ -71,7 +71,7 @@ impl Http {
         if let Some(token) = token {
             request = request.bearer_auth(token);
         }
-        answer(request, KEY_SET).await
+        Ok(answer(request, KEY_SET).await?)
     }
 
     /// Posts a form to a token endpoint, with a client's id and secret if it has one (RFC 6749, section 2.3.1).
@@ -80,7 +80,7 @@ impl Http {
         url: &Url,
         client: Option<(&str, &str)>,
         fields: &[(&str, &str)],
-    ) -> BoxFuture<'static, Result<Value, String>> {
+    ) -> BoxFuture<'static, Result<Value, RequestError>> {
         let http = self.clone();
         let url = url.clone();
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
@@ -106,8 +106,12 @@ impl Http {
     }
 }
 
-async fn answer(request: Request, media_types: &str) -> Result<Value, String> {
+async fn answer(request: Request, media_types: &str) -> Result<Value, RequestError> {
     let response = request.header("accept", media_types).send().await?;
+    Ok(document(response).await?)
+}
+
+async fn document(response: Response) -> Result<Value, String> {
     let status = response.status();
     let body = response.body(ANSWER_BYTES_MAX).await?;
     let body = body.ok_or_else(|| format!("its answer has more than {ANSWER_BYTES_MAX} bytes"))?;

@@ -107,7 +107,8 @@ impl Webhook {
             .header("webhook-id", id)
             .header("webhook-timestamp", &time_s.to_string())
             .header("webhook-signature", &signature);
-        let answer = request.send().await.map_err(|reason| Failed { reason, retry_after: Duration::ZERO })?;
+        let answer =
+            request.send().await.map_err(|error| Failed { reason: error.reason, retry_after: Duration::ZERO })?;
         if answer.status().is_success() {
             return Ok(());
         }

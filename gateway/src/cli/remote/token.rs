@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
-use waybill_auth::oidc::http::{Http, Url};
+use waybill_auth::oidc::http::{Http, RequestError, Url};
 use waybill_storage::text_file;
 
 /// A token is used again for half of its lifetime, and at most this long.
@@ -32,7 +32,7 @@ pub(super) enum TokenError {
     #[error("{}: {}", .0.display(), .1)]
     Unreadable(PathBuf, io::Error),
     #[error("sasl.oauthbearer.token.endpoint.url gives no token: {}{}", .0, remedy(.0))]
-    ProviderFailed(String),
+    ProviderFailed(RequestError),
     #[error("the provider's answer has no access_token")]
     InvalidAnswer,
 }
@@ -60,6 +60,6 @@ impl TokenSource {
     }
 }
 
-fn remedy(reason: &str) -> &'static str {
-    if reason.contains("UnknownIssuer") { ". Name its authority in https.ca.location" } else { "" }
+fn remedy(error: &RequestError) -> &'static str {
+    if error.has_unknown_issuer { ". Name its authority in https.ca.location" } else { "" }
 }

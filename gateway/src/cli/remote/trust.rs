@@ -8,7 +8,9 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
+};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
@@ -73,15 +75,23 @@ pub(super) fn connector(
     let builder = builder.map_err(|error| CliError::System(io::Error::other(error)))?.dangerous();
     let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
     let config = match own {
-        Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| match error.to_string() {
-            error if error.contains("UnsupportedCertVersion") => CliError::usage(
-                "the client's certificate is of X.509 version 1: have it issued with extendedKeyUsage=clientAuth",
-            ),
-            error => CliError::Usage(format!("the client's certificate cannot be used with its key: {error}")),
-        })?,
+        Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(unusable_identity)?,
         None => builder.with_no_client_auth(),
     };
     Ok(Arc::new(config).into())
+}
+
+/// Explains why rustls does not take the client's certificate and key.
+fn unusable_identity(error: Error) -> CliError {
+    // rustls has no variant for this case, and passes on the error of its certificate parser.
+    if let Error::InvalidCertificate(CertificateError::Other(OtherError(cause))) = &error
+        && let Some(webpki::Error::UnsupportedCertVersion) = cause.downcast_ref()
+    {
+        return CliError::usage(
+            "the client's certificate is of X.509 version 1: have it issued with extendedKeyUsage=clientAuth",
+        );
+    }
+    CliError::Usage(format!("the client's certificate cannot be used with its key: {error}"))
 }
 
 /// Unlike that of rustls, and like Kafka's clients, it can trust a listener's own certificate, and leave its name unchecked.
@@ -132,5 +142,36 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustls::pki_types::PrivatePkcs8KeyDer;
+
+    /// `openssl x509 -req` writes such a certificate when it is given no extensions.
+    const VERSION_1: &str = "\
+-----BEGIN CERTIFICATE-----
+MIIBGjCBwQIUb1S/CBHvuF1Ma32w7Zzk9Bfoe6EwCgYIKoZIzj0EAwIwEDEOMAwG
+A1UEAwwFYWxpY2UwHhcNMjcwMTA1MDgxODI3WhcNMjcwMTA2MDgxODI3WjAQMQ4w
+DAYDVQQDDAVhbGljZTBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABFqf6xBL+oGj
+65T40UqjmDln8iIVUhDSrZudzO0HoZdPSNp94rTtJtfmDY7JjyKPSHnJGEZcIFbP
+Lg9p1t3BCTYwCgYIKoZIzj0EAwIDSAAwRQIhAPdBGW68QtL9esQBMh+u9kpaEJO7
+8hpIhFj0y9VPD+1VAiBPu89sfyur5TuaEVsB446rqVPGviQVVN1DSlW9fbrZAQ==
+-----END CERTIFICATE-----";
+
+    /// Returns why a certificate is refused together with a new key.
+    fn refusal(chain: Certificates) -> String {
+        let key = PrivatePkcs8KeyDer::from(rcgen::KeyPair::generate().unwrap().serialize_der());
+        connector(Vec::new(), true, Some((chain, key.into()))).err().unwrap().to_string()
+    }
+
+    #[test]
+    fn a_certificate_of_version_1_is_told_from_one_that_has_another_key() {
+        let old = refusal(from_pem(VERSION_1).unwrap());
+        assert!(old.contains("X.509 version 1"), "{old}");
+        let other = refusal(vec![rcgen::generate_simple_self_signed([]).unwrap().cert.into()]);
+        assert!(other.contains("cannot be used with its key"), "{other}");
     }
 }

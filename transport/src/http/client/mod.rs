@@ -23,8 +23,10 @@ use hyper::{HeaderMap, Method};
 use hyper_util::rt::TokioIo;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Certificate, redirect};
+use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
 use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -158,21 +160,46 @@ impl Request {
         self.with(|builder| builder.bearer_auth(token))
     }
 
-    /// Waits for the head of the response, whatever its status. The error is a message for the operator.
-    pub async fn send(self) -> Result<Response, String> {
+    /// Waits for the head of the response, whatever its status.
+    pub async fn send(self) -> Result<Response, RequestError> {
         let proxy = self.proxy?;
         match (self.builder.send().await, proxy) {
             (Ok(response), Some(proxy)) if response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
-                Err(format!("through the proxy {proxy}: proxy authorization required"))
+                Err(format!("through the proxy {proxy}: proxy authorization required").into())
             }
             (Ok(response), _) => Ok(Response(response)),
-            (Err(error), Some(proxy)) => Err(format!("through the proxy {proxy}: {}", reason(error))),
-            (Err(error), None) => Err(reason(error)),
+            (Err(error), proxy) => {
+                let has_unknown_issuer = has_unknown_issuer(&error);
+                let way = proxy.map(|proxy| format!("through the proxy {proxy}: ")).unwrap_or_default();
+                Err(RequestError { reason: way + &reason(error), has_unknown_issuer })
+            }
         }
     }
 
     fn with(self, change: impl FnOnce(reqwest::RequestBuilder) -> reqwest::RequestBuilder) -> Self {
         Request { builder: change(self.builder), proxy: self.proxy }
+    }
+}
+
+/// Why a request has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct RequestError {
+    /// A message for the operator.
+    pub reason: String,
+    /// Whether the server's certificate was refused because none of the trusted CAs has issued it.
+    pub has_unknown_issuer: bool,
+}
+
+impl From<String> for RequestError {
+    fn from(reason: String) -> Self {
+        RequestError { reason, has_unknown_issuer: false }
+    }
+}
+
+impl From<RequestError> for String {
+    fn from(error: RequestError) -> Self {
+        error.reason
     }
 }
 
@@ -217,6 +244,18 @@ fn reason(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+/// Looks for rustls's refusal of an unknown issuer among the causes of an error.
+fn has_unknown_issuer(error: &(dyn Error + 'static)) -> bool {
+    if let Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) = error.downcast_ref() {
+        return true;
+    }
+    // The `source` of an I/O error skips the error that it wraps, which is where rustls's is.
+    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(wrapped) => has_unknown_issuer(wrapped),
+        None => error.source().is_some_and(has_unknown_issuer),
+    }
 }
 
 /// The system's resolver, with another address in front each time.

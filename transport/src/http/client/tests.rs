@@ -17,7 +17,7 @@ async fn get(variables: &[(&str, &str)], url: &str) -> Result<Response, String> 
     let mut settings = Settings::new(std::slice::from_ref(&url), proxies(variables), Duration::from_secs(20));
     settings.authorities = vec![rcgen::generate_simple_self_signed([]).unwrap().cert.into()];
     settings.spreads_connections = true;
-    settings.build().unwrap().get(&url).bearer_auth("token").send().await
+    settings.build().unwrap().get(&url).bearer_auth("token").send().await.map_err(String::from)
 }
 
 async fn listen() -> (TcpListener, String) {
@@ -106,4 +106,33 @@ async fn a_server_on_this_machine_sees_no_proxys_password_and_cannot_redirect() 
     let response = sent.unwrap();
     assert_eq!(response.status(), 307);
     assert_eq!(response.body(4).await, Ok(None));
+}
+
+#[tokio::test]
+async fn a_certificate_from_an_unknown_issuer_is_told_from_other_failures() {
+    let (listener, address) = listen().await;
+    let url: Url = format!("https://{address}/").parse().unwrap();
+    let mut settings = Settings::new(std::slice::from_ref(&url), proxies(&[]), Duration::from_secs(20));
+    // The default subject would be that of the server's certificate, which would then count as badly signed.
+    let mut authority = rcgen::CertificateParams::default();
+    authority.distinguished_name.push(rcgen::DnType::CommonName, "another authority");
+    settings.authorities = vec![authority.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().into()];
+    let client = settings.build().unwrap();
+
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().self_signed(&key).unwrap();
+    let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
+    let server = rustls::ServerConfig::builder_with_provider(waybill_identity::tls_provider());
+    let server = server.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let server = server.with_single_cert(vec![certificate.into()], key.into()).unwrap();
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(server));
+
+    let shake_hands = async { drop(acceptor.accept(listener.accept().await.unwrap().0).await) };
+    let (untrusted, ()) = tokio::join!(client.get(&url).send(), shake_hands);
+    let untrusted = untrusted.err().unwrap();
+    assert!(untrusted.has_unknown_issuer, "{untrusted}");
+
+    let hang_up = async { drop(listener.accept().await) };
+    let (broken, ()) = tokio::join!(client.get(&url).send(), hang_up);
+    assert!(!broken.err().unwrap().has_unknown_issuer);
 }
