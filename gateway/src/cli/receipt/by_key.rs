@@ -5,14 +5,12 @@ use crate::cli::CliError;
 use crate::cli::find::{Matches, lines};
 use crate::cli::output::remark;
 use crate::cli::remote::Remote;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::ops::RangeInclusive;
 use std::path::Path;
 use waybill_admin::operations::receipts::Listed;
 use waybill_admin::operations::search::{Data, Matched};
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::receipt::{self, Arrived, Content, VerifyError};
+use waybill_ledger::receipt::{self, Arrived, Content, Story, VerifyError};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_types::Offset;
 use waybill_types::plural::{agreeing, count};
@@ -85,34 +83,24 @@ pub(super) fn part_of(
 ) -> Result<(Vec<u8>, Vec<Mark>), CliError> {
     let invalid = |error: VerifyError| CliError::CheckFailed(format!("{} proves nothing: {error}", path.display()));
     let (genesis, changes) = Genesis::load_with_changes(genesis)?;
-    let open = || {
-        let file = File::open(path).map_err(|error| CliError::file(path, error))?;
-        Ok::<_, CliError>(Arrived::read(file).map_err(invalid)?.receipt)
-    };
+    let file = File::open(path).map_err(|error| CliError::file(path, error))?;
+    let whole = Arrived::read(file).map_err(invalid)?.receipt;
     let mut marks = Vec::new();
-    let mut marked = BTreeSet::new();
-    // By each batch's partition and first offset.
-    let mut others = BTreeMap::<(u32, Offset), u64>::new();
-    for story in receipt::stories_with(open()?, &genesis, &changes).map_err(invalid)?.reading(read_for_receipt) {
-        let story = story.map_err(invalid)?;
-        let batch = (story.partition, *story.batch().start());
-        let mut note = |offset, found: Option<&[u8]>| {
-            if found == Some(&key[..]) {
-                marks.push(Mark { partition: Some(story.partition), first: offset, last: offset });
-                marked.insert(batch);
-            } else {
-                *others.entry(batch).or_default() += 1;
-            }
-        };
-        match &story.content {
-            Some(Content::Sent(records) | Content::Rewritten(records)) => {
-                records.iter().for_each(|record| note(record.offset, record.key.as_deref()));
-            }
-            Some(Content::File(file)) => note(story.offset, Some(file.name.as_bytes())),
-            None => {}
+    let mut has_content = false;
+    // The number of records with other keys in the batches that are kept.
+    let mut neighbours = 0;
+    let has_key = |batch: &[Story]| {
+        let (matching, others): (Vec<_>, Vec<_>) =
+            batch.iter().flat_map(keyed_records).partition(|(_, found)| *found == Some(&key[..]));
+        has_content |= !matching.is_empty() || !others.is_empty();
+        if !matching.is_empty() {
+            neighbours += others.len() as u64;
         }
-    }
-    if marks.is_empty() && others.is_empty() {
+        marks.extend(matching.iter().map(|(mark, _)| *mark));
+        !matching.is_empty()
+    };
+    let part = receipt::narrow(whole, &genesis, &changes, read_for_receipt, has_key).map_err(invalid)?;
+    if !has_content {
         return Err(CliError::usage(format!(
             "{} has no content, so it shows no keys: export it --with-content, or leave out the key",
             path.display()
@@ -121,9 +109,20 @@ pub(super) fn part_of(
     if marks.is_empty() {
         return Err(CliError::usage(format!("{} shows no record with this key", path.display())));
     }
-    check_neighbours(marked.iter().filter_map(|batch| others.get(batch)).sum(), whole_batches)?;
-    let is_marked = |partition, batch: RangeInclusive<Offset>| marked.contains(&(partition, *batch.start()));
-    Ok((receipt::narrow(open()?, (&genesis, &changes), is_marked).map_err(invalid)?, marks))
+    check_neighbours(neighbours, whole_batches)?;
+    Ok((part, marks))
+}
+
+/// Returns the place and the key of each record that a story shows. A file counts as a record whose key is its name.
+fn keyed_records(story: &Story) -> Vec<(Mark, Option<&[u8]>)> {
+    let mark = |offset| Mark { partition: Some(story.partition), first: offset, last: offset };
+    match &story.content {
+        Some(Content::Sent(records) | Content::Rewritten(records)) => {
+            records.iter().map(|record| (mark(record.offset), record.key.as_deref())).collect()
+        }
+        Some(Content::File(file)) => vec![(mark(story.offset), Some(file.name.as_bytes()))],
+        None => Vec::new(),
+    }
 }
 
 fn check_neighbours(others: u64, whole_batches: bool) -> Result<(), CliError> {

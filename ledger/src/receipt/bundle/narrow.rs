@@ -2,56 +2,127 @@
 //! what goes.
 
 use super::frames::{CONTENT_BYTES_MAX, CONTENT_TITLE, FrameReader, FrameWriter, TITLE, decode, read_up_to};
-use super::verify::Verifier;
+use super::verify::{Verifier, show_content, stories_with};
 use super::{Certified, Section};
 use crate::genesis::Genesis;
-use crate::receipt::{ParseError, Story, VerifyError, received};
+use crate::receipt::{ParseError, RECEIPT_BYTES_MAX, ReadBatch, Story, VerifyError, received};
+use bytes::Bytes;
 use std::io::Read;
-use std::ops::RangeInclusive;
 use waybill_types::{ClusterId, Codec, DecodeError, NetworkChange, Offset};
 
-/// Returns the part of a receipt of format 2 or 3 that is about the batches which `is_kept` picks, by their partitions and offsets. It
-/// verifies the evidence, and leaves the content to whoever reads the result.
+/// Verifies a receipt, and returns the part of it that is about the batches which `is_kept` picks.
+///
+/// `is_kept` gets the stories of one batch at a time, with their content, which `read` parses. A receipt of format 1
+/// is about a single offset, so it is either returned whole, or the result is empty.
 pub fn narrow(
     mut input: impl Read,
-    (genesis, changes): (&Genesis, &[NetworkChange]),
-    is_kept: impl Fn(u32, RangeInclusive<Offset>) -> bool,
+    genesis: &Genesis,
+    changes: &[NetworkChange],
+    read: ReadBatch,
+    mut is_kept: impl FnMut(&[Story]) -> bool,
 ) -> Result<Vec<u8>, VerifyError> {
     let title = read_up_to(&mut input, TITLE.len())?;
     let has_content = title == CONTENT_TITLE;
     if title != TITLE && !has_content {
-        return Err(
-            ParseError::Encoding(DecodeError::Invalid("its first line is not waybill-receipt@v2 or @v3")).into()
-        );
+        // The verifier reads format 1, and refuses anything else.
+        let whole = [title, read_up_to(input, RECEIPT_BYTES_MAX)?].concat();
+        let stories = stories_with(&whole[..], genesis, changes)?.collect::<Result<Vec<_>, _>>()?;
+        return Ok(if is_kept(&stories) { whole } else { Vec::new() });
     }
     let mut frames = FrameReader::new(input);
-    let mut output = FrameWriter::titled(&title);
     let head = frames.read()?.unwrap_or_default();
     let mut verifier = Verifier::new(&decode(&head)?, genesis, changes)?;
-    output.push(&head);
+    let mut part = PartWriter { output: FrameWriter::titled(&title), undecided: Vec::new(), steps: Vec::new() };
+    part.output.push(&head);
 
-    // The votes of sections that are left out, which their partition's next section needs.
-    let mut steps: Vec<(u32, Certified)> = Vec::new();
+    // The stories of the batch that is being read. It may go on in the next section, and is kept or left out whole,
+    // because each of its openings has all of its records.
+    let mut batch: Vec<Story> = Vec::new();
     while let Some(frame) = frames.read()? {
-        let mut section: Section = decode(&frame)?;
-        let partition = section.partition;
+        let section: Section = decode(&frame)?;
         let stories = verifier.section(&section)?;
-        steps.retain(|(of, _)| *of == partition);
-        steps.extend(section.steps.drain(..).map(|step| (partition, step)));
-        let kept: Vec<_> = stories.iter().filter(|story| is_kept(partition, story.batch())).cloned().collect();
-        if !kept.is_empty() {
-            section.steps = steps.drain(..).map(|(_, step)| step).collect();
-            let narrowed = verifier.cluster().and_then(|cluster| narrow_section(section, cluster, &stories, &kept));
-            output.push(&narrowed.ok_or(ParseError::NotCanonical)?.to_bytes());
-        }
-        for of_batch in stories.chunk_by(|left, right| left.batch() == right.batch()).filter(|_| has_content) {
-            let opening = frames.read_at_most(CONTENT_BYTES_MAX)?.ok_or(ParseError::NotCanonical)?;
-            if is_kept(partition, of_batch[0].batch()) {
-                output.push(&opening);
+        let cluster = verifier.cluster().ok_or(ParseError::NotCanonical)?;
+        let mut pending =
+            PendingSection { section, cluster, stories: stories.clone(), kept: stories.clone(), openings: Vec::new() };
+        for of_batch in stories.chunk_by(|left, right| batch_of(left) == batch_of(right)) {
+            let id = batch_of(&of_batch[0]);
+            if let Some(ended) = batch.first().map(batch_of).filter(|current| *current != id) {
+                if !is_kept(&batch) {
+                    part.undecided.iter_mut().chain([&mut pending]).for_each(|section| section.leave_out(ended));
+                }
+                part.write_decided()?;
+                batch.clear();
+            }
+            let shown_before = batch.len();
+            batch.extend_from_slice(of_batch);
+            if has_content {
+                let opening = frames.read_at_most(CONTENT_BYTES_MAX)?.ok_or(ParseError::NotCanonical)?;
+                show_content(&opening, &mut batch[shown_before..], read)?;
+                pending.openings.push((id, opening));
             }
         }
+        part.undecided.push(pending);
     }
-    Ok(output.finish())
+    let last = batch.first().map(batch_of).ok_or(ParseError::Encoding(DecodeError::Invalid("it has no evidence")))?;
+    if !is_kept(&batch) {
+        part.undecided.iter_mut().for_each(|section| section.leave_out(last));
+    }
+    part.write_decided()?;
+    Ok(part.output.finish())
+}
+
+/// A batch's partition and first offset.
+type BatchId = (u32, Offset);
+
+fn batch_of(story: &Story) -> BatchId {
+    (story.partition, *story.batch().start())
+}
+
+/// A verified section that is not written yet, because its last batch may go on in the next one.
+struct PendingSection {
+    section: Section,
+    cluster: ClusterId,
+    /// One story for each of the section's claims.
+    stories: Vec<Story>,
+    /// The stories whose batches have not been left out.
+    kept: Vec<Story>,
+    /// The openings of those batches, which follow the section in format 3.
+    openings: Vec<(BatchId, Bytes)>,
+}
+
+impl PendingSection {
+    fn leave_out(&mut self, batch: BatchId) {
+        self.kept.retain(|story| batch_of(story) != batch);
+        self.openings.retain(|(of, _)| *of != batch);
+    }
+}
+
+/// Writes what is left of the sections.
+struct PartWriter {
+    output: FrameWriter,
+    /// The sections that end in the batch that is being read.
+    undecided: Vec<PendingSection>,
+    /// The votes of sections that are left out, which their partition's next section needs.
+    steps: Vec<(u32, Certified)>,
+}
+
+impl PartWriter {
+    /// Writes the waiting sections, once their last batch has been decided.
+    fn write_decided(&mut self) -> Result<(), VerifyError> {
+        for PendingSection { mut section, cluster, stories, kept, openings } in self.undecided.drain(..) {
+            let partition = section.partition;
+            self.steps.retain(|(of, _)| *of == partition);
+            self.steps.extend(section.steps.drain(..).map(|step| (partition, step)));
+            if kept.is_empty() {
+                continue;
+            }
+            section.steps = self.steps.drain(..).map(|(_, step)| step).collect();
+            let narrowed = narrow_section(section, cluster, &stories, &kept).ok_or(ParseError::NotCanonical)?;
+            self.output.push(&narrowed.to_bytes());
+            openings.iter().for_each(|(_, opening)| self.output.push(opening));
+        }
+        Ok(())
+    }
 }
 
 /// A section has a claim for each of its `stories`.

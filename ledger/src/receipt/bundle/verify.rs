@@ -104,12 +104,19 @@ impl<R> Rest<R> {
         };
         let count = self.waiting.iter().take_while(|story| story.batch() == batch).count();
         let mut stories: VecDeque<_> = self.waiting.drain(..count).collect();
-        if let Some(opening) = decode(&std::mem::take(&mut self.next))? {
-            let opened = Opened::new(&opening, &stories[0], read)?;
-            stories.iter_mut().try_for_each(|story| opened.show_in(story))?;
-        }
+        show_content(&std::mem::take(&mut self.next), stories.make_contiguous(), read)?;
         Ok(stories)
     }
+}
+
+/// Checks the opening in a frame against the evidence of one batch, and adds its content to that batch's stories. The
+/// frame of a batch that is exported without content has no opening.
+pub(super) fn show_content(frame: &Bytes, stories: &mut [Story], read: ReadBatch) -> Result<(), VerifyError> {
+    if let Some(opening) = decode(frame)? {
+        let opened = Opened::new(&opening, &stories[0], read)?;
+        stories.iter_mut().try_for_each(|story| opened.show_in(story))?;
+    }
+    Ok(())
 }
 
 impl<R: Read> Iterator for Stories<R> {

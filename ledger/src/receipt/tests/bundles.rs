@@ -194,6 +194,26 @@ fn stories_explanations_summaries_and_audits_tell_of_claims_quarantine_and_contr
 }
 
 #[test]
+fn a_batch_that_spans_sections_is_kept_or_left_out_whole() {
+    let genesis = four_upgraded();
+    let (system, mut orders) = fixture::story(&genesis);
+    // The story ends at offset 15. Each record of the large batch is signed for by itself, and so needs its own claim.
+    orders.execute(START_MS + 5_000, vec![(1, vec![send(1, 300), send(1, 1)])]);
+    orders.execute(START_MS + 6_000, vec![(2, (16..316).map(|offset| receive(offset, offset)).collect())]);
+    orders.certify(&[0, 1, 2]);
+    let file = bundle(&anchored(Archive::temporary(), &[&system, &orders]), 16..=Offset::MAX);
+    let mut reader = FrameReader::new(&file[TITLE.len()..]);
+    assert_eq!(std::iter::from_fn(|| reader.read().unwrap()).count(), 3, "a head and two sections");
+
+    let stories = told(&file, &genesis).unwrap();
+    for (offset, expected) in [(16, &stories[..300]), (315, &stories[..300]), (316, &stories[300..])] {
+        let has_offset = |batch: &[Story]| batch.iter().any(|story| story.offset == offset);
+        let part = narrow(&file[..], &genesis, &[], content_fixture::read, has_offset).unwrap();
+        assert!(told(&part, &genesis).unwrap() == expected, "offset {offset}");
+    }
+}
+
+#[test]
 fn a_topic_is_bundled_section_by_section_across_epochs_and_partitions() {
     let genesis = four_upgraded();
     let (system, mut first) = fixture::story(&genesis);
@@ -222,7 +242,8 @@ fn a_topic_is_bundled_section_by_section_across_epochs_and_partitions() {
         let is_kept =
             |partition, batch: RangeInclusive<Offset>| kept.iter().any(|it| it.0 == partition && batch.contains(&it.1));
         let expected = stories.iter().filter(|story| is_kept(story.partition, story.batch()));
-        let part = narrow(&file[..], (&genesis, &[]), is_kept).unwrap();
+        let has_kept = |batch: &[Story]| is_kept(batch[0].partition, batch[0].batch());
+        let part = narrow(&file[..], &genesis, &[], content_fixture::read, has_kept).unwrap();
         assert!(told(&part, &genesis).unwrap().iter().eq(expected), "{kept:?}");
         assert!(part.len() < file.len() / 8, "{} bytes for {kept:?}", part.len());
     }

@@ -229,7 +229,14 @@ fn a_part_of_a_receipt_is_the_receipt_of_those_batches() {
     let stocked = Stocked { global, openings: (0..5).map(|offset| (offset, one.clone())).collect() };
     let whole = stocked.export(0..=4, Extent::Exact).unwrap();
     for kept in (0..5).map(|offset| offset..=offset).chain([2..=3, 0..=4]) {
-        let part = narrow(&whole[..], (&genesis(), &[]), |_, batch| kept.contains(batch.start())).unwrap();
+        let mut shown = Vec::new();
+        let is_kept = |batch: &[Story]| {
+            shown.extend_from_slice(batch);
+            kept.contains(&batch[0].offset)
+        };
+        let part = narrow(&whole[..], &genesis(), &[], content_fixture::read, is_kept).unwrap();
+        // The caller can choose by content, without verifying the receipt a second time.
+        assert_eq!(shown, told(&whole, &genesis()).unwrap());
         assert!(part == stocked.export(kept.clone(), Extent::Exact).unwrap(), "{kept:?}");
     }
 }
