@@ -61,7 +61,9 @@ pub mod load;
 #[doc(hidden)]
 pub mod misbehave;
 pub mod node;
+#[path = "../links/src/lib.rs"]
 pub mod peers;
+#[path = "../raft/src/lib.rs"]
 pub mod raft;
 pub mod replica;
 

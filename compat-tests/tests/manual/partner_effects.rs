@@ -9,7 +9,7 @@ fn every_ledger_entry_and_every_call_has_a_row() {
         ("Entries of a partition", "ledger/types/src/entry.rs", "LedgerEntry"),
         ("Entries of the system ledger", "ledger/types/src/system.rs", "SystemChange"),
         ("Commands of the global ledger", "ledger/src/global/command.rs", "Command"),
-        ("Calls between nodes", "consensus/src/peers/protocol.rs", "Service"),
+        ("Calls between nodes", "consensus/links/src/protocol.rs", "Service"),
         ("Requests to a connector", "connector/src/wire.rs", "Route"),
     ] {
         let section = page.split("\n## ").find(|section| section.starts_with(heading)).expect(heading);
