@@ -26,7 +26,7 @@
 //! - **Write or sync before sending, and sync before executing.** The core says which, and the task performs its
 //!   outputs in order.
 //! - **Sending never blocks.** A peer that does not read loses its connection, and catches up from a status exchange
-//!   when it reconnects ([`peers`]). So a slow organisation cannot hold up the others.
+//!   when it reconnects ([`waybill_links`]). So a slow organisation cannot hold up the others.
 //! - **No task ends unnoticed.** A panic in a replica halts that replica, and one in a call fails that call. A Raft
 //!   group that stops ends the process. The node's other tasks start again.
 //! - **Payloads never use these links.** Connectors have their own.
@@ -38,8 +38,6 @@
 //! |---|---|
 //! | [`node`] | one node: recovery, start of new partitions, routing, the anchor into the global ledger |
 //! | [`replica`] | the task of one partition, and its roles: voting, journal, execution, submissions, fetching |
-//! | [`raft`] | openraft on the journal, for the global and the organisation ledger |
-//! | [`peers`] | mutual-TLS links between pairs of nodes, shared by all partitions |
 //! | [`load`] | what the node measures of itself and of the others, so that work avoids slow nodes |
 //! | [`events`] | notices that topics or replicas have changed |
 //! | [`clock`] | the node's time |
@@ -61,10 +59,6 @@ pub mod load;
 #[doc(hidden)]
 pub mod misbehave;
 pub mod node;
-#[path = "../links/src/lib.rs"]
-pub mod peers;
-#[path = "../raft/src/lib.rs"]
-pub mod raft;
 pub mod replica;
 
 pub use clock::{Clock, wall_ms};

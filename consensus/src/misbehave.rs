@@ -4,14 +4,10 @@
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");
 
-use crate::raft::Group;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ring::signature::Ed25519KeyPair;
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::Write;
-use std::sync::LazyLock;
 use std::time::Duration;
 use waybill_identity::Identity;
 use waybill_ledger::global::Command;
@@ -19,6 +15,7 @@ use waybill_ledger::state_machine::system::SystemState;
 use waybill_pbft::message::{Message, PrePrepare};
 use waybill_pbft::vote::{Kind, preimage};
 use waybill_pbft::{self as pbft, To, View};
+use waybill_raft::Group;
 use waybill_tasks::misbehave::{Misdeed, instructions_file};
 use waybill_types::{Body, Codec, Digest, LedgerEntry, LedgerId, NodeId, OrgId, Rules, Signature, Takeover};
 
@@ -50,19 +47,6 @@ const FORGERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The digests of the second bodies. The node would halt if it were shown its own signature on one.
 static SECOND_BODIES: Mutex<BTreeSet<Digest>> = Mutex::new(BTreeSet::new());
-
-/// Keeps every frame that arrives, if a test has created the file `$WAYBILL_MISBEHAVE.overheard` before the start.
-pub(crate) fn overhear(frame: &[u8]) {
-    static KEPT: LazyLock<Option<File>> = LazyLock::new(|| {
-        let path = instructions_file()?.with_extension("overheard");
-        File::options().append(true).open(path).ok()
-    });
-    if let Some(mut file) = KEPT.as_ref()
-        && let Err(error) = file.write_all(frame)
-    {
-        tracing::error!(%error, "an overheard frame is lost");
-    }
-}
 
 /// The unknown rules to vote for, if that misdeed is switched on.
 pub(crate) fn foreseen_rules() -> Option<Rules> {

@@ -101,8 +101,8 @@ pub use waits::{Waiter, Waits};
 use crate::clock::Clock;
 use crate::events::EventSender;
 use crate::load::Load;
-use crate::peers::{CallError, Peers, Service};
-use crate::raft;
+use waybill_links::{CallError, Peers, Service};
+
 use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use groups::Groups;
@@ -365,12 +365,12 @@ impl Node {
     }
 
     /// Watches the leader and term of the organisation ledger's Raft group.
-    pub fn organisation_status(&self) -> raft::StatusWatch {
+    pub fn organisation_status(&self) -> waybill_raft::StatusWatch {
         self.0.groups.organisation.watch()
     }
 
     /// The same for the global ledger's group.
-    pub fn global_status(&self) -> raft::StatusWatch {
+    pub fn global_status(&self) -> waybill_raft::StatusWatch {
         self.0.groups.global.watch()
     }
 
@@ -390,13 +390,13 @@ impl Node {
         &self,
         command: Bytes,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Bytes, raft::WriteError>> {
+    ) -> BoxFuture<'_, Result<Bytes, waybill_raft::WriteError>> {
         Box::pin(self.0.groups.organisation.write(command, timeout))
     }
 
     /// Waits until our copy of the organisation ledger has everything that was written before this call. After a
     /// restart it may not: the commit index is not always synced, and is only known again once the group has a leader.
-    pub fn organisation_barrier(&self, timeout: Duration) -> BoxFuture<'_, Result<(), raft::BarrierError>> {
+    pub fn organisation_barrier(&self, timeout: Duration) -> BoxFuture<'_, Result<(), waybill_raft::BarrierError>> {
         Box::pin(self.0.groups.organisation.barrier(timeout))
     }
 

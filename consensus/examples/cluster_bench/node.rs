@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use waybill_consensus::node::{METADATA_LOG_BYTES, Node, NodeParts};
-use waybill_consensus::peers;
+
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Directory;
 use waybill_types::entry::{CreateTopic, SystemChange};
@@ -81,7 +81,7 @@ async fn start(setup: &NodeSetup, addresses: &[String], listener: TcpListener) -
         directory,
         dir: network::node_dir(&setup.dir, setup.index),
         listener: listener.into(),
-        limits: peers::Limits::default(),
+        limits: waybill_links::Limits::default(),
         timing: Default::default(),
         metadata_log_bytes: METADATA_LOG_BYTES,
         preallocate: true,

@@ -8,11 +8,11 @@ use waybill_types::fuzzing::{Choices, Target};
 use waybill_types::{ClusterId, Digest};
 
 /// Bytes of a link, in pieces: a byte that says how long the pieces are, then the stream.
-pub(crate) const FRAMES: Target =
+pub const FRAMES: Target =
     Target { name: "consensus_frames", run: run_frames, seeds: frame_seeds, memory_bytes: (512 << 10, 16) };
 
 /// What a node says of its release.
-pub(crate) const ABOUT: Target =
+pub const ABOUT: Target =
     Target { name: "consensus_about", run: run_about, seeds: about_seeds, memory_bytes: (4 << 10, 2) };
 
 const FRAME_BYTES_LIMIT: usize = 64 << 20;

@@ -26,24 +26,30 @@
 //! | delay of another peer's message during its flood | one of its messages (`replica::inbox`) |
 //!
 //! The [`Port`] bounds what unauthenticated connections cost.
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 mod about;
 mod dialler;
 mod follow;
 mod frame;
 #[cfg(feature = "fuzzing")]
-pub(crate) mod fuzzing;
+#[doc(hidden)]
+pub mod fuzzing;
 mod inbound;
+#[cfg(feature = "misbehave")]
+mod misbehave;
 mod outbound;
 mod protocol;
 mod room;
-#[cfg(test)]
-pub(crate) mod unlinked;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub mod unlinked;
 
 pub use about::About;
 pub use inbound::Received;
 pub use outbound::Traffic;
-pub(crate) use protocol::Disclosed;
+pub use protocol::Disclosed;
 pub use protocol::Service;
 pub use room::QueuePermit;
 pub use waybill_tasks::BoxFuture;
@@ -159,7 +165,7 @@ impl Peers {
     }
 
     /// No links at all, now or later.
-    pub(crate) fn none(me: NodeId, tasks: &Tasks) -> Self {
+    pub fn none(me: NodeId, tasks: &Tasks) -> Self {
         Peers { shared: Arc::new(Shared::new(me, tasks.group())) }
     }
 
@@ -202,7 +208,7 @@ impl Peers {
     }
 
     /// From now on, a call that `may_call` does not pass is refused without being sent. Only the first filter counts.
-    pub(crate) fn filter_calls(&self, may_call: impl Fn(NodeId, Service, &Bytes) -> bool + Send + Sync + 'static) {
+    pub fn filter_calls(&self, may_call: impl Fn(NodeId, Service, &Bytes) -> bool + Send + Sync + 'static) {
         let _ = self.shared.may_call.set(Box::new(may_call));
     }
 

@@ -211,7 +211,7 @@ impl Queue {
     }
 
     /// The next frame, if one is queued.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub(super) fn take(&mut self) -> Option<Frame> {
         let frame = self.frames.try_recv().ok()?;
         self.state.queued_bytes.fetch_sub(queued_bytes_of(&frame), Ordering::Relaxed);

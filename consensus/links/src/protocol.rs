@@ -120,7 +120,7 @@ pub enum Service {
 
 /// What a call can tell a hidden member about others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Disclosed {
+pub enum Disclosed {
     /// Nothing, or only what its handler allows.
     Nothing,
     /// Facts about the ledger whose id the request begins with.
@@ -133,7 +133,7 @@ pub(crate) enum Disclosed {
 
 impl Service {
     /// Whether only nodes of the same organisation may call each other for it.
-    pub(crate) fn is_internal(self) -> bool {
+    pub fn is_internal(self) -> bool {
         match self {
             Service::OrganisationRaft
             | Service::Presence
@@ -175,7 +175,7 @@ impl Service {
     }
 
     /// What the request or its answer tells of other organisations.
-    pub(crate) fn discloses(self) -> Disclosed {
+    pub fn discloses(self) -> Disclosed {
         match self {
             Service::GlobalRaft => Disclosed::GlobalLedger,
             Service::OnlyCopies => Disclosed::Volumes,

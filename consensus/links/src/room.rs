@@ -16,8 +16,8 @@ pub struct QueuePermit {
 
 impl QueuePermit {
     /// A permit that holds none of the budget.
-    #[cfg(test)]
-    pub(crate) fn none() -> Self {
+    #[cfg(feature = "testing")]
+    pub fn none() -> Self {
         QueuePermit { _share: None }
     }
 }

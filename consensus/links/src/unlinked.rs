@@ -10,7 +10,7 @@ use waybill_types::NodeId;
 
 /// A frame that was queued for a peer.
 #[derive(Debug)]
-pub(crate) enum Sent {
+pub enum Sent {
     /// A PBFT message.
     Message(Bytes),
     /// A call, with the id under which to answer it.
@@ -18,13 +18,13 @@ pub(crate) enum Sent {
 }
 
 /// One node's links, with their other ends exposed to the test.
-pub(crate) struct Unlinked {
+pub struct Unlinked {
     peers: Peers,
     queues: Vec<(NodeId, Queue)>,
 }
 
 impl Unlinked {
-    pub(crate) fn new(me: NodeId, others: impl IntoIterator<Item = NodeId>) -> Self {
+    pub fn new(me: NodeId, others: impl IntoIterator<Item = NodeId>) -> Self {
         const QUEUE_BYTES: usize = 64 << 20;
         let shared = Shared::new(me, Default::default());
         let mut queues = Vec::new();
@@ -37,12 +37,12 @@ impl Unlinked {
         Unlinked { peers: Peers { shared: Arc::new(shared) }, queues }
     }
 
-    pub(crate) fn peers(&self) -> Peers {
+    pub fn peers(&self) -> Peers {
         self.peers.clone()
     }
 
     /// Takes everything queued since the last call, with its recipient.
-    pub(crate) fn take_sent(&mut self) -> Vec<(NodeId, Sent)> {
+    pub fn take_sent(&mut self) -> Vec<(NodeId, Sent)> {
         let mut sent = Vec::new();
         for (node, queue) in &mut self.queues {
             while let Some(frame) = queue.take() {
@@ -61,7 +61,7 @@ impl Unlinked {
     }
 
     /// Completes a call, with or without an answer.
-    pub(crate) fn answer(&self, call: u64, answer: Option<Bytes>) {
+    pub fn answer(&self, call: u64, answer: Option<Bytes>) {
         let waiting = self.peers.shared.calls.remove(&call);
         if let (Some((_, (_, waiting))), Some(answer)) = (waiting, answer) {
             // The caller may have given up.

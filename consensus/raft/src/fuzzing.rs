@@ -13,11 +13,11 @@ use std::sync::Arc;
 use waybill_types::fuzzing::Target;
 
 /// A byte that says of which type, then its encoding: requests, responses, and what a machine keeps as its `meta`.
-pub(crate) const MESSAGES: Target =
+pub const MESSAGES: Target =
     Target { name: "consensus_raft_messages", run: run_message, seeds: message_seeds, memory_bytes: (128 << 10, 64) };
 
 /// A snapshot's file. Where the first byte is 1, the digest at its end is put right.
-pub(crate) const SNAPSHOT: Target =
+pub const SNAPSHOT: Target =
     Target { name: "consensus_raft_snapshot", run: run_snapshot, seeds: snapshot_seeds, memory_bytes: (1 << 20, 64) };
 
 fn run_message(input: &[u8]) -> bool {

@@ -28,7 +28,7 @@ use super::network::{Links, Members, Transport};
 use super::options::Options;
 use super::outliving::Outliving;
 use super::proposer::{COMMAND_BYTES_MAX, Proposer, Tried, Waiting, propose};
-use super::read_index::ReadIndex;
+use super::read_index::{BarrierError, ReadIndex};
 use super::state_machine::StateMachine;
 use super::types::{Commands, Entry, GroupId, LogId, Metrics, Raft, TypeConfig};
 use super::wire::Wire;
@@ -110,17 +110,6 @@ pub enum WriteError {
     /// There was no answer in time, or this member did not apply the command in time. It may have been committed, and
     /// may still be.
     #[error("the Raft group did not answer in time")]
-    NoAnswer,
-    /// This member has stopped.
-    #[error("this member of the Raft group has stopped")]
-    Stopped,
-}
-
-/// Why a read barrier failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BarrierError {
-    /// No leader confirmed the commit index in time, or this member did not reach it.
-    #[error("the Raft group did not confirm in time what is committed")]
     NoAnswer,
     /// This member has stopped.
     #[error("this member of the Raft group has stopped")]

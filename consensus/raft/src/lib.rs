@@ -47,13 +47,15 @@
 //! # Deliberately absent
 //! Choosing the members: the system ledger decides, and the group follows. Validating commands: a member of another
 //! organisation may lie, so each machine verifies what it applies.
-
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 #![expect(clippy::result_large_err, reason = "openraft's storage error is as large as it is, and stops the group")]
 
 mod changes;
 mod election;
 #[cfg(feature = "fuzzing")]
-pub(crate) mod fuzzing;
+#[doc(hidden)]
+pub mod fuzzing;
 mod group;
 mod guard;
 mod housekeeping;
@@ -79,11 +81,12 @@ mod tests;
 mod types;
 mod wire;
 
-pub use group::{BarrierError, Group, Setup, StartError, Status, StatusWatch, WriteError};
+pub use group::{Group, Setup, StartError, Status, StatusWatch, WriteError};
 pub use log::{LogStore, MoveError};
 pub use machine::Machine;
 pub use network::{Transport, Unreachable};
 pub use options::Options;
 pub use proposer::COMMAND_BYTES_MAX;
+pub use read_index::BarrierError;
 pub use recovery::{LogRecovery, RecoverError};
 pub use types::GroupId;

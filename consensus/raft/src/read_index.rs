@@ -2,10 +2,20 @@
 
 use std::time::Duration;
 
+/// Why a read barrier failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BarrierError {
+    /// No leader confirmed the commit index in time, or this member did not reach it.
+    #[error("the Raft group did not confirm in time what is committed")]
+    NoAnswer,
+    /// This member has stopped.
+    #[error("this member of the Raft group has stopped")]
+    Stopped,
+}
+
 use openraft::error::RaftError;
 
 use super::election::{changed_within, has_majority_soon, leader_of, stopped};
-use super::group::BarrierError;
 use super::message::{Request, Response};
 use super::network::Members;
 use super::types::Raft;

@@ -65,12 +65,12 @@ impl LogRecovery {
     }
 
     /// The oldest segment that has an entry.
-    pub(crate) fn oldest_segment(&self) -> Option<u64> {
+    pub fn oldest_segment(&self) -> Option<u64> {
         self.entries.values().map(|(_, position, _)| position.segment).min()
     }
 
     /// Encodes the collected state, for the next start.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    pub fn encode(&self, out: &mut Vec<u8>) {
         self.base.put(out);
         for at in [self.vote_at, self.purged_at] {
             at.map(Position::to_bytes).encode(out);
@@ -83,7 +83,8 @@ impl LogRecovery {
         }
     }
 
-    pub(crate) fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+    /// Reads the state that [`encode`](Self::encode) has written.
+    pub fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let base = Base::read(input)?;
         let mut at = || Ok(Option::decode(input)?.map(Position::from_bytes));
         let vote_at = at()?;

@@ -8,7 +8,6 @@
 
 use super::Node;
 use super::hurrying::{Flushed, flush};
-use crate::peers::BoxFuture;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use waybill_ledger::global::StoreError;
 use waybill_ledger::state_machine::Visibility;
+use waybill_links::BoxFuture;
 use waybill_types::{Height, LedgerId, NodeId, OrgId};
 
 /// How often the global ledger is looked at while it lacks blocks or a countersignature. It announces neither.

@@ -3,11 +3,11 @@
 //! A node that has been cut off does not know that it is behind, so it has to ask.
 
 use super::Node;
-use crate::peers::BoxFuture;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
+use waybill_links::BoxFuture;
 use waybill_types::Height;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

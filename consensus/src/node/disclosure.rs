@@ -3,8 +3,8 @@
 //! It applies in both directions, since a question names a ledger just as an answer describes one.
 
 use super::network::Network;
-use crate::peers::{Disclosed, Service};
 use bytes::Bytes;
+use waybill_links::{Disclosed, Service};
 use waybill_types::codec::Reader;
 use waybill_types::{Codec, LedgerId, NodeId};
 

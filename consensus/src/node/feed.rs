@@ -4,7 +4,6 @@
 
 use super::network::Network;
 use super::replicas::Replicas;
-use crate::raft::COMMAND_BYTES_MAX;
 use crate::replica::ReplicaHandle;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -15,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use waybill_ledger::global::{Anchor, BLOCKS_PER_ANCHOR_MAX};
 use waybill_ledger::partition::Reader;
 use waybill_ledger::state_machine::Visibility;
+use waybill_raft::COMMAND_BYTES_MAX;
 use waybill_tasks::blocking;
 use waybill_types::{Height, LedgerId};
 

@@ -3,14 +3,14 @@
 use super::NodeError;
 use super::network::Network;
 use super::services::Services;
-use crate::peers::{Peers, Service};
-use crate::raft::machines::{GlobalMachine, OrganisationMachine};
-use crate::raft::{Group, GroupId, LogRecovery, Machine, Options, Setup, Transport, Unreachable};
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_ledger::organisation::Organisation;
+use waybill_links::{Peers, Service};
+use waybill_raft::machines::{GlobalMachine, OrganisationMachine};
+use waybill_raft::{Group, GroupId, LogRecovery, Machine, Options, Setup, Transport, Unreachable};
 use waybill_storage::journal::{Journal, StreamId};
 use waybill_tasks::Tasks;
 use waybill_types::NodeId;

@@ -6,12 +6,12 @@
 use super::replicas::Replicas;
 use super::services::Services;
 use crate::load::{LASTING, Load};
-use crate::peers::{Peers, Service};
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use waybill_links::{Peers, Service};
 use waybill_pbft::{View, primary_of};
 use waybill_tasks::Tasks;
 use waybill_types::{Codec, Epoch, Height, LedgerId, NodeId};

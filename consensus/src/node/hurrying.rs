@@ -6,7 +6,6 @@
 
 use super::replicas::Replicas;
 use super::{Node, Services};
-use crate::peers::Service;
 use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -14,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
+use waybill_links::Service;
 use waybill_types::{Codec, Height, LedgerId, NodeId, Rules};
 
 /// How long a called node waits for its evidence to be ordered.

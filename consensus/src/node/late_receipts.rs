@@ -9,12 +9,10 @@
 //! former reader -> the core -> a replica      between two members, which have no link after a revocation
 //! ```
 
-use super::Node;
 use super::network::Network;
 use super::replicas::Replicas;
 use super::services::Services;
-use super::stranded;
-use crate::peers::{Peers, Service};
+use super::{Node, stranded};
 use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -28,6 +26,7 @@ use waybill_ledger::evidence::Level;
 use waybill_ledger::global::{GlobalLedger, StoreError};
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::state_machine::may_read;
+use waybill_links::{Peers, Service};
 use waybill_storage::hint::Hint;
 use waybill_tasks::BoxFuture;
 use waybill_types::receive::BatchesRoot;

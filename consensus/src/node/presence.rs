@@ -3,7 +3,6 @@
 use super::network::Network;
 use super::replicas::Replicas;
 use super::services::Services;
-use crate::peers::{Peers, Service};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -14,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use waybill_ledger::organisation::Organisation;
+use waybill_links::{Peers, Service};
 use waybill_types::NodeId;
 
 /// How often we poll the organisation's other nodes.

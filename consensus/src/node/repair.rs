@@ -12,7 +12,7 @@ use waybill_tasks::blocking;
 
 use super::ending::Ending;
 use super::replicas::Replicas;
-use crate::peers::Peers;
+use waybill_links::Peers;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 const SCRUB_EVERY: Duration = Duration::from_secs(24 * 3600);

@@ -1,12 +1,12 @@
 //! The replicas that run on this node.
 
 use crate::events::EventSender;
-use crate::peers::QueuePermit;
 use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use dashmap::DashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use waybill_ledger::organisation::own_erasures::OwnErasures;
+use waybill_links::QueuePermit;
 use waybill_tasks::{Tasks, preemption_point};
 use waybill_types::{ClusterId, LedgerId, NodeId};
 

@@ -7,11 +7,11 @@ use super::pings::Liveness;
 use super::replicas::Replicas;
 use super::rules::Upgrades;
 use super::services::Services;
-use crate::peers::{BoxFuture, Handler, QueuePermit, Service};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::watch;
 use waybill_identity::Peer;
+use waybill_links::{BoxFuture, Handler, QueuePermit, Service};
 use waybill_types::{ClusterId, NodeId};
 
 pub(super) struct Router {

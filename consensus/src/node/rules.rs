@@ -13,12 +13,12 @@
 use super::network::Network;
 use super::replicas::Replicas;
 use crate::clock::Clock;
-use crate::peers::{About, Peers};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use waybill_ledger::state_machine::SystemState;
+use waybill_links::{About, Peers};
 use waybill_storage::files::{self, Readers};
 use waybill_storage::hint::Hint;
 use waybill_types::membership::quorum;

@@ -1,11 +1,11 @@
 //! The handlers of other nodes' calls, whichever layer they belong to.
 
-use crate::peers::Service;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
 use waybill_identity::Peer;
+use waybill_links::Service;
 use waybill_tasks::{BoxFuture, spawn_blocking};
 use waybill_types::OrgId;
 

@@ -4,7 +4,6 @@ use super::late_receipts;
 use super::network::Network;
 use super::replicas::Replicas;
 use super::services::Services;
-use crate::peers::Service;
 use crate::replica::{Progress, catch_up};
 use bytes::Bytes;
 use std::future::ready;
@@ -12,6 +11,7 @@ use std::sync::Arc;
 use waybill_identity::Peer;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::state_machine::Visibility;
+use waybill_links::Service;
 use waybill_storage::hint::Hint;
 use waybill_types::{Codec, LedgerId, NodeId, OrgId};
 

@@ -2,14 +2,14 @@
 
 use super::network::Network;
 use super::services::Services;
-use crate::peers::{Peers, Service};
-use crate::raft::Group;
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use waybill_ledger::global::{ANCHOR_BYTES_MAX, Answer, Command};
 use waybill_ledger::state_machine::SystemState;
+use waybill_links::{Peers, Service};
+use waybill_raft::Group;
 use waybill_types::limits::Measure;
 use waybill_types::{Codec, LedgerId, NodeId};
 

@@ -5,7 +5,6 @@ use super::pings::Liveness;
 use super::storage::Storage;
 use crate::events::EventSender;
 use crate::load::Load;
-use crate::peers::Peers;
 use crate::replica::{
     self, BusyPartitions, Pacer, Recovered, ReplicaHandle, ReplicaParts, StartError, Turns, stream_of,
 };
@@ -15,6 +14,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use waybill_identity::Identity;
 use waybill_ledger::findings::Findings;
+use waybill_links::Peers;
 use waybill_pbft as pbft;
 use waybill_storage::journal::StreamId;
 use waybill_tasks::{Tasks, contain_now};

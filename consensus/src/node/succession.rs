@@ -13,7 +13,6 @@ use super::network::Network;
 use super::replicas::Replicas;
 use super::rules::Upgrades;
 use crate::events::Changed;
-use crate::peers::{Peers, Service};
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
@@ -24,6 +23,7 @@ use std::time::Duration;
 use waybill_ledger::epochs::may_follow_under;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::SystemState;
+use waybill_links::{Peers, Service};
 use waybill_types::membership::quorum;
 use waybill_types::{
     Admission, Codec, Epoch, Height, LedgerEntry, LedgerId, Member, Membership, NodeId, Reconfiguration, Rules,

@@ -11,9 +11,9 @@ use waybill_types::{ClusterId, Codec, Header, Height, NodeId};
 use super::history::Exchange;
 use super::oversight::wire::{Enquiry, Standing};
 use super::{Node, NodeError, Statement};
-use crate::peers::{BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};
 use crate::replica::ReplicaHandle;
 use crate::replica::catch_up::comparing;
+use waybill_links::{BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 

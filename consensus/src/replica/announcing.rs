@@ -3,7 +3,6 @@
 use super::Progress;
 use super::pushes::Push;
 use crate::events::EventSender;
-use crate::peers::Peers;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -11,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use waybill_ledger::partition::Reader;
+use waybill_links::Peers;
 use waybill_pbft::answer_straggler;
 use waybill_pbft::message::Message;
 use waybill_storage::hint::Hint;

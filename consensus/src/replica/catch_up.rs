@@ -9,7 +9,6 @@ pub(crate) mod deleted;
 pub(crate) mod fuzzing;
 
 use super::records::{fetched_record, stable_record, stream_of};
-use crate::peers::{CallError, Peers, Service};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -19,6 +18,7 @@ use tokio::sync::oneshot;
 use waybill_ledger::global::{Anchor, Command, GlobalLedger};
 use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut, VerifyError};
 use waybill_ledger::scrutiny::Scrutiny;
+use waybill_links::{CallError, Peers, Service};
 use waybill_storage::hint::Hint;
 use waybill_storage::journal::{Journal, Position};
 use waybill_tasks::spawn_blocking;

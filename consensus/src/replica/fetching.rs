@@ -4,13 +4,13 @@
 
 use super::pushes::{Early, Push};
 use super::wake::{Wake, Waker};
-use crate::peers::Peers;
 use crate::replica::catch_up::{self, Fetched, Wanted};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::partition::{Head, Reader};
 use waybill_ledger::scrutiny::Scrutiny;
+use waybill_links::Peers;
 use waybill_storage::journal::Journal;
 use waybill_tasks::{BoxFuture, Tasks, contain};
 use waybill_types::{Certificate, Height, Membership, NodeId};

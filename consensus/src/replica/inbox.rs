@@ -5,13 +5,13 @@
 //! takes it.
 
 use super::Placement;
-use crate::peers::QueuePermit;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 use tokio::sync::Notify;
+use waybill_links::QueuePermit;
 use waybill_pbft::View;
 use waybill_types::{Envelope, Epoch, Height, NetworkChange, NodeId, Takeover};
 

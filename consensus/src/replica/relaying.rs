@@ -6,11 +6,11 @@
 //! ```
 
 use crate::load::Load;
-use crate::peers::Peers;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_links::Peers;
 use waybill_pbft::message::Message;
 use waybill_types::{ClusterId, Envelope, Membership, NodeId};
 

@@ -25,7 +25,6 @@ use super::{Members, Pacer, Progress, Replica, ReplicaHandle};
 use crate::clock::Clock;
 use crate::events::EventSender;
 use crate::load::Load;
-use crate::peers::Peers;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -36,13 +35,13 @@ use waybill_ledger::findings::Findings;
 use waybill_ledger::partition::{OpenError, Partition, Reader};
 use waybill_ledger::rebuild;
 use waybill_ledger::scrutiny::Scrutiny;
+use waybill_links::Peers;
 use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
 use waybill_storage::archive::Archive;
 use waybill_storage::journal::Journal;
 use waybill_tasks::{Tasks, contain_now};
-use waybill_types::Height;
-use waybill_types::{Body, Codec, LedgerId, NodeId, PublicKey};
+use waybill_types::{Body, Codec, Height, LedgerId, NodeId, PublicKey};
 
 /// How many entries can wait for an envelope. Further submissions are refused.
 const SUBMISSIONS_MAX: usize = 16 << 10;

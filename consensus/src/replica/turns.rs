@@ -4,9 +4,9 @@
 //! would do little but vote. While a partition waits for its turn its batches accumulate, so blocks grow with the load.
 //! A node with few busy partitions never waits.
 
-use crate::peers::BoxFuture;
 use std::sync::Arc;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+use waybill_links::BoxFuture;
 
 /// Enough to keep a processor busy while others wait for disk and network.
 const TURNS_PER_PROCESSOR: usize = 4;

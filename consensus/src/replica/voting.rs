@@ -5,7 +5,6 @@
 use super::records::Recovered;
 use super::term::{Signer, Term};
 use super::wake::CoreNumber;
-use crate::peers::Peers;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -13,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_identity::Identity;
 use waybill_ledger::partition::Partition;
+use waybill_links::Peers;
 use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::{self as pbft, Input, Output, PersistId, Replica, ReplicaIndex, Restored, StartError, To, View};
 use waybill_types::{Certificate, Envelope, Epoch, Membership, NodeId};

@@ -10,8 +10,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, QueuePermit, Received, Service, Traffic};
 use waybill_identity::{Directory, Identity, Peer};
+use waybill_links::{BoxFuture, Handler, Limits, Peers, QueuePermit, Received, Service, Traffic};
 use waybill_tasks::Tasks;
 use waybill_types::{ClusterId, Digest, NodeId};
 

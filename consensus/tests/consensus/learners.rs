@@ -4,7 +4,7 @@ use crate::story::{PATIENCE, batch, eventually, in_time};
 use crate::world::{ORDERS, World, send_all_the_while};
 use tokio::sync::watch;
 use waybill_consensus::node::{Movements, Node};
-use waybill_consensus::peers::{CallError, Service};
+use waybill_links::{CallError, Service};
 use waybill_types::entry::{CreateTopic, SendEntry, SystemChange};
 use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, Outcome, TopicId};
 

@@ -9,8 +9,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::server::TlsStream;
-use waybill_consensus::peers::{About, BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_identity::{Directory, Identity, Peer};
+use waybill_links::{About, BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_tasks::Tasks;
 use waybill_types::{ClusterId, Digest, NodeId, Rules};
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use waybill_consensus::node::Node;
-use waybill_consensus::raft::StatusWatch;
 use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
 use waybill_ledger::organisation::{Answer, Command, Organisation};
 use waybill_ledger::partition::ReadError;
 use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_protocol::error::Refusal;
+use waybill_raft::StatusWatch;
 use waybill_types::entry::{Advance, Config};
 use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, OrgId, Outcome};
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, Holding};
 use waybill_consensus::node::Node;
-use waybill_consensus::peers::Service;
 use waybill_ledger::evidence::SourceError;
 use waybill_ledger::partition::BatchEntry;
+use waybill_links::Service;
 use waybill_types::{Codec, LedgerId, NodeId, Offset};
 
 const SIBLING_TIMEOUT: Duration = Duration::from_secs(10);

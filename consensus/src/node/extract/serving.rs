@@ -3,7 +3,6 @@
 use super::{RENEW_EVERY, UNHIDDEN_WAIT};
 use crate::node::network::Network;
 use crate::node::services::Services;
-use crate::peers::Service;
 use bytes::Bytes;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use tokio::time::timeout;
 use waybill_identity::{Identity, Peer};
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
 use waybill_ledger::global::{Completeness, GlobalLedger, ListingWanted};
+use waybill_links::Service;
 use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Certificate, Codec, LedgerId, OrgId, Signature};

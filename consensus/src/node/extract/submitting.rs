@@ -4,13 +4,13 @@
 //! the extract brings the outcome with a proof.
 
 use crate::node::network::Network;
-use crate::peers::Peers;
 use crate::replica::{ENTRY_BYTES_MAX, Executed, Submission, SubmitError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use waybill_identity::Identity;
+use waybill_links::Peers;
 use waybill_pbft::message::Message;
 use waybill_types::{Codec, Envelope, LedgerEntry};
 

@@ -15,7 +15,7 @@ use waybill_types::{Codec, NodeId};
 use super::{Exchange, History, Statement};
 use crate::node::ShownBy;
 use crate::node::network::Network;
-use crate::peers::{CallError, Peers, Service};
+use waybill_links::{CallError, Peers, Service};
 
 /// A reset that loses less than this can go unnoticed.
 const ROUND: Duration = Duration::from_secs(1);

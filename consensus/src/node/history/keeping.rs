@@ -13,7 +13,7 @@ use waybill_types::{Codec, NodeId, codec_struct};
 use super::Statement;
 use crate::node::services::Services;
 use crate::node::small_file::SmallFile;
-use crate::peers::Service;
+use waybill_links::Service;
 
 const STORE_EVERY: Duration = Duration::from_secs(3);
 

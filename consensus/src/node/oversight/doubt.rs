@@ -4,8 +4,8 @@
 
 use super::Context;
 use super::wire::Stretch;
-use crate::peers::Service;
 use waybill_ledger::fork::Fork;
+use waybill_links::Service;
 use waybill_types::{Checkpoint, NodeId, Offset};
 
 /// How many answers are asked of one node, which is half a million blocks.

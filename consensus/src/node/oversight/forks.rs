@@ -6,7 +6,6 @@
 use super::wire::Stretch;
 use super::{Context, ROUND, doubt, registered};
 use crate::node::Services;
-use crate::peers::Service;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +16,7 @@ use waybill_identity::Peer;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::fork::{Fork, HEADERS_MAX};
 use waybill_ledger::scrutiny::Suspect;
+use waybill_links::Service;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;

@@ -8,7 +8,6 @@
 use super::wire::{LEDGERS_PER_CALL_MAX, Offer, Verdict};
 use super::{Context, ROUND, registered};
 use crate::node::Movements;
-use crate::peers::Service;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +17,7 @@ use waybill_ledger::partition::Reader;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::Topic;
 use waybill_ledger::witness::{Countersigned, Extension};
+use waybill_links::Service;
 use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Certificate, Checkpoint, Height, LedgerId, NodeId, OrgId};

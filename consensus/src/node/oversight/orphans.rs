@@ -8,7 +8,6 @@
 use super::wire::{Enquiry, Standing};
 use super::{Context, ROUND};
 use crate::node::{Movements, Services};
-use crate::peers::{CallError, Service};
 use crate::replica::ReplicaHandle;
 use crate::replica::catch_up::comparing;
 use futures_util::stream::{self, StreamExt};
@@ -18,6 +17,7 @@ use waybill_ledger::epochs::taken_over;
 use waybill_ledger::evidence::LedgerSource;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::global::CheckedListing;
+use waybill_links::{CallError, Service};
 use waybill_storage::hint::Hint;
 use waybill_types::{Certificate, Codec, Epoch, Header, Height, LedgerId, Membership, NodeId, Takeover};
 

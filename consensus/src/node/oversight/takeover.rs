@@ -9,7 +9,6 @@
 use super::orphans::{self, LEDGERS_AT_A_TIME};
 use super::wire::{Enquiry, Standing};
 use super::{Context, Oversight, registered};
-use crate::peers::Service;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
@@ -19,6 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::Visibility;
+use waybill_links::Service;
 use waybill_types::calendar::utc;
 use waybill_types::takeover::GAP;
 use waybill_types::{Height, LedgerId, Member, Membership, NetworkChange, NodeId, OrgId, Signature, Takeover};

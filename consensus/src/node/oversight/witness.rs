@@ -3,12 +3,10 @@
 //! A witness needs no blocks. Where it has some, the checkpoint must agree with those too.
 
 use super::forks::Forks;
-use super::orphans;
+use super::{Context, orphans, registered};
 
 use super::wire::{LEDGERS_PER_CALL_MAX, Offer, Verdict};
-use super::{Context, registered};
 use crate::node::Services;
-use crate::peers::Service;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::path::PathBuf;
@@ -16,6 +14,7 @@ use std::sync::Arc;
 use waybill_identity::{Identity, Peer};
 use waybill_ledger::fork::{Fork, History};
 use waybill_ledger::witness::{CLOCK_TOLERANCE_MS, COUNTERSIGNATURES_MAX, Countersignature, Countersigned, Memory};
+use waybill_links::Service;
 use waybill_storage::hint::Hint;
 use waybill_types::{Certificate, Checkpoint, Codec, Digest, Height, LedgerId, Member, Membership};
 

@@ -20,10 +20,10 @@ use super::history::History;
 use super::network::Network;
 use super::pings::Liveness;
 use super::small_file::SmallFile;
-use crate::peers::Peers;
 use crate::{Clock, wall_ms};
 pub use judge::{DOUBT_DAYS_MAX, Doubt};
 use judge::{JUMP_MS, Judge, Seen};
+use waybill_links::Peers;
 
 /// A clock that is further off is wrong. Replicas refuse each other's blocks from 60 s on, which two clocks reach that are off by
 /// this much in opposite directions.

@@ -5,7 +5,7 @@ use waybill_storage::hint::Hint;
 use waybill_types::{Codec, Header, Height, LedgerId, NodeId};
 
 use super::{ANSWER_TIMEOUT, Answer, Request};
-use crate::peers::{CallError, Peers, Service};
+use waybill_links::{CallError, Peers, Service};
 
 /// The last block up to `last` that both have, by the other node's word. Blocks that either has cut off count as shared.
 pub(crate) async fn last_shared(

@@ -2,10 +2,10 @@
 //! they come from the global ledger.
 
 use super::{ANSWER_TIMEOUT, Answer, Request, cut_off};
-use crate::peers::{Peers, Service};
 use bytes::Bytes;
 use waybill_ledger::global::{Anchor, GlobalLedger};
 use waybill_ledger::partition::Cut;
+use waybill_links::{Peers, Service};
 use waybill_storage::hint::Hint;
 use waybill_types::{Codec, Height, LedgerId, NodeId};
 

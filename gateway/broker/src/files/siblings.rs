@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use waybill_consensus::peers::Service;
+use waybill_links::Service;
 use waybill_types::{Codec, NodeId, Offset, TopicId, codec_enum};
 
 #[derive(Clone)]

@@ -11,7 +11,7 @@ use waybill_ledger::state_machine::SystemState;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use waybill_consensus::node::{Diverged, Node, REWINDS_FILE, Rewinds, SmallFile};
-use waybill_consensus::peers::Service;
+use waybill_links::Service;
 use waybill_tasks::{Tasks, blocking};
 use waybill_types::{Codec, LedgerEntry, LedgerId};
 

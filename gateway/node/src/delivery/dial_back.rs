@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_connector::{AskToDialBack, Connector};
 use waybill_consensus::node::Node;
-use waybill_consensus::peers::{CallError, Service};
+use waybill_links::{CallError, Service};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

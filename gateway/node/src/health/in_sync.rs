@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_consensus::node::{Movements, Node};
-use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
+use waybill_links::Service;
 use waybill_types::{Codec, Height, LedgerId, NodeId};
 
 /// A replica that has not reached a checkpoint after this time is out of sync: Kafka's `replica.lag.time.max.ms`.

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
-use waybill_consensus::peers::Service;
 use waybill_identity::Identity;
 use waybill_identity::proposal::{Admission, Docket, Filed, MergeError, Proposal, Standing, describe};
 use waybill_ledger::genesis::is_same_change;
 use waybill_ledger::roster::{ChangeError, MissingSignatures, Roster};
+use waybill_links::Service;
 use waybill_types::{Codec, Digest, NetworkChange, OrgId, Signature};
 
 /// Each is on the disk before another node is told that it has arrived.

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_consensus::peers::Service;
 use waybill_identity::proposal::{Filed, Proposal, Standing};
+use waybill_links::Service;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Codec, Digest, NetworkChange, NodeId, Outcome, Rejection};
 

@@ -23,10 +23,10 @@ use tokio::time::{Instant, timeout};
 use waybill_connector::store::{Disposal, Label, Labelled, Origin};
 use waybill_connector::{Decided, Proposals};
 use waybill_consensus::node::Node;
-use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_ledger::state_machine::Erasure;
+use waybill_links::Service;
 use waybill_tasks::Tasks;
 use waybill_types::{Codec, Commitment, Height, LedgerId, NodeId, Offset, codec_struct};
 

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Node;
-use waybill_consensus::peers::Service;
+use waybill_links::Service;
 use waybill_storage::hint::Hint;
 use waybill_types::{Codec, NodeId, codec_enum};
 

@@ -3,12 +3,9 @@
 
 use super::super::*;
 use super::moments::{BEFORE_APPEND, BEFORE_APPLY, BEFORE_SEND, Crash, Moment, Moments, SENT, directory, wait_for};
-use crate::peers::Service;
-use crate::peers::unlinked::{Sent, Unlinked};
-use crate::replica::catch_up;
 use crate::replica::records::stream_of;
 use crate::replica::start::{ReplicaParts, prepare};
-use crate::replica::{Executed, Recovered, ReplicaHandle};
+use crate::replica::{Executed, Recovered, ReplicaHandle, catch_up};
 use bytes::Bytes;
 use ring::rand::SystemRandom;
 use ring::signature::Ed25519KeyPair;
@@ -17,10 +14,11 @@ use std::sync::Arc;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use waybill_identity::Identity;
-use waybill_pbft::Timing;
+use waybill_links::Service;
+use waybill_links::unlinked::{Sent, Unlinked};
 use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::message::{Message, Status};
-use waybill_pbft::{self as pbft, ReplicaIndex};
+use waybill_pbft::{self as pbft, ReplicaIndex, Timing};
 use waybill_storage::archive::Archive;
 use waybill_storage::journal::{Journal, Options};
 use waybill_types::entry::{Config, SendEntry};

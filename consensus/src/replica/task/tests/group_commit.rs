@@ -3,13 +3,13 @@
 use super::super::*;
 use super::cluster::{Stage, batch};
 use super::moments::directory;
-use crate::peers::unlinked::Unlinked;
 use crate::replica::start::{ReplicaParts, prepare};
 use crate::replica::{Executed, Recovered, ReplicaHandle};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::oneshot;
+use waybill_links::unlinked::Unlinked;
 use waybill_pbft::Timing;
 use waybill_pbft::failure_detector::FailureDetector;
 use waybill_storage::archive::Archive;
