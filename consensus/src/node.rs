@@ -31,50 +31,93 @@
 //! | `probes`, `hand_over`, `reclaim` | measures load; gives up views under load; asks for the views of our own partitions back |
 //! | `selection` | finds the replicas that periodic work of upper layers concerns |
 
+#[path = "node/ledgers/admission.rs"]
 mod admission;
+#[path = "node/ledgers/anchor.rs"]
 mod anchor;
+#[path = "node/ledgers/barrier.rs"]
 mod barrier;
+#[path = "node/ledgers/catching_up.rs"]
 mod catching_up;
+#[path = "node/network/contacts.rs"]
 mod contacts;
+#[path = "node/accidents/copies.rs"]
 mod copies;
+#[path = "node/network/disclosure.rs"]
 mod disclosure;
+#[path = "node/accidents/ending.rs"]
 mod ending;
+#[path = "node/ledgers/extract/mod.rs"]
 mod extract;
+#[path = "node/ledgers/feed.rs"]
 mod feed;
+#[path = "node/ledgers/following.rs"]
 mod following;
+#[path = "node/network/gateways.rs"]
 mod gateways;
+#[path = "node/ledgers/groups.rs"]
 mod groups;
+#[path = "node/ledgers/hand_over.rs"]
 mod hand_over;
+#[path = "node/accidents/history/mod.rs"]
 mod history;
+#[path = "node/ledgers/hurrying.rs"]
 mod hurrying;
+#[path = "node/ledgers/late_receipts.rs"]
 mod late_receipts;
+#[path = "node/network/roster.rs"]
 mod network;
+#[path = "node/ledgers/oversight/mod.rs"]
 pub(crate) mod oversight;
+#[path = "node/network/partners.rs"]
 mod partners;
+#[path = "node/network/pings.rs"]
 mod pings;
+#[path = "node/ledgers/placement.rs"]
 mod placement;
+#[path = "node/network/presence.rs"]
 mod presence;
+#[path = "node/network/probes.rs"]
 mod probes;
+#[path = "node/ledgers/reclaim.rs"]
 mod reclaim;
+#[path = "node/accidents/recovering.rs"]
 mod recovering;
+#[path = "node/storage/recovery.rs"]
 mod recovery;
+#[path = "node/accidents/repair.rs"]
 mod repair;
+#[path = "node/ledgers/replicas.rs"]
 mod replicas;
+#[path = "node/network/round_trips.rs"]
 mod round_trips;
+#[path = "node/network/router.rs"]
 mod router;
+#[path = "node/ledgers/rules.rs"]
 mod rules;
+#[path = "node/ledgers/selection.rs"]
 mod selection;
+#[path = "node/network/services.rs"]
 mod services;
+#[path = "node/ledgers/serving.rs"]
 mod serving;
+#[path = "node/ledgers/sharing.rs"]
 mod sharing;
+#[path = "node/storage/small_file.rs"]
 mod small_file;
 mod start;
+#[path = "node/ledgers/starter.rs"]
 mod starter;
 mod storage;
+#[path = "node/accidents/stranded.rs"]
 mod stranded;
+#[path = "node/ledgers/succession.rs"]
 mod succession;
+#[path = "node/accidents/survey.rs"]
 mod survey;
+#[path = "node/accidents/time/mod.rs"]
 mod time;
+#[path = "node/accidents/waits.rs"]
 mod waits;
 
 pub use crate::events::{Changed, TopicEvents};
