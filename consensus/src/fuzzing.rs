@@ -11,5 +11,5 @@ pub const TARGETS: [Target; 6] = [
     waybill_raft::fuzzing::MESSAGES,
     waybill_raft::fuzzing::SNAPSHOT,
     waybill_links::fuzzing::ABOUT,
-    node::oversight::wire::fuzzing::OVERSIGHT,
+    node::ledgers::oversight::wire::fuzzing::OVERSIGHT,
 ];

@@ -7,139 +7,37 @@
 //! | module | job |
 //! |---|---|
 //! | `start` | puts the parts together, and starts their tasks |
-//! | `storage`, `recovery` | opens and closes journal and archive; tracks what is still needed of the journal |
-//! | `history`, `time`, `ending` | knows whether the node is its newest instance, and whether its clock is in doubt; stops it |
-//! | `repair`, `small_file` | scrubs the archive, and fetches lost blocks; stores single values |
-//! | `recovering`, `survey` | the part of [`Node`] that is about accidents; asks peers on behalf of a node that must not run |
-//! | `waits` | knows what work is stalled |
-//! | `copies` | copies certified ledgers for a backup, and into the archive of a successor |
-//! | `network`, `partners`, `gateways` | follows the roster; derives from it whom a member links to, and which nodes serve and follow a ledger |
-//! | `replicas` | knows the running replicas |
-//! | `placement`, `following`, `starter` | decides which replicas run here, and which are beyond a partner's budget; starts one |
-//! | `stranded` | gets partners' ledgers from other nodes when their replicas give us no blocks |
-//! | `late_receipts` | puts a former reader's signatures on a ledger that it no longer follows |
-//! | `groups` | runs the two Raft groups |
-//! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger; and from there to the core |
-//! | `barrier` | waits for evidence, and says what may still be missing |
-//! | `catching_up` | brings a replica up to date for a command that must miss nothing |
-//! | `hurrying` | has deferred upkeep done at once, here and at a ledger's other nodes |
-//! | `succession`, `admission`, `rules` | votes for a ledger's next epoch, and on who may submit; decides when newer rules apply |
-//! | `oversight` | countersigns what one organisation orders alone; proves forks; takes over from lost replicas |
-//! | `extract` | at a hidden member, follows and changes the system ledger without a replica; in the core, serves that |
-//! | `router`, `services`, `serving`, `disclosure` | passes on what peers send; knows who answers a call; answers calls about ledgers; withholds calls from hidden members |
-//! | `pings`, `contacts`, `presence` | finds out which peers respond, and which of our own nodes serve clients |
-//! | `probes`, `hand_over`, `reclaim` | measures load; gives up views under load; asks for the views of our own partitions back |
-//! | `selection` | finds the replicas that periodic work of upper layers concerns |
+//! | `ledgers` | starts replicas, votes on their epochs, and keeps their evidence |
+//! | `network` | follows the roster, watches peers, and routes their calls |
+//! | `accidents` | notices a rolled-back disk, a wrong clock, damage and stalled work, and helps to recover |
+//! | `storage` | opens and closes the journal and the archive, and stores single values in small files |
 
-#[path = "node/ledgers/admission.rs"]
-mod admission;
-#[path = "node/ledgers/anchor.rs"]
-mod anchor;
-#[path = "node/ledgers/barrier.rs"]
-mod barrier;
-#[path = "node/ledgers/catching_up.rs"]
-mod catching_up;
-#[path = "node/network/contacts.rs"]
-mod contacts;
-#[path = "node/accidents/copies.rs"]
-mod copies;
-#[path = "node/network/disclosure.rs"]
-mod disclosure;
-#[path = "node/accidents/ending.rs"]
-mod ending;
-#[path = "node/ledgers/extract/mod.rs"]
-mod extract;
-#[path = "node/ledgers/feed.rs"]
-mod feed;
-#[path = "node/ledgers/following.rs"]
-mod following;
-#[path = "node/network/gateways.rs"]
-mod gateways;
-#[path = "node/ledgers/groups.rs"]
-mod groups;
-#[path = "node/ledgers/hand_over.rs"]
-mod hand_over;
-#[path = "node/accidents/history/mod.rs"]
-mod history;
-#[path = "node/ledgers/hurrying.rs"]
-mod hurrying;
-#[path = "node/ledgers/late_receipts.rs"]
-mod late_receipts;
-#[path = "node/network/roster.rs"]
+mod accidents;
+pub(crate) mod ledgers;
 mod network;
-#[path = "node/ledgers/oversight/mod.rs"]
-pub(crate) mod oversight;
-#[path = "node/network/partners.rs"]
-mod partners;
-#[path = "node/network/pings.rs"]
-mod pings;
-#[path = "node/ledgers/placement.rs"]
-mod placement;
-#[path = "node/network/presence.rs"]
-mod presence;
-#[path = "node/network/probes.rs"]
-mod probes;
-#[path = "node/ledgers/reclaim.rs"]
-mod reclaim;
-#[path = "node/accidents/recovering.rs"]
-mod recovering;
-#[path = "node/storage/recovery.rs"]
-mod recovery;
-#[path = "node/accidents/repair.rs"]
-mod repair;
-#[path = "node/ledgers/replicas.rs"]
-mod replicas;
-#[path = "node/network/round_trips.rs"]
-mod round_trips;
-#[path = "node/network/router.rs"]
-mod router;
-#[path = "node/ledgers/rules.rs"]
-mod rules;
-#[path = "node/ledgers/selection.rs"]
-mod selection;
-#[path = "node/network/services.rs"]
-mod services;
-#[path = "node/ledgers/serving.rs"]
-mod serving;
-#[path = "node/ledgers/sharing.rs"]
-mod sharing;
-#[path = "node/storage/small_file.rs"]
-mod small_file;
 mod start;
-#[path = "node/ledgers/starter.rs"]
-mod starter;
 mod storage;
-#[path = "node/accidents/stranded.rs"]
-mod stranded;
-#[path = "node/ledgers/succession.rs"]
-mod succession;
-#[path = "node/accidents/survey.rs"]
-mod survey;
-#[path = "node/accidents/time/mod.rs"]
-mod time;
-#[path = "node/accidents/waits.rs"]
-mod waits;
 
 pub use crate::events::{Changed, TopicEvents};
-pub use barrier::{Awaited, Lack, Outstanding};
-pub use contacts::Contact;
-pub use copies::{Seeded, Seeding, Stretch};
-pub use ending::{ShownBy, Stop, Superseded};
-pub use following::Following;
-pub use history::{History, Statement};
-pub use late_receipts::{LateReceipt, has_receipt, received_offsets};
-pub use oversight::{Diverged, Obstacle, Plan};
-pub use presence::Siblings;
-pub use rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};
-pub use selection::{Movements, Selection};
-pub use services::Services;
-pub use small_file::SmallFile;
+pub use accidents::copies::{Seeded, Seeding, Stretch};
+pub use accidents::ending::{ShownBy, Stop, Superseded};
+pub use accidents::history::{History, Statement};
+pub use accidents::survey::{Survey, TheirCopy};
+pub use accidents::time::{CLOCK_OFFSET_MS_MAX, DOUBT_DAYS_MAX, Doubt, Time};
+pub use accidents::waits::{Waiter, Waits};
+pub use ledgers::barrier::{Awaited, Lack, Outstanding};
+pub use ledgers::following::Following;
+pub use ledgers::late_receipts::{LateReceipt, has_receipt, received_offsets};
+pub use ledgers::oversight::{Diverged, Obstacle, Plan};
+pub use ledgers::rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};
+pub use ledgers::selection::{Movements, Selection};
+pub use ledgers::starter::CHECKPOINT_INTERVAL;
+pub use network::contacts::Contact;
+pub use network::presence::Siblings;
+pub use network::services::Services;
 pub use start::{METADATA_LOG_BYTES, NodeError, NodeParts};
-pub use starter::CHECKPOINT_INTERVAL;
+pub use storage::small_file::SmallFile;
 pub use storage::{REWINDS_FILE, Rewinds};
-pub use survey::{Survey, TheirCopy};
-pub use time::{CLOCK_OFFSET_MS_MAX, DOUBT_DAYS_MAX, Doubt, Time};
-pub use waits::{Waiter, Waits};
 
 use crate::clock::Clock;
 use crate::events::EventSender;
@@ -148,14 +46,14 @@ use waybill_links::{CallError, Peers, Service};
 
 use crate::replica::ReplicaHandle;
 use bytes::Bytes;
-use groups::Groups;
-use network::Network;
-use oversight::Oversight;
-use pings::Liveness;
-use presence::Presence;
-use probes::Probes;
-use replicas::Replicas;
-use rules::Upgrades;
+use ledgers::groups::Groups;
+use ledgers::oversight::Oversight;
+use ledgers::replicas::Replicas;
+use ledgers::rules::Upgrades;
+use network::pings::Liveness;
+use network::presence::Presence;
+use network::probes::Probes;
+use network::roster::Network;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,18 +88,18 @@ struct Parts {
     presence: Arc<Presence>,
     upgrades: Arc<Upgrades>,
     oversight: Oversight,
-    submitter: Arc<extract::Submitter>,
-    late_receipts: late_receipts::Sender,
-    placer: Arc<placement::Placer>,
+    submitter: Arc<ledgers::extract::Submitter>,
+    late_receipts: ledgers::late_receipts::Sender,
+    placer: Arc<ledgers::placement::Placer>,
     load: Arc<Load>,
     events: EventSender,
     directory: Arc<Directory>,
     findings: Findings,
     history: Arc<History>,
-    announcer: Arc<history::Announcer>,
-    peer_statements: Arc<history::PeerStatements>,
+    announcer: Arc<accidents::history::Announcer>,
+    peer_statements: Arc<accidents::history::PeerStatements>,
     time: Arc<Time>,
-    ending: ending::Ending,
+    ending: accidents::ending::Ending,
     /// How long the start has waited for peers.
     waited: Duration,
     waits: Waits,
@@ -312,7 +210,7 @@ impl Node {
     /// The nodes of our organisation through which its clients use a ledger, the preferred one first.
     pub fn gateways(&self, ledger: LedgerId) -> Vec<NodeId> {
         let members = self.global().membership_of(ledger);
-        members.map_or_else(Vec::new, |members| gateways::gateways(&self.0.network, ledger, &members))
+        members.map_or_else(Vec::new, |members| network::gateways::gateways(&self.0.network, ledger, &members))
     }
 
     /// Whether this is the node that looks after a ledger for our organisation: its assigned leader, or else the preferred one of those that
@@ -503,7 +401,7 @@ impl Node {
 
     /// The other nodes that may have a ledger's blocks.
     pub fn sources(&self, ledger: LedgerId) -> BTreeSet<NodeId> {
-        let mut nodes = gateways::sources(&self.0.network, ledger);
+        let mut nodes = network::gateways::sources(&self.0.network, ledger);
         nodes.extend(self.global().membership_of(ledger).iter().flat_map(|it| &it.members).map(|it| it.node));
         nodes.remove(&self.id());
         nodes
@@ -577,7 +475,7 @@ impl Node {
 
     /// Whether any replica of a known topic that should run here has not started yet.
     pub fn has_unstarted(&self) -> bool {
-        placement::has_unstarted(&self.0.network, &self.0.replicas)
+        ledgers::placement::has_unstarted(&self.0.network, &self.0.replicas)
     }
 
     /// Which partitions of partners' topics are within their budgets.

@@ -1,30 +1,33 @@
 //! Puts a node together, and starts its tasks.
 
-use super::anchor::Anchoring;
-use super::ending::{Ending, Superseded};
-use super::feed::Feed;
-use super::groups::Groups;
-use super::history::{Announcer, History, PeerStatements};
-use super::network::{self, Network};
-use super::oversight::{self, Oversight};
-use super::pings::Liveness;
-use super::placement::Placer;
-use super::presence::Presence;
-use super::reclaim::Reclaimer;
-use super::recovery::{Notes, Shortener};
-use super::repair::Repairer;
-use super::replicas::Replicas;
-use super::router::Router;
-use super::rules::Upgrades;
-use super::services::{Clearing, Services};
-use super::sharing::Sharing;
-use super::starter::{Starter, Unstarted};
+use super::accidents::ending::{Ending, Superseded};
+use super::accidents::history::{Announcer, History, PeerStatements};
+use super::accidents::repair::Repairer;
+use super::accidents::stranded::Stranded;
+use super::accidents::time;
+use super::accidents::time::Time;
+use super::accidents::waits::Waits;
+use super::ledgers::anchor::Anchoring;
+use super::ledgers::feed::Feed;
+use super::ledgers::groups::Groups;
+use super::ledgers::oversight::Oversight;
+use super::ledgers::placement::Placer;
+use super::ledgers::reclaim::Reclaimer;
+use super::ledgers::replicas::Replicas;
+use super::ledgers::rules::Upgrades;
+use super::ledgers::sharing::Sharing;
+use super::ledgers::starter::{Starter, Unstarted};
+use super::ledgers::succession::Succession;
+use super::ledgers::{extract, hand_over, oversight, reclaim, serving};
+use super::network::pings::Liveness;
+use super::network::presence::Presence;
+use super::network::roster::Network;
+use super::network::router::Router;
+use super::network::services::{Clearing, Services};
+use super::network::{disclosure, probes, roster};
 use super::storage::Storage;
-use super::stranded::Stranded;
-use super::succession::Succession;
-use super::time::{self, Time};
-use super::waits::Waits;
-use super::{Node, Parts, disclosure, extract, hand_over, probes, reclaim, serving};
+use super::storage::recovery::{Notes, Shortener};
+use super::{Node, Parts};
 use crate::events::{Changed, EventSender};
 use crate::load::Load;
 use crate::replica::{self, Pacer, Turns};
@@ -218,7 +221,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     probes::register(&services, &network, &load);
     hand_over::register(&services, &replicas);
     reclaim::register(&services, &replicas);
-    super::hurrying::register(&services, &replicas);
+    super::ledgers::hurrying::register(&services, &replicas);
     let ending = Ending::new(&dir, work.clone());
     let history =
         Arc::new(History::open(&dir, network.id(), identity.clone(), storage.journal.clone(), ending.clone()));
@@ -295,8 +298,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     let stranded =
         Stranded { network: network.clone(), replicas: replicas.clone(), peers: peers.clone(), placer: placer.clone() };
     stranded.register(&services);
-    super::late_receipts::register(&services, &network, &replicas, &peers);
-    let late_receipts = super::late_receipts::Sender::new(identity.clone());
+    super::ledgers::late_receipts::register(&services, &network, &replicas, &peers);
+    let late_receipts = super::ledgers::late_receipts::Sender::new(identity.clone());
     // Graceful, so that no replica starts after the journal has closed.
     work.graceful("placement", placer.clone().drive(groups.organisation.watch()));
     let context = oversight::Context {
@@ -401,7 +404,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
 
 fn open_organisation(genesis: &Genesis, roster: &Roster, org: &OrgId) -> Result<Organisation, NodeError> {
     let founders: Vec<OrgId> = genesis.organisations.iter().map(|org| org.id.clone()).collect();
-    Organisation::after_total_loss(network::prefix(&founders, org), network::beginnings(roster, org))
+    Organisation::after_total_loss(roster::prefix(&founders, org), roster::beginnings(roster, org))
         .map_err(|error| NodeError::Raft { group: "organisation", reason: error.to_string() })
 }
 

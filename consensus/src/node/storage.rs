@@ -1,9 +1,12 @@
 //! Opens and closes the node's journal and archive.
 
+pub(super) mod recovery;
+pub(super) mod small_file;
+
 use super::NodeError;
-use super::recovery::{self, Recovery, applied_by_stream};
-use super::small_file::SmallFile;
 use crate::replica::{stream_of, void_record};
+use recovery::{Recovery, applied_by_stream};
+use small_file::SmallFile;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -34,16 +37,16 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// What all ledgers of a node share on disk.
 #[derive(Clone)]
-pub(super) struct Storage {
-    pub(super) journal: Arc<Journal>,
-    pub(super) archive: Archive,
+pub(crate) struct Storage {
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) archive: Archive,
     /// Whether the archive was damaged, and has been rebuilt.
-    pub(super) was_salvaged: bool,
+    pub(crate) was_salvaged: bool,
 }
 
 impl Storage {
     /// Also returns the global ledger, and what the journal holds beyond the archive.
-    pub(super) fn open(
+    pub(crate) fn open(
         dir: &Path,
         genesis: &Arc<Genesis>,
         identity: &Identity,
@@ -66,7 +69,7 @@ impl Storage {
         Ok((Storage { journal, archive, was_salvaged }, global, recovery))
     }
 
-    pub(super) async fn close(&self) {
+    pub(crate) async fn close(&self) {
         let Storage { journal, archive, .. } = self.clone();
         let closed = spawn_blocking("storage", move || {
             journal.close();
@@ -80,7 +83,7 @@ impl Storage {
 }
 
 /// Waits a while for the archive in a node's directory to be closed. Raft's own tasks may hold it for a moment after a shutdown.
-pub(super) async fn wait_until_closed(dir: &Path) {
+pub(crate) async fn wait_until_closed(dir: &Path) {
     // This polls because the archive's lock is a file lock. Another process may hold it, and the system offers no way
     // to wait for such a lock with a time limit.
     let deadline = Instant::now() + CLOSED_WITHIN;

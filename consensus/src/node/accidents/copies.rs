@@ -2,8 +2,8 @@
 //!
 //! That node has promised nothing about them. It starts as a learner that has fetched these blocks.
 
-use super::feed::next_range;
-use super::starter::CHECKPOINT_INTERVAL;
+use crate::node::ledgers::feed::next_range;
+use crate::node::ledgers::starter::CHECKPOINT_INTERVAL;
 use bytes::Bytes;
 use std::error::Error;
 use std::path::Path;
@@ -62,9 +62,9 @@ pub struct Seeded {
 }
 
 impl Seeding {
-    /// `dir` is [`NodeParts::dir`](super::NodeParts::dir).
+    /// `dir` is [`NodeParts::dir`](crate::node::NodeParts::dir).
     pub async fn open(dir: &Path, network: NetworkId) -> Result<Self, Failure> {
-        super::storage::wait_until_closed(dir).await;
+        crate::node::storage::wait_until_closed(dir).await;
         Ok(Seeding { archive: Archive::open(&dir.join("archive"))?, network })
     }
 

@@ -8,7 +8,7 @@ use waybill_storage::files;
 use waybill_tasks::Tasks;
 use waybill_types::{Codec, codec_enum};
 
-use super::small_file::SmallFile;
+use crate::node::storage::small_file::SmallFile;
 
 const FILE: &str = "superseded";
 
@@ -67,7 +67,7 @@ impl Superseded {
 }
 
 #[derive(Clone)]
-pub(super) struct Ending {
+pub(crate) struct Ending {
     dir: PathBuf,
     /// The replicas, and all else that signs.
     work: Tasks,

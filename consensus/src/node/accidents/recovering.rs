@@ -10,8 +10,8 @@ use waybill_storage::table::TableError;
 use waybill_tasks::BoxFuture;
 use waybill_types::{Height, LedgerId, Offset};
 
-use super::start::{self, Mode};
-use super::{Diverged, History, Node, NodeError, NodeParts, Parts, Plan, Stop, Superseded, Time, Waits};
+use crate::node::start::Mode;
+use crate::node::{Diverged, History, Node, NodeError, NodeParts, Parts, Plan, Stop, Superseded, Time, Waits, start};
 
 /// How long a shutdown waits for peers to take the last statement.
 const LAST_STATEMENT_WITHIN: Duration = Duration::from_millis(300);
@@ -127,7 +127,7 @@ impl Node {
     }
 
     /// Runs during a shutdown, when the replicas have written their last.
-    pub(super) async fn leave_last_notes(&self) {
+    pub(crate) async fn leave_last_notes(&self) {
         let Parts { announcer, peer_statements, time, peers, .. } = &*self.0;
         if self.superseded().is_none() {
             let _ = timeout(LAST_STATEMENT_WITHIN, announcer.announce(peers)).await;

@@ -11,7 +11,7 @@ use waybill_storage::table::TableError;
 use waybill_tasks::blocking;
 
 use super::ending::Ending;
-use super::replicas::Replicas;
+use crate::node::ledgers::replicas::Replicas;
 use waybill_links::Peers;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -21,7 +21,7 @@ const REST: u32 = 49;
 const FETCH_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-pub(super) struct Repairer {
+pub(crate) struct Repairer {
     pub archive: Archive,
     /// Whether this start has rebuilt the archive.
     pub was_salvaged: bool,

@@ -4,11 +4,11 @@
 //! A new or restored node needs it to serve what its organisation has received. Our other nodes may have the blocks, and so may the
 //! core. Each range comes with its certificate, so it does not matter who supplies it.
 
-use super::Node;
-use super::network::Network;
-use super::placement::Placer;
-use super::replicas::Replicas;
-use super::services::Services;
+use crate::node::Node;
+use crate::node::ledgers::placement::Placer;
+use crate::node::ledgers::replicas::Replicas;
+use crate::node::network::roster::Network;
+use crate::node::network::services::Services;
 use crate::replica::ReplicaHandle;
 use crate::replica::catch_up::deleted::{self, Rest};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
-pub(super) struct Stranded {
+pub(crate) struct Stranded {
     pub network: Arc<Network>,
     pub replicas: Arc<Replicas>,
     pub peers: Peers,
@@ -162,7 +162,7 @@ impl Node {
 }
 
 /// Returns when a replica without a vote has the blocks up to a height, or the source supplies no more.
-pub(super) async fn fetch(replica: &ReplicaHandle, source: NodeId, height: Height) {
+pub(crate) async fn fetch(replica: &ReplicaHandle, source: NodeId, height: Height) {
     let mut progress = replica.progress();
     loop {
         let before = *progress.borrow();

@@ -9,8 +9,8 @@ use waybill_transport::Port;
 use waybill_types::{ClusterId, Codec, Header, Height, NodeId};
 
 use super::history::Exchange;
-use super::oversight::wire::{Enquiry, Standing};
-use super::{Node, NodeError, Statement};
+use crate::node::ledgers::oversight::wire::{Enquiry, Standing};
+use crate::node::{Node, NodeError, Statement};
 use crate::replica::ReplicaHandle;
 use crate::replica::catch_up::comparing;
 use waybill_links::{BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};

@@ -8,7 +8,7 @@ use waybill_ledger::state_machine::{SystemState, Unaccepted};
 use waybill_types::{Admission, LedgerId, NodeId};
 
 /// The admission that brings a ledger in step with the system ledger, if it needs one.
-pub(super) fn wanted(system: &SystemState, replica: &ReplicaHandle) -> Option<Admission> {
+pub(crate) fn wanted(system: &SystemState, replica: &ReplicaHandle) -> Option<Admission> {
     let reader = &replica.reader;
     let roster = system.roster();
     let now = reader.submitters();

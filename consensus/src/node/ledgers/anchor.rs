@@ -8,9 +8,9 @@
 //! Of a parties-only topic, only headers and the votes that ended epochs are shared. Of a private one, nothing is until it is published.
 
 use super::feed::next_range;
-use super::network::Network;
 use super::replicas::Replicas;
 use super::sharing::{Sharing, has_room};
+use crate::node::network::roster::Network;
 use crate::replica::ReplicaHandle;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ enum Next {
     Nothing,
 }
 
-pub(super) struct Anchoring {
+pub(crate) struct Anchoring {
     network: Arc<Network>,
     global: Arc<GlobalLedger>,
     sharing: Sharing,
@@ -68,7 +68,7 @@ pub(super) struct Anchoring {
 }
 
 impl Anchoring {
-    pub(super) fn new(
+    pub(crate) fn new(
         network: Arc<Network>,
         sharing: Sharing,
         replicas: Arc<Replicas>,
@@ -77,7 +77,7 @@ impl Anchoring {
         Arc::new(Anchoring { global: network.global().clone(), network, sharing, replicas, fed: Mutex::new(fed) })
     }
 
-    pub(super) async fn drive(self: Arc<Self>) {
+    pub(crate) async fn drive(self: Arc<Self>) {
         let mut fed = self.fed.lock().await;
         let mut changes = self.network.changes();
         let mut lagging: BTreeMap<LedgerId, Lagging> = BTreeMap::new();

@@ -6,8 +6,8 @@
 //! The wait has a deadline, because a partner may be slow, or lie. So its result says what may still be missing.
 //! Nothing waits for a node that does not respond, nor for a ledger that too few nodes are left to sequence.
 
-use super::Node;
 use super::hurrying::{Flushed, flush};
+use crate::node::Node;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 //!
 //! A node that has been cut off does not know that it is behind, so it has to ask.
 
-use super::Node;
+use crate::node::Node;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use std::time::Duration;

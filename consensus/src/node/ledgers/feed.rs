@@ -2,8 +2,8 @@
 //!
 //! Topics, permissions, audits, receipts and deletion are read from there, so none of them waits for other organisations.
 
-use super::network::Network;
 use super::replicas::Replicas;
+use crate::node::network::roster::Network;
 use crate::replica::ReplicaHandle;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -34,7 +34,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 /// The replicas with blocks to copy, and from when on. They may outlive their topics.
 type Due = BTreeMap<LedgerId, (Instant, ReplicaHandle)>;
 
-pub(super) struct Feed {
+pub(crate) struct Feed {
     network: Arc<Network>,
     replicas: Arc<Replicas>,
     /// The ledgers that have a new certificate, or whose replica has started.
@@ -44,7 +44,7 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    pub(super) fn new(
+    pub(crate) fn new(
         network: Arc<Network>,
         replicas: Arc<Replicas>,
         stable: mpsc::UnboundedReceiver<LedgerId>,
@@ -53,7 +53,7 @@ impl Feed {
         Arc::new(Feed { network, replicas, stable: Mutex::new(stable), fed })
     }
 
-    pub(super) async fn drive(self: Arc<Self>) {
+    pub(crate) async fn drive(self: Arc<Self>) {
         let mut stable = self.stable.lock().await;
         // After a panic, nothing else says which ledgers were due.
         let mut due: Due = self.replicas.all().into_iter().map(|it| (it.ledger, (Instant::now(), it))).collect();
@@ -143,7 +143,7 @@ impl Feed {
 }
 
 /// Blocks of one epoch after a height, up to a certificate that covers them.
-pub(super) fn next_range(reader: &Reader, copied: Height, newest: Height) -> Result<Anchor> {
+pub(crate) fn next_range(reader: &Reader, copied: Height, newest: Height) -> Result<Anchor> {
     let last = newest.min(copied + STEP_BLOCKS).min(reader.terms().end_of(copied + 1).unwrap_or(Height::MAX));
     let mut blocks = reader.blocks(copied + 1, last, STEP_BYTES)?;
     let fits = blocks.last().ok_or("the next block is missing")?.header.height;

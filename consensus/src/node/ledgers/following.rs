@@ -20,7 +20,7 @@ pub struct Following {
 
 impl Following {
     /// Looks only at the topics of owners that have more partitions in all than their budget. Most networks have none.
-    pub(super) fn of(system: &SystemState, partners: &Partners, org: &OrgId) -> Self {
+    pub(crate) fn of(system: &SystemState, partners: &Partners, org: &OrgId) -> Self {
         let large = system.partition_counts().filter(|(owner, count)| *count > partners.partitions_max(owner) as usize);
         let large: BTreeSet<&OrgId> = large.map(|(owner, _)| owner).filter(|owner| *owner != org).collect();
         if large.is_empty() {

@@ -1,8 +1,8 @@
 //! The node's members of the two Raft groups, on its journal and links.
 
-use super::NodeError;
-use super::network::Network;
-use super::services::Services;
+use crate::node::NodeError;
+use crate::node::network::roster::Network;
+use crate::node::network::services::Services;
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use waybill_types::NodeId;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub(super) struct Groups {
-    pub(super) global: Group,
-    pub(super) organisation: Group,
+pub(crate) struct Groups {
+    pub(crate) global: Group,
+    pub(crate) organisation: Group,
 }
 
 impl Groups {
-    pub(super) async fn start(
+    pub(crate) async fn start(
         network: &Network,
         organisation: &Arc<Organisation>,
         dir: &Path,
@@ -71,7 +71,7 @@ impl Groups {
     }
 
     /// Has the groups answer the other members.
-    pub(super) fn register(&self, services: &Services) {
+    pub(crate) fn register(&self, services: &Services) {
         let Groups { global, organisation } = self.clone();
         for (service, group) in [(Service::GlobalRaft, global), (Service::OrganisationRaft, organisation)] {
             services.register(service, move |from, request| {

@@ -4,8 +4,8 @@
 //! and gains nothing that it could not get by falling silent.
 
 use super::replicas::Replicas;
-use super::services::Services;
 use crate::load::{LASTING, Load};
+use crate::node::network::services::Services;
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::future::ready;
@@ -22,11 +22,11 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The ledgers that this node leads while it is busier or farther away than their next primary: since when, and their height then.
 #[derive(Default)]
-pub(super) struct HandOver(HashMap<LedgerId, (Instant, Height)>);
+pub(crate) struct HandOver(HashMap<LedgerId, (Instant, Height)>);
 
 impl HandOver {
     /// Gives up the views of ledgers that have work. An idle one keeps its primary.
-    pub(super) fn look(&mut self, replicas: &Replicas, load: &Load, peers: &Peers, tasks: &Tasks) {
+    pub(crate) fn look(&mut self, replicas: &Replicas, load: &Load, peers: &Peers, tasks: &Tasks) {
         let mut before = std::mem::take(&mut self.0);
         if !load.may_be_slow() {
             return;
@@ -69,7 +69,7 @@ impl HandOver {
 }
 
 /// Hears of the views that other nodes give up.
-pub(super) fn register(services: &Services, replicas: &Arc<Replicas>) {
+pub(crate) fn register(services: &Services, replicas: &Arc<Replicas>) {
     let replicas = replicas.clone();
     services.register(Service::HandOver, move |from, request| ready(on_handed_over(&replicas, from.node, &request)));
 }

@@ -5,7 +5,7 @@
 //! outstanding, or else [`UNSEQUENCED`].
 
 use super::replicas::Replicas;
-use super::{Node, Services};
+use crate::node::{Node, Services};
 use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -26,7 +26,7 @@ const UNSEQUENCED: Height = Height::MAX;
 
 /// What has become of one node's evidence on one ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flushed {
+pub(crate) enum Flushed {
     /// The node had none outstanding.
     Nothing,
     /// It is in the blocks up to this height.
@@ -38,7 +38,7 @@ pub(super) enum Flushed {
 }
 
 /// Waits until the evidence that this node has deferred or submitted is sequenced, but not beyond the deadline.
-pub(super) async fn flush(replica: &ReplicaHandle, deadline: Instant) -> Flushed {
+pub(crate) async fn flush(replica: &ReplicaHandle, deadline: Instant) -> Flushed {
     let end = replica.reader.log_end_offset();
     // A hurry wakes the replica's task, and a node can have thousands that are idle.
     let had_deferred = replica.upkeep.is_recent() && replica.upkeep.hurry();
@@ -54,7 +54,7 @@ pub(super) async fn flush(replica: &ReplicaHandle, deadline: Instant) -> Flushed
 
 impl Node {
     /// Asks the other nodes that keep these ledgers, and that respond, to [`flush`] their evidence.
-    pub(super) async fn flush_others(
+    pub(crate) async fn flush_others(
         &self,
         replicas: &[&ReplicaHandle],
         deadline: Instant,
@@ -104,7 +104,7 @@ impl Node {
 
     /// Whether enough of a ledger's replicas respond for an entry to be sequenced. A learner submits through any one of
     /// them, and may have no link to the others.
-    pub(super) fn reaches_sequencers(&self, replica: &ReplicaHandle) -> bool {
+    pub(crate) fn reaches_sequencers(&self, replica: &ReplicaHandle) -> bool {
         let membership = replica.membership();
         let needed = if replica.progress.borrow().member { membership.quorum() } else { 1 };
         membership.members.iter().filter(|member| self.responds(member.node)).count() >= needed
@@ -132,7 +132,7 @@ impl Flushed {
 }
 
 /// A partner that keeps hurrying makes a ledger cost what it does without a steady flow, and no more.
-pub(super) fn register(services: &Services, replicas: &Arc<Replicas>) {
+pub(crate) fn register(services: &Services, replicas: &Arc<Replicas>) {
     let replicas = replicas.clone();
     services.register(Service::Hurry, move |from, request| answer(replicas.clone(), from.node, request));
 }

@@ -9,10 +9,11 @@
 //! former reader -> the core -> a replica      between two members, which have no link after a revocation
 //! ```
 
-use super::network::Network;
 use super::replicas::Replicas;
-use super::services::Services;
-use super::{Node, stranded};
+use crate::node::Node;
+use crate::node::accidents::stranded;
+use crate::node::network::roster::Network;
+use crate::node::network::services::Services;
 use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -61,14 +62,14 @@ enum Answer {
 codec_enum!(Answer { 1 => Recorded(height), 2 => Refused, 3 => Pending(incarnation) });
 
 /// The former reader's side.
-pub(super) struct Sender {
+pub(crate) struct Sender {
     identity: Arc<Identity>,
     /// For each ledger with a pending signature, the highest incarnation that is known to be used.
     used: Mutex<HashMap<LedgerId, u64>>,
 }
 
 impl Sender {
-    pub(super) fn new(identity: Arc<Identity>) -> Self {
+    pub(crate) fn new(identity: Arc<Identity>) -> Self {
         Sender { identity, used: Mutex::default() }
     }
 }
@@ -173,7 +174,7 @@ pub fn has_receipt(
 
 /// The height up to which a former reader may have a ledger's blocks, so that its own receipts show its last signature.
 /// `None` if it may have none, as on a topic whose blocks are only for its parties.
-pub(super) fn shown_through(global: &GlobalLedger, reader: &Reader, org: &OrgId) -> Option<Height> {
+pub(crate) fn shown_through(global: &GlobalLedger, reader: &Reader, org: &OrgId) -> Option<Height> {
     let ledger = reader.ledger();
     global.system().topic(ledger.topic).filter(|topic| topic.is_open_to(org) && !topic.is_at_home())?;
     let find = || -> Result<_, Box<dyn Error>> {
@@ -184,7 +185,7 @@ pub(super) fn shown_through(global: &GlobalLedger, reader: &Reader, org: &OrgId)
     find().or_log("a former reader gets no blocks")?
 }
 
-pub(super) fn register(services: &Services, network: &Arc<Network>, replicas: &Arc<Replicas>, peers: &Peers) {
+pub(crate) fn register(services: &Services, network: &Arc<Network>, replicas: &Arc<Replicas>, peers: &Peers) {
     let taker = Taker { network: network.clone(), replicas: replicas.clone(), peers: peers.clone() };
     services.register(Service::LateReceipt, move |from, request| taker.clone().answer(from, request));
 }

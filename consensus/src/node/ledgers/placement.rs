@@ -8,13 +8,13 @@
 //! A replica that has never voted is *retired* when its partition is [dormant](super::following) or dropped, and so is a
 //! hidden member's replica of the system ledger: it stops learning, moves its blocks to the archive, and ends. It can start again from there.
 
-use super::NodeError;
 use super::following::Following;
-use super::gateways::{learners, sources};
-use super::network::Network;
 use super::replicas::Replicas;
 use super::starter::Starter;
 use crate::events::Changed;
+use crate::node::NodeError;
+use crate::node::network::gateways::{learners, sources};
+use crate::node::network::roster::Network;
 use crate::replica::{Placement, Progress, ReplicaHandle};
 use parking_lot::Mutex;
 use std::collections::hash_map::Entry;
@@ -54,7 +54,7 @@ const LOOK_AT_FORMER_WRITERS_EVERY: Duration = Duration::from_secs(5);
 const LOOK_AT_RETIRING_EVERY: Duration = Duration::from_secs(1);
 
 /// Keeps the running replicas in step with the system ledger.
-pub(super) struct Placer {
+pub(crate) struct Placer {
     genesis: Arc<Genesis>,
     network: Arc<Network>,
     replicas: Arc<Replicas>,
@@ -90,7 +90,7 @@ struct Placed {
 }
 
 impl Placer {
-    pub(super) fn new(
+    pub(crate) fn new(
         genesis: Arc<Genesis>,
         network: Arc<Network>,
         replicas: Arc<Replicas>,
@@ -112,7 +112,7 @@ impl Placer {
     }
 
     /// Has a replica started for a ledger on which our organisation has sent or received batches, unless that was done before.
-    pub(super) fn keep(&self, ledger: LedgerId) {
+    pub(crate) fn keep(&self, ledger: LedgerId) {
         if let Entry::Vacant(new) = self.kept.lock().entry(ledger) {
             new.insert(true);
             self.network.note_change(ledger);
@@ -120,7 +120,7 @@ impl Placer {
     }
 
     /// Starts and stops replicas as topics come and go, until the node stops.
-    pub(super) async fn drive(self: Arc<Self>, mut organisation: StatusWatch) {
+    pub(crate) async fn drive(self: Arc<Self>, mut organisation: StatusWatch) {
         let mut changed = self.network.changes();
         let mut events = self.network.events();
         let mut ending = HashMap::new();
@@ -158,7 +158,7 @@ impl Placer {
 
     /// Starts every replica of a changed topic that is placed here and does not run yet. After a panic, which is reported,
     /// those that are left show in [`has_unstarted`].
-    pub(super) async fn start_placed(self: Arc<Self>, changed: Changed) -> Result<(), NodeError> {
+    pub(crate) async fn start_placed(self: Arc<Self>, changed: Changed) -> Result<(), NodeError> {
         let started = spawn_blocking("placement", move || {
             let system = self.network.system();
             self.retiring.lock().clear();
@@ -487,8 +487,8 @@ fn with_evidence(network: &Network, starter: &Starter) -> Vec<LedgerId> {
     archived.into_iter().filter(has_evidence).map(|(ledger, _)| ledger).collect()
 }
 
-/// See [`Node::has_unstarted`](super::Node::has_unstarted).
-pub(super) fn has_unstarted(network: &Network, replicas: &Replicas) -> bool {
+/// See [`Node::has_unstarted`](crate::node::Node::has_unstarted).
+pub(crate) fn has_unstarted(network: &Network, replicas: &Replicas) -> bool {
     let system = network.system();
     let placed = placed_here(network);
     let learners = |ledger| learners(network, &system, ledger);

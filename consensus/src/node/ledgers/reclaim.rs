@@ -3,10 +3,10 @@
 //! Its producers wait least when it is the primary. The other replicas agree after a pause that doubles with each view that it gets, so
 //! a faulty owner gains little. It does not ask while it would [hand the view over](super::hand_over) again.
 
-use super::Movements;
 use super::replicas::Replicas;
-use super::services::Services;
 use crate::load::{Load, milliseconds};
+use crate::node::Movements;
+use crate::node::network::services::Services;
 use crate::replica::{Progress, ReplicaHandle};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
@@ -29,12 +29,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 type Request = Vec<(LedgerId, (Epoch, View))>;
 
 #[derive(Clone)]
-pub(super) struct Reclaimer {
-    pub(super) replicas: Arc<Replicas>,
-    pub(super) peers: Peers,
-    pub(super) load: Arc<Load>,
+pub(crate) struct Reclaimer {
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) peers: Peers,
+    pub(crate) load: Arc<Load>,
     /// For the calls.
-    pub(super) tasks: Tasks,
+    pub(crate) tasks: Tasks,
 }
 
 /// When to ask for a view. The pause doubles after each request, as it does at the replicas that refuse.
@@ -45,7 +45,7 @@ struct Due {
 }
 
 impl Reclaimer {
-    pub(super) async fn drive(self) {
+    pub(crate) async fn drive(self) {
         let mut due = HashMap::new();
         let mut movements = Movements::of(&self.replicas);
         let mut led_by_others = Vec::<(ReplicaHandle, View)>::new();
@@ -104,7 +104,7 @@ impl Reclaimer {
 }
 
 /// Hears of the views that owners ask for.
-pub(super) fn register(services: &Services, replicas: &Arc<Replicas>) {
+pub(crate) fn register(services: &Services, replicas: &Arc<Replicas>) {
     let replicas = replicas.clone();
     services.register(Service::Reclaim, move |from, request| ready(on_reclaimed(&replicas, from.node, &request)));
 }

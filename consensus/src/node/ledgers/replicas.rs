@@ -10,7 +10,7 @@ use waybill_links::QueuePermit;
 use waybill_tasks::{Tasks, preemption_point};
 use waybill_types::{ClusterId, LedgerId, NodeId};
 
-pub(super) struct Replicas {
+pub(crate) struct Replicas {
     by_ledger: DashMap<LedgerId, Running>,
     by_cluster: DashMap<ClusterId, ReplicaHandle>,
     events: EventSender,
@@ -24,36 +24,36 @@ struct Running {
 }
 
 impl Replicas {
-    pub(super) fn new(events: EventSender) -> Self {
+    pub(crate) fn new(events: EventSender) -> Self {
         Replicas { by_ledger: DashMap::new(), by_cluster: DashMap::new(), events }
     }
 
-    pub(super) fn events(&self) -> &EventSender {
+    pub(crate) fn events(&self) -> &EventSender {
         &self.events
     }
 
-    pub(super) fn get(&self, ledger: LedgerId) -> Option<ReplicaHandle> {
+    pub(crate) fn get(&self, ledger: LedgerId) -> Option<ReplicaHandle> {
         preemption_point();
         self.by_ledger.get(&ledger).map(|running| running.handle.clone())
     }
 
-    pub(super) fn contains(&self, ledger: LedgerId) -> bool {
+    pub(crate) fn contains(&self, ledger: LedgerId) -> bool {
         preemption_point();
         self.by_ledger.contains_key(&ledger)
     }
 
-    pub(super) fn all(&self) -> Vec<ReplicaHandle> {
+    pub(crate) fn all(&self) -> Vec<ReplicaHandle> {
         preemption_point();
         self.by_ledger.iter().map(|running| running.handle.clone()).collect()
     }
 
     /// Cheaper than [`all`](Self::all). `visit` runs under a lock, so it must not block or use this set.
-    pub(super) fn for_each(&self, mut visit: impl FnMut(&ReplicaHandle)) {
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&ReplicaHandle)) {
         self.by_ledger.iter().for_each(|running| visit(&running.handle));
     }
 
     /// Adds a replica that has been started in `tasks`.
-    pub(super) fn add(&self, handle: ReplicaHandle, tasks: Tasks) {
+    pub(crate) fn add(&self, handle: ReplicaHandle, tasks: Tasks) {
         let ledger = handle.ledger;
         self.by_cluster.insert(handle.cluster, handle.clone());
         let earlier = self.by_ledger.insert(ledger, Running { handle, tasks, has_been_level: AtomicBool::new(false) });
@@ -62,7 +62,7 @@ impl Replicas {
     }
 
     /// Has the readers of the running replicas count these batches as erased.
-    pub(super) fn erase_own(&self, erasures: &OwnErasures) {
+    pub(crate) fn erase_own(&self, erasures: &OwnErasures) {
         for ledger in erasures.ledgers() {
             if let Some(running) = self.by_ledger.get(&ledger) {
                 running.handle.reader.erase_own(erasures.ranges(ledger));
@@ -71,7 +71,7 @@ impl Replicas {
     }
 
     /// Stops a replica, and forgets it.
-    pub(super) fn stop(&self, ledger: LedgerId) {
+    pub(crate) fn stop(&self, ledger: LedgerId) {
         if let Some((_, running)) = self.by_ledger.remove(&ledger) {
             running.tasks.stop();
             self.by_cluster.remove(&running.handle.cluster);
@@ -81,7 +81,7 @@ impl Replicas {
 
     /// Queues a peer's message. It is dropped if the cluster has not started here yet, or has stopped. Once it runs,
     /// the status exchange recovers what matters.
-    pub(super) fn deliver(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit) {
+    pub(crate) fn deliver(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit) {
         // Hidden members submit to the system ledger without being its learners.
         let takes_it = |replica: &ReplicaHandle| replica.ledger == LedgerId::SYSTEM || replica.concerns(from);
         if let Some(replica) = self.by_cluster.get(&cluster).filter(|replica| takes_it(replica)) {
@@ -90,7 +90,7 @@ impl Replicas {
     }
 
     /// Whether none has halted, and each has caught up since it started.
-    pub(super) fn are_ready(&self) -> bool {
+    pub(crate) fn are_ready(&self) -> bool {
         let is_ready = |running: &Running| {
             let progress = *running.handle.progress.borrow();
             // Only the first catch-up counts, since a learner is always slightly behind.

@@ -10,9 +10,9 @@
 //! An operator can make a node vote without waiting for one that is away. A quorum must vote that way, and the node
 //! that was left out cannot take part again until it is upgraded.
 
-use super::network::Network;
 use super::replicas::Replicas;
 use crate::clock::Clock;
+use crate::node::network::roster::Network;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -111,7 +111,7 @@ impl RulesStatus {
 }
 
 /// Compares the nodes' releases with the rules in force.
-pub(super) struct Upgrades {
+pub(crate) struct Upgrades {
     network: Arc<Network>,
     replicas: Arc<Replicas>,
     /// The nodes for which newer rules do not wait.
@@ -152,19 +152,19 @@ impl Waiting {
 }
 
 impl Upgrades {
-    pub(super) fn new(network: Arc<Network>, replicas: Arc<Replicas>, clock: Clock, dir: &Path) -> Self {
+    pub(crate) fn new(network: Arc<Network>, replicas: Arc<Replicas>, clock: Clock, dir: &Path) -> Self {
         Upgrades { network, replicas, left_out: Mutex::default(), clock, waiting: Waiting::load(dir) }
     }
 
     /// The error message if this build is too old for the network.
-    pub(super) fn outdated(&self) -> Option<String> {
+    pub(crate) fn outdated(&self) -> Option<String> {
         // Check our replica too: it finds out first, and the global ledger learns nothing while it has no quorum.
         let halted = self.replicas.get(LedgerId::SYSTEM).filter(|replica| replica.progress.borrow().halted);
         let rules = halted.and_then(|replica| replica.reader.rules()).max(Some(self.network.rules()))?;
         (!rules.are_known()).then(|| rules.needed_by("the network"))
     }
 
-    pub(super) fn status(&self, peers: &Peers) -> RulesStatus {
+    pub(crate) fn status(&self, peers: &Peers) -> RulesStatus {
         let connected = BTreeSet::from_iter(peers.connected());
         let roster = self.network.roster();
         let ordering = self.network.system_replicas();
@@ -191,7 +191,7 @@ impl Upgrades {
     }
 
     /// The rules that a ledger should now follow.
-    pub(super) fn wanted_rules(&self, peers: &Peers, system: &SystemState, ledger: LedgerId) -> Rules {
+    pub(crate) fn wanted_rules(&self, peers: &Peers, system: &SystemState, ledger: LedgerId) -> Rules {
         #[cfg(feature = "misbehave")]
         if let Some(foreseen) = crate::misbehave::foreseen_rules() {
             return foreseen;
@@ -201,13 +201,13 @@ impl Upgrades {
     }
 
     /// A peer has connected. If it was left out for being away, it counts again.
-    pub(super) fn count_again(&self, peer: NodeId) {
+    pub(crate) fn count_again(&self, peer: NodeId) {
         if self.left_out.lock().remove(&peer) {
             self.network.note_change(LedgerId::SYSTEM);
         }
     }
 
-    pub(super) fn leave_out(&self, peers: &Peers, nodes: BTreeSet<NodeId>) -> Result<(), LeaveOutError> {
+    pub(crate) fn leave_out(&self, peers: &Peers, nodes: BTreeSet<NodeId>) -> Result<(), LeaveOutError> {
         let status = self.status(peers);
         let knows = |node: &NodeStatus| node.about.as_ref().is_some_and(|about| about.rules >= status.newest);
         for node in &nodes {
@@ -235,7 +235,7 @@ impl Upgrades {
     }
 
     /// Logs changes in the rules in force, and in the nodes that hold back newer ones.
-    pub(super) fn report_rules(&self, peers: &Peers, (in_force, told): &mut (Rules, Vec<String>)) {
+    pub(crate) fn report_rules(&self, peers: &Peers, (in_force, told): &mut (Rules, Vec<String>)) {
         let status = self.status(peers);
         if status.in_force > *in_force {
             tracing::info!("rules {} are in force: nodes cannot go back to earlier releases", status.in_force);

@@ -1,7 +1,7 @@
 //! Finds the replicas that periodic work concerns, without looking at the unchanged ones.
 
 use super::replicas::Replicas;
-use super::{Changed, Node, TopicEvents};
+use crate::node::{Changed, Node, TopicEvents};
 use crate::replica::{Progress, ReplicaHandle};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -18,7 +18,7 @@ impl Changed {
         self.among(&node.0.replicas)
     }
 
-    pub(super) fn among(&self, replicas: &Replicas) -> Vec<ReplicaHandle> {
+    pub(crate) fn among(&self, replicas: &Replicas) -> Vec<ReplicaHandle> {
         match self {
             Changed::Replicas(ledgers) => ledgers.iter().filter_map(|ledger| replicas.get(*ledger)).collect(),
             Changed::Anything => replicas.all(),
@@ -77,7 +77,7 @@ impl Movements {
         Self::of(&node.0.replicas)
     }
 
-    pub(super) fn of(replicas: &Arc<Replicas>) -> Self {
+    pub(crate) fn of(replicas: &Arc<Replicas>) -> Self {
         let events = replicas.events().subscribe();
         Movements {
             replicas: replicas.clone(),

@@ -1,9 +1,9 @@
 //! Answers other nodes' calls about the ledgers that this node keeps.
 
 use super::late_receipts;
-use super::network::Network;
 use super::replicas::Replicas;
-use super::services::Services;
+use crate::node::network::roster::Network;
+use crate::node::network::services::Services;
 use crate::replica::{Progress, catch_up};
 use bytes::Bytes;
 use std::future::ready;
@@ -15,7 +15,7 @@ use waybill_links::Service;
 use waybill_storage::hint::Hint;
 use waybill_types::{Codec, LedgerId, NodeId, OrgId};
 
-pub(super) fn register(services: &Services, network: &Arc<Network>, replicas: &Arc<Replicas>) {
+pub(crate) fn register(services: &Services, network: &Arc<Network>, replicas: &Arc<Replicas>) {
     let org = network.org().clone();
     let global = network.global().clone();
     let serving = Serving { org, replicas: replicas.clone(), global, network: network.clone() };

@@ -1,7 +1,7 @@
 //! Sends commands to the global ledger: through our own member of its Raft group, or at a member through a node of the core.
 
-use super::network::Network;
-use super::services::Services;
+use crate::node::network::roster::Network;
+use crate::node::network::services::Services;
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +15,7 @@ use waybill_types::{Codec, LedgerId, NodeId};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Sharing {
+pub(crate) struct Sharing {
     network: Arc<Network>,
     group: Group,
     peers: Peers,
@@ -25,7 +25,7 @@ pub(super) struct Sharing {
 
 impl Sharing {
     /// Also has this node write the commands of members, for the topics to which they are parties.
-    pub(super) fn new(network: Arc<Network>, group: Group, peers: Peers, services: &Services) -> Self {
+    pub(crate) fn new(network: Arc<Network>, group: Group, peers: Peers, services: &Services) -> Self {
         let ours = (network.clone(), group.clone());
         services.register(Service::Share, move |from, command| {
             let (network, group) = ours.clone();
@@ -44,22 +44,22 @@ impl Sharing {
     }
 
     #[cfg(feature = "misbehave")]
-    pub(super) fn group(&self) -> &Group {
+    pub(crate) fn group(&self) -> &Group {
         &self.group
     }
 
     /// Whether a command may get through now.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         if self.network.is_member() { !self.connected_core().is_empty() } else { self.group.leader().is_some() }
     }
 
     /// In the core: waits until our copy has all that commands have shared so far.
-    pub(super) async fn catch_up(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
+    pub(crate) async fn catch_up(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
         Ok(self.group.barrier(WRITE_TIMEOUT).await?)
     }
 
     /// Any answer but that of our own copy may be false.
-    pub(super) async fn write(&self, command: &Command) -> Result<Answer, Box<dyn Error + Send + Sync>> {
+    pub(crate) async fn write(&self, command: &Command) -> Result<Answer, Box<dyn Error + Send + Sync>> {
         let answer = if self.network.is_member() {
             let core = self.connected_core();
             let turn = self.turn.fetch_add(1, Ordering::Relaxed) % core.len().max(1);
@@ -81,7 +81,7 @@ impl Sharing {
 
 /// Whether the core takes more blocks of this ledger from a member. Gateways stop writing much earlier, but a private topic brings its
 /// whole history when it is published.
-pub(super) fn has_room(system: &SystemState, ledger: LedgerId) -> bool {
+pub(crate) fn has_room(system: &SystemState, ledger: LedgerId) -> bool {
     let usage = system.owner_of(ledger.topic).and_then(|owner| system.usage(owner, Measure::LedgerBytes));
     usage.is_none_or(|usage| !usage.is_far_over())
 }

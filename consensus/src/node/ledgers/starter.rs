@@ -1,10 +1,10 @@
 //! Starts one replica with what all replicas of the node share.
 
-use super::network::Network;
-use super::pings::Liveness;
-use super::storage::Storage;
 use crate::events::EventSender;
 use crate::load::Load;
+use crate::node::network::pings::Liveness;
+use crate::node::network::roster::Network;
+use crate::node::storage::Storage;
 use crate::replica::{
     self, BusyPartitions, Pacer, Recovered, ReplicaHandle, ReplicaParts, StartError, Turns, stream_of,
 };
@@ -30,29 +30,29 @@ const VERIFIED_SIGNATURES: usize = 32;
 /// Short, because clients wait for each change of the system ledger, which only becomes visible once it is certified.
 const SYSTEM_CHECKPOINT_IDLE_MS: u64 = 5;
 
-pub(super) struct Starter {
-    pub(super) network: Arc<Network>,
-    pub(super) identity: Arc<Identity>,
-    pub(super) storage: Storage,
-    pub(super) recovered: Unstarted,
-    pub(super) peers: Peers,
-    pub(super) liveness: Arc<Liveness>,
-    pub(super) timing: pbft::Timing,
+pub(crate) struct Starter {
+    pub(crate) network: Arc<Network>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) storage: Storage,
+    pub(crate) recovered: Unstarted,
+    pub(crate) peers: Peers,
+    pub(crate) liveness: Arc<Liveness>,
+    pub(crate) timing: pbft::Timing,
     /// See [`pbft::Restored::may_be_outdated`]. 0 at the node's first start.
-    pub(super) outdated_until_ms: u64,
-    pub(super) load: Arc<Load>,
-    pub(super) events: EventSender,
-    pub(super) findings: Findings,
-    pub(super) turns: Turns,
-    pub(super) busy_partitions: Arc<BusyPartitions>,
-    pub(super) pacer: Arc<Pacer>,
+    pub(crate) outdated_until_ms: u64,
+    pub(crate) load: Arc<Load>,
+    pub(crate) events: EventSender,
+    pub(crate) findings: Findings,
+    pub(crate) turns: Turns,
+    pub(crate) busy_partitions: Arc<BusyPartitions>,
+    pub(crate) pacer: Arc<Pacer>,
     /// To the feed.
-    pub(super) stable: mpsc::UnboundedSender<LedgerId>,
+    pub(crate) stable: mpsc::UnboundedSender<LedgerId>,
 }
 
 impl Starter {
     /// Blocks while the ledger is replayed. `None` after a panic, and if an earlier start has used up its records.
-    pub(super) fn start(
+    pub(crate) fn start(
         &self,
         ledger: LedgerId,
         (cluster, membership, first_body): (ClusterId, Membership, Body),
@@ -114,25 +114,25 @@ impl Starter {
 }
 
 /// What the journal holds of the replicas that have not started yet.
-pub(super) struct Unstarted(Mutex<HashMap<StreamId, Option<Recovered>>>);
+pub(crate) struct Unstarted(Mutex<HashMap<StreamId, Option<Recovered>>>);
 
 impl Unstarted {
-    pub(super) fn new(recovered: HashMap<StreamId, Recovered>) -> Self {
+    pub(crate) fn new(recovered: HashMap<StreamId, Recovered>) -> Self {
         Unstarted(Mutex::new(recovered.into_iter().map(|(stream, records)| (stream, Some(records))).collect()))
     }
 
     /// How far the journal has certificates of a ledger, or 0 once its replica has started.
-    pub(super) fn certified_height(&self, ledger: LedgerId) -> Height {
+    pub(crate) fn certified_height(&self, ledger: LedgerId) -> Height {
         self.0.lock().get(&stream_of(ledger)).and_then(Option::as_ref).map_or(0, Recovered::certified_height)
     }
 
     /// Whether the journal must keep a segment until the ledger's replica has started, and archived its blocks.
-    pub(super) fn needs_journal(&self, ledger: LedgerId) -> bool {
+    pub(crate) fn needs_journal(&self, ledger: LedgerId) -> bool {
         self.0.lock().get(&stream_of(ledger)).and_then(Option::as_ref).and_then(Recovered::oldest_segment).is_some()
     }
 
     /// Lets a stopped replica start again from the archive alone. It must never have voted.
-    pub(super) fn forget(&self, ledger: LedgerId) {
+    pub(crate) fn forget(&self, ledger: LedgerId) {
         self.0.lock().remove(&stream_of(ledger));
     }
 

@@ -9,10 +9,10 @@
 //! [admitted](super::admission) without an epoch.
 
 use super::admission;
-use super::network::Network;
 use super::replicas::Replicas;
 use super::rules::Upgrades;
 use crate::events::Changed;
+use crate::node::network::roster::Network;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
@@ -41,7 +41,7 @@ const LOOKS_AT_A_TIME: usize = 32;
 /// A node that lacks at most this many blocks counts as caught up, since more arrive while we ask.
 const LAG_MAX: Height = 1024;
 
-pub(super) struct Succession {
+pub(crate) struct Succession {
     network: Arc<Network>,
     replicas: Arc<Replicas>,
     upgrades: Arc<Upgrades>,
@@ -55,7 +55,7 @@ pub(super) struct Succession {
 }
 
 impl Succession {
-    pub(super) fn new(
+    pub(crate) fn new(
         network: Arc<Network>,
         replicas: Arc<Replicas>,
         upgrades: Arc<Upgrades>,
@@ -72,7 +72,7 @@ impl Succession {
         })
     }
 
-    pub(super) async fn drive(self: Arc<Self>) {
+    pub(crate) async fn drive(self: Arc<Self>) {
         let mut events = self.network.events();
         let mut releases = self.peers.about_changed();
         let mut told = (self.network.system().rules(), Vec::new());

@@ -23,7 +23,7 @@ pub struct Contact {
 
 /// One entry for each peer that has pinged us.
 #[derive(Debug, Default)]
-pub(super) struct Contacts(Mutex<BTreeMap<NodeId, Pings>>);
+pub(crate) struct Contacts(Mutex<BTreeMap<NodeId, Pings>>);
 
 /// Times are by our clock.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ impl Pings {
 }
 
 impl Contacts {
-    pub(super) fn on_ping(&self, peer: NodeId, sent_ms: u64, now_ms: u64) {
+    pub(crate) fn on_ping(&self, peer: NodeId, sent_ms: u64, now_ms: u64) {
         let offset_ms = i64::try_from(sent_ms).unwrap_or(i64::MAX).saturating_sub_unsigned(now_ms);
         let newest = Pings { last_ms: now_ms, highest_offset_ms: offset_ms, highest_at_ms: now_ms };
         let mut peers = self.0.lock();
@@ -53,11 +53,11 @@ impl Contacts {
     }
 
     /// The link is new: the peer may have restarted with another clock or release.
-    pub(super) fn forget(&self, peer: NodeId) {
+    pub(crate) fn forget(&self, peer: NodeId) {
         self.0.lock().remove(&peer);
     }
 
-    pub(super) fn contact(&self, node: NodeId, now_ms: u64) -> Option<Contact> {
+    pub(crate) fn contact(&self, node: NodeId, now_ms: u64) -> Option<Contact> {
         let pings = self.0.lock().get(&node).copied();
         let responds = pings.is_none_or(|pings| now_ms.saturating_sub(pings.last_ms) < SILENT_MS_MAX);
         responds.then(|| Contact { node, clock_offset_ms: pings.map(|pings| pings.offset_ms()) })

@@ -2,7 +2,7 @@
 //!
 //! It applies in both directions, since a question names a ledger just as an answer describes one.
 
-use super::network::Network;
+use super::roster::Network;
 use bytes::Bytes;
 use waybill_links::{Disclosed, Service};
 use waybill_types::codec::Reader;
@@ -10,12 +10,12 @@ use waybill_types::{Codec, LedgerId, NodeId};
 
 /// Which end of a call the other node is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Peer {
+pub(crate) enum Peer {
     Caller(NodeId),
     Called(NodeId),
 }
 
-pub(super) fn allows(network: &Network, peer: Peer, service: Service, request: &Bytes) -> bool {
+pub(crate) fn allows(network: &Network, peer: Peer, service: Service, request: &Bytes) -> bool {
     let disclosed = service.discloses();
     if disclosed == Disclosed::Nothing {
         return true;

@@ -4,14 +4,14 @@
 //! clients must keep working when that node is down. So all its nodes follow the ledgers that it may see, as
 //! *learners*, which get blocks but do not vote. An organisation without a replica has only learners.
 
-use super::network::Network;
+use super::roster::Network;
 use std::collections::BTreeSet;
 use waybill_ledger::state_machine::SystemState;
 use waybill_types::{LedgerId, Membership, NodeId};
 
 /// Our organisation's nodes that serve a ledger to clients, in order of preference: the one with a replica, then
 /// the others in an order that varies by partition.
-pub(super) fn gateways(network: &Network, ledger: LedgerId, members: &Membership) -> Vec<NodeId> {
+pub(crate) fn gateways(network: &Network, ledger: LedgerId, members: &Membership) -> Vec<NodeId> {
     let roster = network.roster();
     let nodes = roster.nodes_of(network.org());
     // If the organisation has connectors, a node without one cannot serve its clients.
@@ -28,7 +28,7 @@ pub(super) fn gateways(network: &Network, ledger: LedgerId, members: &Membership
 
 /// The nodes that get each certificate of a ledger, and may fetch its blocks and submit through its members: every
 /// node of an organisation that may see it, and its future replicas.
-pub(super) fn learners(network: &Network, system: &SystemState, ledger: LedgerId) -> BTreeSet<NodeId> {
+pub(crate) fn learners(network: &Network, system: &SystemState, ledger: LedgerId) -> BTreeSet<NodeId> {
     let roster = network.roster();
     if ledger == LedgerId::SYSTEM {
         return match system.hides_members() {
@@ -42,7 +42,7 @@ pub(super) fn learners(network: &Network, system: &SystemState, ledger: LedgerId
 }
 
 /// The nodes that may have a ledger's blocks, whoever orders it now. Only a member needs them: Raft tells the core of every epoch.
-pub(super) fn sources(network: &Network, ledger: LedgerId) -> BTreeSet<NodeId> {
+pub(crate) fn sources(network: &Network, ledger: LedgerId) -> BTreeSet<NodeId> {
     if !network.is_member() {
         return BTreeSet::new();
     }

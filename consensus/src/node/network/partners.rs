@@ -3,7 +3,7 @@
 //! Both ends of a link work this out for themselves, so each rule here has its mirror image. Two readers of one topic are no partners,
 //! and neither are two writers.
 
-use super::replicas::Replicas;
+use crate::node::ledgers::replicas::Replicas;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::state_machine::{SystemState, Topic, Visibility};
@@ -21,7 +21,7 @@ struct Parts {
     former: BTreeSet<OrgId>,
 }
 
-pub(super) fn partners(own: &OrgId, global: &GlobalLedger, replicas: &Replicas) -> BTreeSet<OrgId> {
+pub(crate) fn partners(own: &OrgId, global: &GlobalLedger, replicas: &Replicas) -> BTreeSet<OrgId> {
     let system = global.system();
     let ours = system.topics().filter(|topic| topic.parties().any(|party| party == own));
     let mut topics: BTreeMap<TopicId, Parts> = ours.map(|topic| (topic.id, Parts::of(&system, topic))).collect();

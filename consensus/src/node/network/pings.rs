@@ -1,11 +1,11 @@
 //! Keeps the node's [`Patience`] up to date: pings its peers, and probes its own delay.
 
 use super::contacts::{Contact, Contacts};
-use super::network::Network;
-use super::replicas::Replicas;
+use super::roster::Network;
 use super::round_trips::RoundTrips;
 use crate::clock::Clock;
 use crate::load::Load;
+use crate::node::ledgers::replicas::Replicas;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ const UNWATCHED_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Which peers respond, and how long replicas wait for them.
-pub(super) struct Liveness {
+pub(crate) struct Liveness {
     clock: Clock,
     failure_detector: Arc<Mutex<FailureDetector>>,
     contacts: Contacts,
@@ -45,35 +45,35 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    pub(super) fn new(view_timeout_ms: u64) -> Self {
+    pub(crate) fn new(view_timeout_ms: u64) -> Self {
         let failure_detector = Arc::new(Mutex::new(FailureDetector::new(view_timeout_ms)));
         let clock = Clock::start();
         let busy_at_ms = AtomicU64::new(clock.now_ms());
         Liveness { clock, failure_detector, contacts: Contacts::default(), round_trips: Mutex::default(), busy_at_ms }
     }
 
-    pub(super) fn clock(&self) -> Clock {
+    pub(crate) fn clock(&self) -> Clock {
         self.clock
     }
 
-    pub(super) fn failure_detector(&self) -> Arc<Mutex<FailureDetector>> {
+    pub(crate) fn failure_detector(&self) -> Arc<Mutex<FailureDetector>> {
         self.failure_detector.clone()
     }
 
     /// `None` if the peer has stopped pinging.
-    pub(super) fn contact(&self, peer: NodeId) -> Option<Contact> {
+    pub(crate) fn contact(&self, peer: NodeId) -> Option<Contact> {
         self.contacts.contact(peer, self.clock.now_ms())
     }
 
-    pub(super) fn round_trip(&self, peer: NodeId) -> Option<Duration> {
+    pub(crate) fn round_trip(&self, peer: NodeId) -> Option<Duration> {
         self.failure_detector.lock().round_trip_ms(peer).map(Duration::from_millis)
     }
 
-    pub(super) fn longest_round_trip(&self) -> Duration {
+    pub(crate) fn longest_round_trip(&self) -> Duration {
         Duration::from_millis(self.failure_detector.lock().longest_round_trip_ms())
     }
 
-    pub(super) fn start(
+    pub(crate) fn start(
         self: &Arc<Self>,
         tasks: &Tasks,
         network: &Arc<Network>,
@@ -88,13 +88,13 @@ impl Liveness {
         tasks.restarting("delay-probe", state, |(this, journal, load)| this.probe(journal, load));
     }
 
-    pub(super) fn on_connected(&self, peer: NodeId) {
+    pub(crate) fn on_connected(&self, peer: NodeId) {
         self.failure_detector.lock().exempt(peer);
         self.contacts.forget(peer);
     }
 
     /// Every message is a sign of life, so a ping may wait behind others.
-    pub(super) fn on_heard(&self, peer: NodeId, cluster: ClusterId, message: &[u8]) {
+    pub(crate) fn on_heard(&self, peer: NodeId, cluster: ClusterId, message: &[u8]) {
         let now = self.clock.now_ms();
         let mut failure_detector = self.failure_detector.lock();
         if cluster == PING || cluster == RARE_PING {

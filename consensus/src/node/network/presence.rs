@@ -1,8 +1,8 @@
 //! Which nodes of our organisation are running, and which of them serve clients.
 
-use super::network::Network;
-use super::replicas::Replicas;
+use super::roster::Network;
 use super::services::Services;
+use crate::node::ledgers::replicas::Replicas;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -46,7 +46,7 @@ impl Siblings {
     }
 }
 
-pub(super) struct Presence {
+pub(crate) struct Presence {
     network: Arc<Network>,
     replicas: Arc<Replicas>,
     organisation: Arc<Organisation>,
@@ -58,43 +58,43 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    pub(super) fn new(network: Arc<Network>, replicas: Arc<Replicas>, organisation: Arc<Organisation>) -> Self {
+    pub(crate) fn new(network: Arc<Network>, replicas: Arc<Replicas>, organisation: Arc<Organisation>) -> Self {
         let siblings = watch::Sender::new(Siblings::alone(network.me()));
         let serving_since = Mutex::new(Instant::now());
         Presence { network, replicas, organisation, open: AtomicBool::new(false), siblings, serving_since }
     }
 
     /// Answers the polls of the others.
-    pub(super) fn register(self: &Arc<Self>, services: &Services) {
+    pub(crate) fn register(self: &Arc<Self>, services: &Services) {
         let presence = self.clone();
         services.register(Service::Presence, move |_, _| {
             ready(Some(Bytes::from_static(if presence.serves_clients() { SERVING } else { THERE })))
         });
     }
 
-    pub(super) fn open(&self) {
+    pub(crate) fn open(&self) {
         self.open.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn serves_clients(&self) -> bool {
+    pub(crate) fn serves_clients(&self) -> bool {
         self.open.load(Ordering::Relaxed) && self.replicas.are_ready()
     }
 
-    pub(super) fn now(&self) -> watch::Ref<'_, Siblings> {
+    pub(crate) fn now(&self) -> watch::Ref<'_, Siblings> {
         self.siblings.borrow()
     }
 
-    pub(super) fn subscribe(&self) -> watch::Receiver<Siblings> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Siblings> {
         self.siblings.subscribe()
     }
 
-    pub(super) fn serving_for(&self) -> Duration {
+    pub(crate) fn serving_for(&self) -> Duration {
         self.serving_since.lock().elapsed()
     }
 
     /// Polls our organisation's nodes to find out which are running and which serve clients. An open link alone shows
     /// neither.
-    pub(super) async fn poll(self: Arc<Self>, peers: Peers) {
+    pub(crate) async fn poll(self: Arc<Self>, peers: Peers) {
         let me = self.network.me();
         let mut last = BTreeMap::new();
         let mut heard_at = BTreeMap::new();

@@ -1,10 +1,10 @@
 //! Keeps the node's [`Load`] up to date: probes the nodes that it watches, and answers their probes.
 
-use super::hand_over::HandOver;
-use super::network::Network;
-use super::replicas::Replicas;
+use super::roster::Network;
 use super::services::Services;
 use crate::load::{Load, Report, Waits};
+use crate::node::ledgers::hand_over::HandOver;
+use crate::node::ledgers::replicas::Replicas;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Answers probes with how long work waits here, and for a node of our own organisation with the whole report.
-pub(super) fn register(services: &Services, network: &Network, load: &Arc<Load>) {
+pub(crate) fn register(services: &Services, network: &Network, load: &Arc<Load>) {
     let me = network.me();
     let org = network.org().clone();
     let load = load.clone();
@@ -37,17 +37,17 @@ pub(super) fn register(services: &Services, network: &Network, load: &Arc<Load>)
 }
 
 #[derive(Clone)]
-pub(super) struct Probes {
-    pub(super) network: Arc<Network>,
-    pub(super) replicas: Arc<Replicas>,
-    pub(super) peers: Peers,
-    pub(super) load: Arc<Load>,
+pub(crate) struct Probes {
+    pub(crate) network: Arc<Network>,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) peers: Peers,
+    pub(crate) load: Arc<Load>,
     /// For the calls.
-    pub(super) tasks: Tasks,
+    pub(crate) tasks: Tasks,
 }
 
 impl Probes {
-    pub(super) async fn drive(self) {
+    pub(crate) async fn drive(self) {
         let mut changed = self.network.changes();
         loop {
             self.load.set_measuring(self.has_choices());

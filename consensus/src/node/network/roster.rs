@@ -1,9 +1,9 @@
 //! What this node knows of the network and of its own place in it. Keeps links and Raft groups in step with the network's roster.
 
-use super::following::Following;
 use super::partners::partners;
-use super::replicas::Replicas;
 use crate::events::{Changed, EventSender, TopicEvents};
+use crate::node::ledgers::following::Following;
+use crate::node::ledgers::replicas::Replicas;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ type GroupMembers = Arc<Vec<BTreeSet<u64>>>;
 /// With the states that it was derived from.
 type KnownFollowing = (Arc<SystemState>, Arc<Partners>, Arc<Following>);
 
-pub(super) struct Network {
+pub(crate) struct Network {
     id: NetworkId,
     identity: Arc<Identity>,
     global: Arc<GlobalLedger>,
@@ -58,12 +58,12 @@ pub(super) struct Network {
     renewal: Notify,
     /// The rules in force, if this program cannot read the extract that has them.
     newer_rules: Mutex<Option<Rules>>,
-    /// The heights of the [stranded](super::stranded) ledgers that each of our other nodes has last reported.
-    pub(super) stranded: Mutex<HashMap<NodeId, HashMap<LedgerId, Height>>>,
+    /// The heights of the [stranded](crate::node::accidents::stranded) ledgers that each of our other nodes has last reported.
+    pub(crate) stranded: Mutex<HashMap<NodeId, HashMap<LedgerId, Height>>>,
 }
 
 impl Network {
-    pub(super) fn new(
+    pub(crate) fn new(
         genesis: &Genesis,
         identity: Arc<Identity>,
         global: Arc<GlobalLedger>,
@@ -102,70 +102,70 @@ impl Network {
         network
     }
 
-    pub(super) fn id(&self) -> NetworkId {
+    pub(crate) fn id(&self) -> NetworkId {
         self.id
     }
 
-    pub(super) fn me(&self) -> NodeId {
+    pub(crate) fn me(&self) -> NodeId {
         self.identity.node
     }
 
-    pub(super) fn org(&self) -> &OrgId {
+    pub(crate) fn org(&self) -> &OrgId {
         &self.identity.org
     }
 
-    pub(super) fn organisation_size(&self) -> usize {
+    pub(crate) fn organisation_size(&self) -> usize {
         self.roster().nodes_of(self.org()).len()
     }
 
     /// A node in words.
-    pub(super) fn name_of(&self, node: NodeId) -> String {
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
         self.roster().owner(node).map_or_else(|| format!("node {node}"), |org| format!("node {node} of {org}"))
     }
 
     /// Whether our organisation is in the network, and not in the core.
-    pub(super) fn is_member(&self) -> bool {
+    pub(crate) fn is_member(&self) -> bool {
         self.roster().is_member(self.org())
     }
 
-    /// See [`Node::is_hidden`](super::Node::is_hidden).
-    pub(super) fn is_hidden(&self) -> bool {
+    /// See [`Node::is_hidden`](crate::node::Node::is_hidden).
+    pub(crate) fn is_hidden(&self) -> bool {
         self.global.has_extract() && self.global.system().is_hidden(self.org())
     }
 
-    /// See [`Node::renew_extract`](super::Node::renew_extract).
-    pub(super) fn renew_extract(&self) {
+    /// See [`Node::renew_extract`](crate::node::Node::renew_extract).
+    pub(crate) fn renew_extract(&self) {
         if self.is_hidden() {
             self.renewal.notify_one();
         }
     }
 
-    pub(super) async fn renewal_wanted(&self) {
+    pub(crate) async fn renewal_wanted(&self) {
         self.renewal.notified().await;
     }
 
-    pub(super) fn note_newer_rules(&self, rules: Rules) {
+    pub(crate) fn note_newer_rules(&self, rules: Rules) {
         *self.newer_rules.lock() = Some(rules);
     }
 
     /// The rules of the system ledger. This program may not know them.
-    pub(super) fn rules(&self) -> Rules {
+    pub(crate) fn rules(&self) -> Rules {
         self.newer_rules.lock().unwrap_or_else(|| self.system().rules())
     }
 
-    /// See [`Node::system_replicas`](super::Node::system_replicas).
-    pub(super) fn system_replicas(&self) -> Arc<Membership> {
+    /// See [`Node::system_replicas`](crate::node::Node::system_replicas).
+    pub(crate) fn system_replicas(&self) -> Arc<Membership> {
         let own = self.replicas.get(LedgerId::SYSTEM).filter(|_| !self.is_hidden()).map(|replica| replica.membership());
         let known = own.or_else(|| self.global.membership_of(LedgerId::SYSTEM));
         known.unwrap_or_else(|| Arc::new(self.global.genesis().system_membership()))
     }
 
-    pub(super) fn home(&self) -> Arc<Home> {
+    pub(crate) fn home(&self) -> Arc<Home> {
         self.organisation.home()
     }
 
     /// This node, and those that it should have a link to.
-    pub(super) fn linked(&self) -> Vec<Member> {
+    pub(crate) fn linked(&self) -> Vec<Member> {
         let roster = self.roster();
         match &*self.linked.lock() {
             Some(linked) => linked.iter().filter_map(|node| roster.member(*node)).cloned().collect(),
@@ -174,17 +174,17 @@ impl Network {
     }
 
     /// Whether we keep a close watch on a node: it is our own, or both are in the core. Other links must cost next to nothing when idle.
-    pub(super) fn watches(&self, roster: &Roster, other: &Member) -> bool {
+    pub(crate) fn watches(&self, roster: &Roster, other: &Member) -> bool {
         other.org == *self.org() || roster.is_core(&other.org) && !roster.is_member(self.org())
     }
 
-    pub(super) fn global(&self) -> &Arc<GlobalLedger> {
+    pub(crate) fn global(&self) -> &Arc<GlobalLedger> {
         waybill_tasks::preemption_point();
         &self.global
     }
 
     /// A partition's span within its node's. Log lines call this, so it has no preemption point: hiding one would change a seed's run.
-    pub(super) fn span_of(&self, node: &Span, ledger: LedgerId) -> Span {
+    pub(crate) fn span_of(&self, node: &Span, ledger: LedgerId) -> Span {
         let topic = match self.global.system().topic(ledger.topic) {
             Some(topic) => format!("{}.{}", topic.owner, topic.name),
             None if ledger == LedgerId::SYSTEM => "__system".to_owned(),
@@ -193,17 +193,17 @@ impl Network {
         waybill_tasks::span::partition(node, topic, ledger.partition)
     }
 
-    pub(super) fn system(&self) -> Arc<SystemState> {
+    pub(crate) fn system(&self) -> Arc<SystemState> {
         waybill_tasks::preemption_point();
         self.global.system()
     }
 
-    pub(super) fn budgets(&self) -> Arc<Partners> {
+    pub(crate) fn budgets(&self) -> Arc<Partners> {
         self.organisation.partners()
     }
 
-    /// See [`Node::following`](super::Node::following).
-    pub(super) fn following(&self) -> Arc<Following> {
+    /// See [`Node::following`](crate::node::Node::following).
+    pub(crate) fn following(&self) -> Arc<Following> {
         let system = self.system();
         let budgets = self.budgets();
         let mut known = self.following.lock();
@@ -215,35 +215,35 @@ impl Network {
         known.get_or_insert_with(derive).2.clone()
     }
 
-    /// See [`Node::has_dropped`](super::Node::has_dropped).
-    pub(super) fn has_dropped(&self, topic: TopicId) -> bool {
+    /// See [`Node::has_dropped`](crate::node::Node::has_dropped).
+    pub(crate) fn has_dropped(&self, topic: TopicId) -> bool {
         self.budgets().dropped.contains(&topic)
             && self.system().topic(topic).is_none_or(|topic| topic.parties().all(|party| party != self.org()))
     }
 
     /// The members of the global Raft group, and of our organisation's.
-    pub(super) fn generations(&self) -> (watch::Receiver<GroupMembers>, watch::Receiver<GroupMembers>) {
+    pub(crate) fn generations(&self) -> (watch::Receiver<GroupMembers>, watch::Receiver<GroupMembers>) {
         (self.generations.global.subscribe(), self.generations.organisation.subscribe())
     }
 
-    /// See [`Node::system_changed`](super::Node::system_changed).
-    pub(super) fn changes(&self) -> watch::Receiver<u64> {
+    /// See [`Node::system_changed`](crate::node::Node::system_changed).
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    /// See [`Node::topic_events`](super::Node::topic_events).
-    pub(super) fn events(&self) -> TopicEvents {
+    /// See [`Node::topic_events`](crate::node::Node::topic_events).
+    pub(crate) fn events(&self) -> TopicEvents {
         self.events.subscribe()
     }
 
     /// Wakes those who wait for [`changes`](Self::changes), and has them look at this ledger.
-    pub(super) fn note_change(&self, ledger: LedgerId) {
+    pub(crate) fn note_change(&self, ledger: LedgerId) {
         self.events.replica_changed(ledger);
         self.changed.send_modify(|version| *version += 1);
     }
 
     /// From now on, each change of the system ledger is an event and one of [`changes`](Self::changes).
-    pub(super) fn announce_changes(&self) {
+    pub(crate) fn announce_changes(&self) {
         let changed = self.changed.clone();
         let events = self.events.clone();
         let org = self.org().clone();
@@ -271,7 +271,7 @@ impl Network {
     }
 
     /// Applies roster changes to links and groups.
-    pub(super) async fn follow(self: Arc<Self>) {
+    pub(crate) async fn follow(self: Arc<Self>) {
         let mut changed = self.changes();
         let mut events = self.events();
         let mut is_passing = false;
@@ -310,13 +310,13 @@ impl Network {
 
     /// The current roster: from our copy of the system ledger, or from the operator's file if that is newer, as on a
     /// newly joined node.
-    pub(super) fn roster(&self) -> Arc<Roster> {
+    pub(crate) fn roster(&self) -> Arc<Roster> {
         let ledgered = self.global.system().roster().clone();
         let told = self.told.lock().clone();
         if ledgered.is_alone() || !ledgered.is_behind(&told) { ledgered } else { told }
     }
 
-    pub(super) fn adopt_roster(&self, roster: Roster) {
+    pub(crate) fn adopt_roster(&self, roster: Roster) {
         {
             let mut told = self.told.lock();
             let ledgered = self.system().roster().clone();
@@ -474,13 +474,13 @@ fn replaced_keys(members: &[Member], roster: &Roster) -> impl Iterator<Item = (N
 }
 
 /// How often an organisation's group has restarted from scratch.
-pub(super) fn beginnings(roster: &Roster, org: &OrgId) -> u16 {
+pub(crate) fn beginnings(roster: &Roster, org: &OrgId) -> u16 {
     own_group(roster, org).1
 }
 
 /// The high bits of an organisation's producer ids, which keep them distinct across the network: its index among the
 /// founders, or a hash of its name.
-pub(super) fn prefix(founders: &[OrgId], org: &OrgId) -> u16 {
+pub(crate) fn prefix(founders: &[OrgId], org: &OrgId) -> u16 {
     let place = founders.iter().position(|founder| founder == org).and_then(|place| u16::try_from(place).ok());
     let digest = Hasher::digest(b"waybill-producer-prefix-v1", org.as_str().as_bytes()).0;
     let later = LATER_PREFIXES | (u16::from_be_bytes([digest[0], digest[1]]) & (LATER_PREFIXES - 1));

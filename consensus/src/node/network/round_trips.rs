@@ -14,7 +14,7 @@ const ROUND_TRIP_MS_MAX: u64 = 1_000;
 
 /// One entry for each peer that has pinged us. Times are in milliseconds.
 #[derive(Debug, Default)]
-pub(super) struct RoundTrips(BTreeMap<NodeId, Peer>);
+pub(crate) struct RoundTrips(BTreeMap<NodeId, Peer>);
 
 #[derive(Debug, Default)]
 struct Peer {
@@ -25,7 +25,7 @@ struct Peer {
 
 impl RoundTrips {
     /// Our next ping to a peer.
-    pub(super) fn ping(&self, peer: NodeId, now_ms: u64) -> Bytes {
+    pub(crate) fn ping(&self, peer: NodeId, now_ms: u64) -> Bytes {
         let mut ping = now_ms.to_be_bytes().to_vec();
         if let Some(Peer { last: (sent_ms, arrived_ms), .. }) = self.0.get(&peer) {
             ping.put_u64(*sent_ms);
@@ -35,7 +35,7 @@ impl RoundTrips {
     }
 
     /// Handles a peer's ping, and returns the round trip if the ping tells of it.
-    pub(super) fn on_ping(&mut self, from: NodeId, mut ping: &[u8], now_ms: u64) -> Option<u64> {
+    pub(crate) fn on_ping(&mut self, from: NodeId, mut ping: &[u8], now_ms: u64) -> Option<u64> {
         let sent_ms = ping.try_get_u64().ok()?;
         let peer = self.0.entry(from).or_default();
         peer.last = (sent_ms, now_ms);

@@ -1,12 +1,12 @@
 //! Passes on what the links receive.
 
 use super::disclosure;
-use super::history::Announcer;
-use super::network::Network;
 use super::pings::Liveness;
-use super::replicas::Replicas;
-use super::rules::Upgrades;
+use super::roster::Network;
 use super::services::Services;
+use crate::node::accidents::history::Announcer;
+use crate::node::ledgers::replicas::Replicas;
+use crate::node::ledgers::rules::Upgrades;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -14,15 +14,15 @@ use waybill_identity::Peer;
 use waybill_links::{BoxFuture, Handler, QueuePermit, Service};
 use waybill_types::{ClusterId, NodeId};
 
-pub(super) struct Router {
-    pub(super) replicas: Arc<Replicas>,
-    pub(super) services: Arc<Services>,
-    pub(super) liveness: Arc<Liveness>,
-    pub(super) upgrades: Arc<Upgrades>,
-    pub(super) announcer: Arc<Announcer>,
-    pub(super) network: Arc<Network>,
+pub(crate) struct Router {
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) services: Arc<Services>,
+    pub(crate) liveness: Arc<Liveness>,
+    pub(crate) upgrades: Arc<Upgrades>,
+    pub(crate) announcer: Arc<Announcer>,
+    pub(crate) network: Arc<Network>,
     /// Told of each link that comes up.
-    pub(super) connected: watch::Sender<()>,
+    pub(crate) connected: watch::Sender<()>,
 }
 
 impl Handler for Router {

@@ -22,7 +22,7 @@ pub struct Services {
 }
 
 impl Services {
-    pub(super) fn new(org: OrgId) -> Self {
+    pub(crate) fn new(org: OrgId) -> Self {
         Services { org, handlers: RwLock::default() }
     }
 
@@ -47,7 +47,7 @@ impl Services {
         });
     }
 
-    pub(super) async fn answer(&self, from: Peer, service: Service, request: Bytes) -> Option<Bytes> {
+    pub(crate) async fn answer(&self, from: Peer, service: Service, request: Bytes) -> Option<Bytes> {
         if service.is_internal() && from.org != self.org {
             return None;
         }
@@ -55,13 +55,13 @@ impl Services {
         handler(from, request).await
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.handlers.write().clear();
     }
 }
 
 /// Drops the handlers with itself. They may hold the node, which would otherwise outlive a runtime that ends without a shutdown.
-pub(super) struct Clearing(pub Arc<Services>);
+pub(crate) struct Clearing(pub Arc<Services>);
 
 impl Drop for Clearing {
     fn drop(&mut self) {

@@ -18,11 +18,11 @@
 //! instead. After that, one of the two notes must be valid. Without either, the node could vote twice, so it refuses to
 //! start. Blocks that the archive has lost are then fetched from other nodes.
 
-use super::NodeError;
-use super::groups::Groups;
-use super::network::Network;
-use super::replicas::Replicas;
-use super::storage::Storage;
+use super::Storage;
+use crate::node::NodeError;
+use crate::node::ledgers::groups::Groups;
+use crate::node::ledgers::replicas::Replicas;
+use crate::node::network::roster::Network;
 use crate::replica::{Recovered, stream_of};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -54,15 +54,15 @@ const RECENT_SEGMENTS: u64 = 2;
 const WRITTEN_AGAIN_FRACTION: u64 = 4;
 
 /// The archived height of each ledger, by the ledger's stream.
-pub(super) type Applied = HashMap<StreamId, Height>;
+pub(crate) type Applied = HashMap<StreamId, Height>;
 
 /// The state recovered from the journal's records, by owner.
 #[derive(Debug)]
-pub(super) struct Recovery {
+pub(crate) struct Recovery {
     streams: Streams,
-    pub(super) global: LogRecovery,
-    pub(super) organisation: LogRecovery,
-    pub(super) ledgers: HashMap<StreamId, Recovered>,
+    pub(crate) global: LogRecovery,
+    pub(crate) organisation: LogRecovery,
+    pub(crate) ledgers: HashMap<StreamId, Recovered>,
     /// The last record.
     last: Option<Position>,
 }
@@ -168,13 +168,13 @@ impl Recovery {
 
 /// The two newest notes of a journal, beside its directory.
 #[derive(Clone, Debug)]
-pub(super) struct Notes {
+pub(crate) struct Notes {
     newest: PathBuf,
     earlier: PathBuf,
 }
 
 impl Notes {
-    pub(super) fn of(journal_dir: &Path) -> Self {
+    pub(crate) fn of(journal_dir: &Path) -> Self {
         Notes {
             newest: journal_dir.with_extension("recovery"),
             earlier: journal_dir.with_extension("earlier-recovery"),
@@ -219,7 +219,7 @@ fn digest_of(note: &[u8]) -> Digest {
 }
 
 /// Opens the journal, and reads the records that no note covers yet. Those of `deleted` streams are skipped.
-pub(super) fn open_journal(
+pub(crate) fn open_journal(
     dir: &Path,
     identity: &Identity,
     (applied, deleted): (&Applied, &HashSet<StreamId>),
@@ -263,18 +263,18 @@ pub(super) fn open_journal(
 
 /// Writes notes for full segments, and removes unneeded ones.
 #[derive(Clone)]
-pub(super) struct Shortener {
-    pub(super) notes: Notes,
-    pub(super) segment_bytes: u64,
-    pub(super) storage: Storage,
-    pub(super) network: Arc<Network>,
-    pub(super) replicas: Arc<Replicas>,
-    pub(super) groups: Groups,
+pub(crate) struct Shortener {
+    pub(crate) notes: Notes,
+    pub(crate) segment_bytes: u64,
+    pub(crate) storage: Storage,
+    pub(crate) network: Arc<Network>,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) groups: Groups,
 }
 
 impl Shortener {
     /// Runs until `tasks` stop, and finishes the note that it is writing then.
-    pub(super) async fn drive(self, tasks: Tasks) {
+    pub(crate) async fn drive(self, tasks: Tasks) {
         let mut noted = 0;
         while tokio::time::timeout_at(waybill_tasks::next_tick(LOOK_EVERY), tasks.stopping()).await.is_err() {
             let newest = *self.storage.journal.segment_numbers().end();
@@ -345,7 +345,7 @@ impl Shortener {
 }
 
 /// Keys the heights by each ledger's stream.
-pub(super) fn applied_by_stream(heights: Vec<(LedgerId, Height)>) -> Applied {
+pub(crate) fn applied_by_stream(heights: Vec<(LedgerId, Height)>) -> Applied {
     heights.into_iter().map(|(ledger, height)| (stream_of(ledger), height)).collect()
 }
 

@@ -14,7 +14,7 @@ use waybill_types::{Codec, NodeId};
 
 use super::{Exchange, History, Statement};
 use crate::node::ShownBy;
-use crate::node::network::Network;
+use crate::node::network::roster::Network;
 use waybill_links::{CallError, Peers, Service};
 
 /// A reset that loses less than this can go unnoticed.

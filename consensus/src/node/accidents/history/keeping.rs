@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use waybill_types::{Codec, NodeId, codec_struct};
 
 use super::Statement;
-use crate::node::services::Services;
-use crate::node::small_file::SmallFile;
+use crate::node::network::services::Services;
+use crate::node::storage::small_file::SmallFile;
 use waybill_links::Service;
 
 const STORE_EVERY: Duration = Duration::from_secs(3);

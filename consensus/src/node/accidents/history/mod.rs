@@ -30,11 +30,11 @@ use waybill_storage::journal::Journal;
 use waybill_types::NetworkId;
 
 use super::ending::{Ending, ShownBy, Superseded};
-use super::small_file::SmallFile;
-pub(super) use announcing::Announcer;
+use crate::node::storage::small_file::SmallFile;
+pub(crate) use announcing::Announcer;
 use chain::Chain;
 pub use chain::Statement;
-pub(super) use keeping::{Exchange, PeerStatements};
+pub(crate) use keeping::{Exchange, PeerStatements};
 
 /// A node's own chain.
 pub struct History {
@@ -57,7 +57,7 @@ struct Newest {
 }
 
 impl History {
-    pub(super) fn open(
+    pub(crate) fn open(
         dir: &Path,
         network: NetworkId,
         identity: Arc<Identity>,
@@ -123,7 +123,7 @@ impl History {
         self.run.load(Ordering::Relaxed)
     }
 
-    pub(super) fn on_clock_jump(&self) {
+    pub(crate) fn on_clock_jump(&self) {
         self.run.fetch_add(1, Ordering::Relaxed);
     }
 }

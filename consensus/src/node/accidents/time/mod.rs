@@ -17,9 +17,9 @@ use waybill_types::OrgId;
 
 use super::ending::Ending;
 use super::history::History;
-use super::network::Network;
-use super::pings::Liveness;
-use super::small_file::SmallFile;
+use crate::node::network::pings::Liveness;
+use crate::node::network::roster::Network;
+use crate::node::storage::small_file::SmallFile;
 use crate::{Clock, wall_ms};
 pub use judge::{DOUBT_DAYS_MAX, Doubt};
 use judge::{JUMP_MS, Judge, Seen};
@@ -46,7 +46,7 @@ pub struct Time {
 
 /// What [`Time`] is kept current from.
 #[derive(Clone)]
-pub(super) struct Watch {
+pub(crate) struct Watch {
     pub time: Arc<Time>,
     pub network: Arc<Network>,
     pub liveness: Arc<Liveness>,
@@ -57,7 +57,7 @@ pub(super) struct Watch {
 
 impl Time {
     /// A new node has nothing to lose, and need not wait for the core's clocks.
-    pub(super) fn open(dir: &Path, clock: Clock, is_new: bool) -> Self {
+    pub(crate) fn open(dir: &Path, clock: Clock, is_new: bool) -> Self {
         let file = SmallFile::new(dir.join("time"));
         let judge = Judge::start(file.load(), clock.now_ms());
         let is_certain = AtomicBool::new(is_new && judge.doubt.is_none());
@@ -98,7 +98,7 @@ impl Time {
         self.store().await;
     }
 
-    pub(super) async fn store(&self) {
+    pub(crate) async fn store(&self) {
         let record = self.judge.lock().record;
         if let Err(error) = self.file.store(&record).await {
             tracing::warn!(%error, "cannot note the time, so the next start may doubt the clock");

@@ -3,8 +3,8 @@
 use super::{RENEW_EVERY, UNHIDDEN_WAIT};
 use crate::events::EventSender;
 use crate::node::Diverged;
-use crate::node::network::Network;
-use crate::node::replicas::Replicas;
+use crate::node::ledgers::replicas::Replicas;
+use crate::node::network::roster::Network;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -32,7 +32,7 @@ const LEAVES_PER_CALL: usize = 1024;
 const NEWS_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Clone)]
-pub(in crate::node) struct Follower {
+pub(crate) struct Follower {
     pub network: Arc<Network>,
     pub replicas: Arc<Replicas>,
     pub peers: Peers,

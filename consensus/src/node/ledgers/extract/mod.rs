@@ -19,11 +19,11 @@ mod following;
 mod serving;
 mod submitting;
 
-pub(super) use following::Follower;
-pub(super) use serving::register;
-pub(super) use submitting::Submitter;
+pub(crate) use following::Follower;
+pub(crate) use serving::register;
+pub(crate) use submitting::Submitter;
 
-use super::Node;
+use crate::node::Node;
 use crate::replica::{Executed, SubmitError};
 use std::sync::Arc;
 use std::time::Duration;

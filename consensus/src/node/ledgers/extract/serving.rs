@@ -1,8 +1,8 @@
 //! Answers hidden members' questions about the system ledger.
 
 use super::{RENEW_EVERY, UNHIDDEN_WAIT};
-use crate::node::network::Network;
-use crate::node::services::Services;
+use crate::node::network::roster::Network;
+use crate::node::network::services::Services;
 use bytes::Bytes;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -19,12 +19,7 @@ use waybill_types::{Certificate, Codec, LedgerId, OrgId, Signature};
 /// How long a signature waits for blocks that another node of the core has already.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
 
-pub(in crate::node) fn register(
-    services: &Services,
-    network: &Arc<Network>,
-    identity: &Arc<Identity>,
-    findings: &Findings,
-) {
+pub(crate) fn register(services: &Services, network: &Arc<Network>, identity: &Arc<Identity>, findings: &Findings) {
     let serving = Serving { network: network.clone(), identity: identity.clone(), findings: findings.clone() };
     let [listing, leaves, complete] = std::array::from_fn(|_| serving.clone());
     services.register(Service::Listing, move |from, request| listing.clone().listing(from, request));

@@ -3,7 +3,7 @@
 //! Each goes to the replicas in an envelope of its own incarnation, so it needs no number from them. Its leaf concerns its author, so
 //! the extract brings the outcome with a proof.
 
-use crate::node::network::Network;
+use crate::node::network::roster::Network;
 use crate::replica::{ENTRY_BYTES_MAX, Executed, Submission, SubmitError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from
 /// For how long a change is repeated although nobody waits for its outcome.
 const UNAWAITED_FOR: Duration = Duration::from_secs(20);
 
-pub(in crate::node) struct Submitter {
+pub(crate) struct Submitter {
     network: Arc<Network>,
     identity: Arc<Identity>,
     peers: Peers,

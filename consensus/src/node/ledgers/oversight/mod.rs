@@ -23,10 +23,10 @@ mod witness;
 pub use orphans::Diverged;
 pub use takeover::{Obstacle, Plan};
 
-use super::network::Network;
-use super::pings::Liveness;
 use super::replicas::Replicas;
-use super::services::Services;
+use crate::node::network::pings::Liveness;
+use crate::node::network::roster::Network;
+use crate::node::network::services::Services;
 use forks::Forks;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -52,7 +52,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The parts of the node that all jobs use.
 #[derive(Clone)]
-pub(super) struct Context {
+pub(crate) struct Context {
     pub network: Arc<Network>,
     pub replicas: Arc<Replicas>,
     pub peers: Peers,
@@ -62,7 +62,7 @@ pub(super) struct Context {
 }
 
 /// The running jobs.
-pub(super) struct Oversight {
+pub(crate) struct Oversight {
     context: Context,
     witness: Arc<Witness>,
     forks: Arc<Forks>,
@@ -91,7 +91,7 @@ impl Oversight {
         self.hurried.notify_one();
     }
 
-    /// See [`Node::countersigned_by`](super::Node::countersigned_by).
+    /// See [`Node::countersigned_by`](crate::node::Node::countersigned_by).
     pub async fn countersigned_by(&self, node: NodeId, ledger: LedgerId) -> Result<Option<Countersigned>, CallError> {
         if self.context.network.system().is_at_home(ledger.topic) {
             return Ok(None);
@@ -126,12 +126,12 @@ impl Oversight {
             && !offering::witnesses(topic, &context.network.roster(), &topic.owner, &responding, false).is_empty()
     }
 
-    /// See [`Node::fork`](super::Node::fork).
+    /// See [`Node::fork`](crate::node::Node::fork).
     pub fn fork(&self, ledger: LedgerId) -> Option<Fork> {
         self.forks.proof(ledger)
     }
 
-    /// See [`Node::diverged`](super::Node::diverged).
+    /// See [`Node::diverged`](crate::node::Node::diverged).
     pub fn diverged(&self) -> Vec<Diverged> {
         self.context.diverged.lock().values().cloned().collect()
     }

@@ -45,7 +45,7 @@ codec_struct!(Stretch { headers, certificate });
 
 /// Asks about a ledger whose replicas are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::node) struct Enquiry {
+pub(crate) struct Enquiry {
     pub ledger: LedgerId,
     /// The epoch of those replicas.
     pub epoch: Epoch,
@@ -56,7 +56,7 @@ codec_struct!(Enquiry { ledger, epoch, reached });
 
 /// What a node knows of such a ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::node) struct Standing {
+pub(crate) struct Standing {
     /// The last certified height that it has.
     pub height: Height,
     /// The takeover that ended the epoch.
@@ -68,7 +68,7 @@ codec_struct!(Standing { height, takeover });
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing {
     use super::*;
-    use crate::node::history::Exchange;
+    use crate::node::accidents::history::Exchange;
     use waybill_ledger::fork::Fork;
     use waybill_ledger::witness::Countersigned;
     use waybill_types::fuzzing::{
