@@ -1,6 +1,7 @@
-//! What the ignored stories download and build below `target/` on first use.
+//! Downloads and builds the tools that the ignored stories need, below `target/`.
 //!
-//! As tests of their own these can run before the stories, which a build would slow down: `.ci/run` and `.ci/full` do that.
+//! A story does this on first use, but a build would slow it down. Each step is therefore also a test of its own, which
+//! `.ci/run` and `.ci/full` run before the stories.
 
 use waybill_compat_tests::client::CLIENTS;
 use waybill_compat_tests::{browser, release, s3, schemas};

@@ -1,6 +1,7 @@
-//! All stories, in one binary, since each binary links librdkafka and builds `waybill`.
+//! The end-to-end tests, called stories, which run real nodes and real clients.
 //!
-//! A story that needs more than Rust and a C compiler, or that takes long, is ignored with the reason. `-- --ignored` runs those.
+//! They are all in one binary, since each binary links librdkafka and builds `waybill`. A story that needs more than
+//! Rust and a C compiler, or that takes long, is ignored with the reason. `-- --ignored` runs those stories.
 
 mod builds;
 mod checker;

@@ -1,8 +1,10 @@
-//! The connector's side of backups. What a backup consists of is decided in `waybill-node`.
+//! This module is the connector's part of backups.
+//!
+//! It exports, encrypts and imports payloads. `waybill-node` decides what a backup consists of.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `batches` | payloads with their keys, on their way out of a node and into its successor |
+//! | `batches` | exporting payloads with their keys from a node, and importing them into its successor |
 //! | `cipher` | encryption to an organisation's root |
 //! | `destination` | the folder or bucket that holds a backup |
 

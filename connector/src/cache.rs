@@ -1,17 +1,18 @@
-//! Sets up `quick_cache` for entries that are wanted soon after they are written.
+//! This module sets up `quick_cache` for entries that are read soon after they are written.
 //!
-//! New entries wait in a queue, and those that were read there move on to a hot part. By default that queue has 3 % of the
-//! room, so a payload would be gone before its first reader comes.
+//! New entries wait in a queue, and an entry that is read there moves on to the hot part. By default the queue has only
+//! 3 % of the capacity, so a payload would be evicted before its first reader came.
 
 use parking_lot::Mutex;
 use quick_cache::unsync::{self, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, UnitWeighter, Weighter};
 use std::hash::{Hash, RandomState};
 
-/// The share of the hot part. No entry that is heavier than this is admitted.
+/// The hot part's share of the capacity. An entry that weighs more than this share is not admitted.
 const HOT_SHARE: f64 = 0.25;
 
-/// One shard, because shards would divide both the bound and the weight that an entry may have.
+/// A cache with a single shard, because shards would divide both the capacity and the greatest weight that an entry may
+/// have.
 pub(crate) type Cache<K, V, W = UnitWeighter> = Mutex<unsync::Cache<K, V, W, RandomState>>;
 
 /// A cache whose entries together never weigh more than `weight_limit`.

@@ -1,6 +1,7 @@
-//! The assembled connector, as the node's gateway uses it. The work is done by its parts.
+//! This module assembles the connector that the node's gateway uses.
 //!
-//! Futures are boxed here, so that they are compiled in this crate and not again in each that awaits them.
+//! `Connector` mostly delegates to its parts. Its futures are boxed here, so that they are compiled once in this crate
+//! and not again in every crate that awaits them.
 
 mod receipts;
 mod rewrites;
@@ -109,7 +110,8 @@ impl Connector {
         let port = Port::new(&context, delivery.clone(), intake.clone(), options.serve);
         let reporting = context.tasks.group();
         let stages = [port.tasks().clone(), delivery.tasks.clone()];
-        // The queues of evidence close only when nothing adds to them any more, also if all tasks are stopped at once.
+        // The evidence queues close only after serving and pulling have stopped adding to them, even if all tasks are
+        // stopped at once.
         let closing = || {
             let stop = reporting.clone();
             let stages = stages.clone();
@@ -134,12 +136,12 @@ impl Connector {
         })
     }
 
-    /// What this organisation sent.
+    /// Returns the outbox, which holds the payloads that this organisation has sent.
     pub fn outbox(&self) -> &Outbox {
         &self.delivery.storage.outbox
     }
 
-    /// What this organisation received.
+    /// Returns the inbox, which holds the payloads that this organisation has received.
     pub fn inbox(&self) -> &Inbox {
         &self.delivery.storage.inbox
     }
@@ -150,7 +152,8 @@ impl Connector {
         self.port.serve(entrances.into(), permissions);
     }
 
-    /// Dials other connectors by the route of the node's peer port, and has those that it cannot dial connect to that port.
+    /// Makes pulls dial other connectors by the same route as the node's peer port. A connector that cannot be dialled
+    /// is asked, through `ask`, to connect to that port instead.
     pub fn use_port(&self, port: &waybill_transport::Port, ask: AskToDialBack) {
         self.delivery.puller.use_port(port, ask);
     }
@@ -161,12 +164,14 @@ impl Connector {
         self.port.dial_back(peer)
     }
 
-    /// Calls `observe` with the bytes of a ledger that are about to go to another organisation. It must not block. The first call counts.
+    /// Registers `observe`, which is called with the number of a ledger's bytes that are about to go to another
+    /// organisation. The callback must not block. Only the first registration takes effect.
     pub fn observe_pulls(&self, observe: impl Fn(&OrgId, LedgerId, u64) + Send + Sync + 'static) {
         self.port.observer.set(Box::new(observe));
     }
 
-    /// Says where batches [in place](Keeping::in_place) are read. Until then they are unavailable. The first call counts.
+    /// Sets where the originals of batches [in place](Keeping::in_place) are read. Those batches are unavailable until
+    /// this is called. Only the first call takes effect.
     pub fn use_originals(&self, originals: Arc<dyn Originals>) {
         if let Some(rebuilder) = &self.outbox().verified_store.rebuilder {
             let _ = rebuilder.originals.set(originals);
@@ -192,7 +197,7 @@ impl Connector {
         self.intake.takers(Acks::All(min_insync), false).is_err()
     }
 
-    /// Whether every node that takes copies is reachable.
+    /// Whether all our other nodes that store copies of new batches are reachable.
     pub fn reaches_all_takers(&self) -> bool {
         self.intake.reaches_all_takers()
     }
@@ -202,24 +207,25 @@ impl Connector {
         &self.intake.proposals
     }
 
-    /// Frees the memory for a deleted topic's ledger, once nothing is left of it.
+    /// Frees the memory that is held for a deleted topic's ledger. Call it once nothing of the ledger is left.
     pub fn forget(&self, deleted: LedgerId) {
         self.rewrites.forget(deleted);
         self.intake.proposals.forget(deleted);
         self.delivery.storage.forget(deleted);
     }
 
-    /// How much of each partner's the inbox has, and may have.
+    /// Returns the tally of how many bytes the inbox holds for each partner, and how many it may hold.
     pub fn tally(&self) -> &Tally {
         &self.tally
     }
 
-    /// Notes on how far work on each ledger has come.
+    /// Returns the notes on disk that record how far background work has got on each ledger.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// Whether our organisation has sent this batch, and this connector stored it first or is that one's heir.
+    /// Whether this connector is the batch's holder: our organisation sent the batch, and this connector either stored
+    /// it first or has taken over from the connector that did.
     pub fn holds(&self, entry: &BatchEntry) -> bool {
         let Delivery { org, node, puller, .. } = &*self.delivery;
         entry.sender == *org && puller.context.directory.holder(entry.send.connector, org) == *node
@@ -236,7 +242,7 @@ impl Connector {
     }
 
     /// Gets a permitted batch from the outbox, the inbox or the sender's connector. A pull that misses the deadline
-    /// continues in the background, for the benefit of the next caller.
+    /// continues in the background, so that the next caller finds the payload.
     pub fn payload<'a>(
         &'a self,
         permit: &'a ReadPermit,
@@ -248,8 +254,8 @@ impl Connector {
         })
     }
 
-    /// Several batches, in the order asked for; those of one sender and ledger are pulled together. Sealed ones come with their
-    /// [plaintext](Verified::plaintext).
+    /// Gets several permitted batches, in the order asked for. Batches of the same sender and ledger are pulled
+    /// together. Sealed batches come with their [plaintext](Verified::plaintext).
     pub fn payloads<'a>(
         &'a self,
         permits: &'a [ReadPermit],
@@ -258,9 +264,11 @@ impl Connector {
         Box::pin(self.delivery.permitted(permits, deadline))
     }
 
-    /// The copies that our own nodes have of batches of one ledger, in ascending order. Never asks a partner, and signs for nothing.
-    /// With `only_at`, only that node of ours is asked, for the earliest form of each batch. This node then has none of
-    /// a batch that was never rewritten.
+    /// Reads our own nodes' copies of batches, which must be of one ledger and in ascending order. It never asks a
+    /// partner, and signs for nothing.
+    ///
+    /// With `only_at`, only that node of ours is asked, for the earliest form of each batch. If that is this node, only
+    /// replaced payloads are returned, so a batch that was never rewritten yields `None`.
     pub fn own_copies<'a>(
         &'a self,
         permits: &'a [ReadPermit],
@@ -274,13 +282,14 @@ impl Connector {
         }
     }
 
-    /// Starts to read batches that will probably be asked for next. Never blocks, and never pulls: a pull is a delivery.
+    /// Starts to read stored batches that will probably be asked for next. It never blocks. It never pulls either,
+    /// because a pull counts as a delivery.
     pub fn read_ahead(&self, permits: &[ReadPermit]) {
         self.delivery.read_ahead(permits.iter().map(|permit| self.delivery.batch_ref(permit)).collect());
     }
 
-    /// Keeps a pull open for the batches that a partner's connector will add to a ledger, until `linger` after the result is dropped.
-    /// Each batch that it brings counts as served. `None` if too many are open.
+    /// Keeps a pull open for the batches that a partner's connector will add to a ledger, until `linger` after the
+    /// result is dropped. Each batch that arrives this way counts as served. Returns `None` if too many pulls are open.
     pub fn await_batches(&self, ledger: LedgerId, connector: NodeId, linger: Duration) -> Option<Awaited> {
         self.delivery.puller.await_batches((connector, ledger), linger, &self.delivery.ledgers)
     }
@@ -298,22 +307,24 @@ impl Connector {
     }
 }
 
-/// Making the stores agree with the ledgers.
+/// These methods let the node reconcile the stores with the ledgers.
 impl Connector {
-    /// What the stores have of each batch. Reads no payload.
+    /// Returns which payloads and keys the stores have of each batch, without reading any payload.
     pub fn holdings<'a>(&'a self, batches: &[Arc<BatchEntry>]) -> BoxFuture<'a, Result<Vec<Holding>, StoreError>> {
         let batches: Vec<_> = batches.iter().map(|entry| BatchRef::from(&**entry)).collect();
         Box::pin(async move { self.delivery.storage.holdings(&batches).await })
     }
 
-    /// Resolves when batches of one ledger and one sender are durable here with their keys, or says why not. Those that were here
-    /// already are read and verified, and a partner's are signed for. They must fit into memory together.
+    /// Makes batches of one ledger and one sender durable here with their keys, or says for each why it could not.
+    /// Batches that were already here are read and verified, and a partner's batches are signed for. The batches must
+    /// fit into memory together.
     pub fn obtain(&self, permits: &[ReadPermit]) -> BoxFuture<'_, Vec<Result<(), Lack>>> {
         Box::pin(self.delivery.obtain(permits.iter().map(|permit| self.delivery.batch_ref(permit)).collect()))
     }
 
-    /// Stores another of our nodes' copies of partners' batches, with their keys. They must be of one ledger, in ascending order, and
-    /// signed for. Without `takes_earlier`, a payload that was replaced since is [`Lack::Outdated`].
+    /// Copies partners' batches, with their keys, from `sibling`, another of our nodes. The batches must be of one
+    /// ledger, in ascending order, and already signed for. Unless `takes_earlier` is set, a payload that has since been
+    /// replaced by a rewrite is reported as [`Lack::Outdated`].
     pub fn copy_from(
         &self,
         sibling: NodeId,
@@ -324,15 +335,16 @@ impl Connector {
         Box::pin(self.delivery.copy_from(sibling, batches, takes_earlier))
     }
 
-    /// Compares the payloads that are on our own disk with their commitments, which reads of it do not. Hands out and pulls nothing.
+    /// Checks the payloads that are on our own disk against their commitments, which ordinary reads of the disk do not
+    /// do. It returns no payload and pulls none.
     pub fn examine(&self, batches: &[Arc<BatchEntry>]) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
             self.delivery.examine(batches.iter().map(|entry| self.delivery.addressed((&**entry).into())).collect()),
         )
     }
 
-    /// One payload of each batch, verified and with its key, for a backup. `None` for one that is not whole here. They must fit into
-    /// memory together.
+    /// Reads the given payload of each batch for a backup, verified and with its key. A payload that is missing,
+    /// damaged or without its key yields `None`. The payloads must fit into memory together.
     pub fn export<'a>(
         &'a self,
         payloads: &'a [(Arc<BatchEntry>, Commitment)],
@@ -340,12 +352,14 @@ impl Connector {
         Box::pin(backup::export(&self.delivery, payloads))
     }
 
-    /// Sent or received batches that could not be read or restored since the last call, by their first and last offsets, in ascending order.
+    /// Takes the sent or received batches that could not be read or restored since the last call. Each is given by its
+    /// ledger and its first and last offsets, in ascending order.
     pub fn take_missed(&self) -> Vec<(LedgerId, Offset, Offset)> {
         std::mem::take(&mut *self.delivery.missed.lock()).into_iter().collect()
     }
 
-    /// The ledgers for which any of our nodes has proposed payloads here since the last call. Their writes may still be under way.
+    /// Takes the ledgers for which any of our nodes has proposed payloads here since the last call. The writes of those
+    /// payloads may still be under way.
     pub fn take_proposed_on(&self) -> impl Iterator<Item = LedgerId> {
         std::mem::take(&mut *self.delivery.storage.proposed_on.lock()).into_iter()
     }
@@ -355,12 +369,13 @@ impl Connector {
         Box::pin(self.delivery.storage.list(after, limit))
     }
 
-    /// Those of the payloads of which any store has something, and how many payloads and data keys are there without a label.
+    /// Returns those of `payloads` for which any store has the payload or its data key, and how many of the stored
+    /// items have no label.
     pub fn find<'a>(&'a self, payloads: &'a [Removal]) -> BoxFuture<'a, Result<(Vec<Removal>, u64), StoreError>> {
         Box::pin(self.delivery.storage.find(payloads))
     }
 
-    /// Whether the inbox has each of these payloads. Reads none.
+    /// Returns, for each of these payloads, whether the inbox has it. No payload is read.
     pub fn in_inbox<'a>(&'a self, payloads: &'a [Removal]) -> BoxFuture<'a, Result<Vec<bool>, StoreError>> {
         Box::pin(self.delivery.storage.in_inbox(payloads))
     }
@@ -380,17 +395,18 @@ impl Connector {
         stored.into_iter().chain(batch.send.sealing().map(|_| Slot::new(&batch.sender, payload).key()))
     }
 
-    /// Refuses further payloads that one of our nodes has proposed below this height.
+    /// Refuses, from now on, payloads that our node `node` proposed for this ledger at a height below `below`.
     pub fn close_proposals(&self, ledger: LedgerId, node: NodeId, below: Height) -> Result<(), StoreError> {
         self.delivery.storage.close_proposals(ledger, node, below)
     }
 
-    /// Resolves when what consumers have got so far is stored, or has failed to be.
+    /// Resolves when every payload that consumers have been given so far is stored, or has failed to be stored.
     pub fn await_writes(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.delivery.storage.await_writes())
     }
 
-    /// Resolves when no write that began earlier can still take effect. Later ones obey the ledgers as they are now.
+    /// Resolves when no write that began before the call can still take effect. Later writes obey the ledgers as they
+    /// are now, so a removal that follows cannot be undone.
     pub fn settle(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.delivery.storage.settle())
     }
@@ -405,50 +421,51 @@ impl Connector {
         Box::pin(self.delivery.storage.dispose(payloads, listed, disposal))
     }
 
-    /// Whether what is [listed](Self::list) under `key` is one of these payloads, or its data key.
+    /// Whether the item that is [listed](Self::list) under `key` is one of these payloads, or the data key of one.
     pub fn is_key_of(&self, key: Commitment, payloads: &[Removal]) -> bool {
         self.delivery.storage.is_key_of(key, payloads)
     }
 
-    /// The stores of outbox, inbox and data keys with their names, for looking at. Writing to them would bypass the connector.
+    /// Returns the stores of the outbox, the inbox and the data keys with their names, for inspection only. Writing to
+    /// them would bypass the connector.
     pub fn stores(&self) -> impl Iterator<Item = (&'static str, &dyn Store)> {
         ["outbox", "inbox", "data-keys"].into_iter().zip(self.delivery.storage.stores())
     }
 }
 
-/// Rewrites.
+/// These methods store and replace the payloads of rewritten batches.
 impl Connector {
     /// Whether so many of our nodes are down that a rewrite would get too few copies.
     pub fn lacks_takers_of_rewrites(&self) -> bool {
         self.intake.takers_of_rewrite().is_err()
     }
 
-    /// Begins the proposal for a rewrite. An erasure in a later block is not confirmed until that is decided, so the
-    /// caller must look for earlier erasures after this call.
+    /// Opens the proposal for a rewrite. An erasure in a later block is not confirmed until this proposal is decided.
+    /// Earlier erasures do not wait for it, so the caller must look for them after this call.
     pub fn propose_rewrite(&self, ledger: LedgerId) -> Proposal {
         self.intake.propose(ledger)
     }
 
-    /// Stores new payloads here and on our other nodes, as the ledger's [pending rewrite](Self::pending_rewrite). There
-    /// must be no other. One can be pending after an error too.
+    /// Stores new payloads here and on our other nodes, as the ledger's [pending rewrite](Self::pending_rewrite). The
+    /// ledger must not have a pending rewrite already. A rewrite may be pending even after this returns an error.
     pub fn begin_rewrite(&self, proposal: Proposal, new: NewPayloads) -> BoxFuture<'_, Result<(), KeepError>> {
         Box::pin(self.rewrites.begin(proposal, new))
     }
 
-    /// The rewrite that this process has begun and not ended. It has only the batches whose payloads are on enough
-    /// nodes, which may be none.
+    /// Returns the rewrite that this process has begun and not yet ended. It lists only the batches whose new payloads
+    /// are on enough nodes, so it may be empty.
     pub fn pending_rewrite(&self, ledger: LedgerId) -> Option<Rewrite> {
         self.rewrites.pending(ledger)
     }
 
-    /// Ends the pending rewrite once an entry has executed in its name, and destroys the payloads that the ledger does
-    /// not use.
+    /// Ends the pending rewrite, and destroys the new payloads that the ledger does not use. Call it once the rewrite's
+    /// entry has been executed.
     pub fn end_rewrite(&self, ledger: LedgerId, unused: Vec<Commitment>) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.rewrites.end(ledger, unused))
     }
 
-    /// Reads and unseals a rewrite of our batch that is [listed](Self::list) but not on the ledger. Returns `None` if `listed` is no
-    /// payload, or its data key is missing.
+    /// Reads and unseals a rewritten payload of our batch that is [listed](Self::list) in the store but not named on
+    /// the ledger. Returns `None` if `listed` is not the key of a payload, or if the payload's data key is missing.
     pub fn unnamed_rewrite<'a>(
         &'a self,
         batch: &'a BatchEntry,
@@ -457,7 +474,8 @@ impl Connector {
         Box::pin(self.rewrites.unnamed(batch, listed))
     }
 
-    /// For each rewritten batch of which the inbox has an earlier copy: that copy, and the current payload, which is pulled.
+    /// For each rewritten batch of which the inbox has an earlier copy, returns that copy together with the current
+    /// payload, which is pulled if necessary.
     pub fn replacements<'a>(
         &'a self,
         permits: &'a [ReadPermit],
@@ -467,16 +485,17 @@ impl Connector {
     }
 }
 
-/// Receipts.
+/// These methods sign for partners' batches, and check partners' signatures for ours.
 impl Connector {
-    /// Signs for those of these partners' batches that the inbox has. Pulls none, and so needs no grant. They must fit
-    /// into memory together.
+    /// Signs for each of these partners' batches that the inbox has. It pulls nothing, and so needs no grant. The
+    /// batches must fit into memory together.
     pub fn sign_for_stored<'a>(&'a self, batches: &'a [Arc<BatchEntry>]) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(self.delivery.sign_for_stored(batches))
     }
 
-    /// Signs again for those of these rewritten batches that the inbox has. The caller has checked each, and gives its
-    /// new salt. Resolves when the signatures would survive a crash, and does not wait for their ledger.
+    /// Signs again for each of these rewritten batches that the inbox has. The caller must have checked each rewrite,
+    /// and passes its new salt. Resolves when the signatures would survive a crash, without waiting for them to reach
+    /// their ledger.
     pub fn sign_for_rewrites(&self, checked: Vec<(Arc<BatchEntry>, Salt)>) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.delivery.sign_for_rewrites(checked))
     }
@@ -492,7 +511,7 @@ impl Connector {
         Box::pin(self.receipts.check(receiver, batches, salts, deadline))
     }
 
-    /// The signed request behind a `Retrieve` that has only its digest.
+    /// Looks up the signed pull request for a `Retrieve` that records only the request's digest.
     pub async fn pull_request(&self, request: &Digest) -> Result<Option<SignedPullRequest>, StoreError> {
         self.receipts.pull_request(request).await
     }

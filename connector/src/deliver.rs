@@ -68,14 +68,17 @@ pub(crate) struct Delivery {
     pub evidence: Evidence,
     pub ledgers: Arc<dyn NodeLedgers>,
     flights: Flights,
-    /// When the last pulled payload was admitted.
+    /// When the last pulled payload was accepted for storing.
     landed_at: parking_lot::Mutex<Option<Instant>>,
-    /// Batches that we have sent or signed for and that somebody has asked for in vain, by their first and last offsets.
+    /// The batches that we have sent or signed for but could not supply when asked, by their ledger and their first and
+    /// last offsets.
     pub missed: parking_lot::Mutex<BTreeSet<(LedgerId, Offset, Offset)>>,
-    /// Pulls and all else that a shutdown abandons. Nothing is acknowledged before it is durable, so that is safe at any point.
+    /// The pulls and other tasks that a shutdown cancels. Cancelling is safe at any point, because nothing is
+    /// acknowledged before it is durable.
     pub tasks: Tasks,
     pull_deadline: Duration,
-    /// Sizes on the ledger are the sender's claim, so larger batches are refused without a pull.
+    /// The size of the largest batch that is pulled. A size on the ledger is only the sender's claim, so larger batches
+    /// are refused without a pull.
     batch_bytes_limit: usize,
 }
 
@@ -112,13 +115,14 @@ impl Delivery {
         self.addressed(BatchRef::from(permit))
     }
 
-    /// Fills in the connectors of a batch.
+    /// Fills in a batch's current holder, and the connector to ask for it: this node for our own batches, and the
+    /// holder for a partner's.
     pub fn addressed(&self, batch: BatchRef) -> BatchRef {
         let holder = self.puller.context.directory.holder(batch.connector, &batch.sender);
         BatchRef { holder, connector: if batch.sender == self.org { self.node } else { holder }, ..batch }
     }
 
-    /// Several batches, in the order asked for, and opened if they are sealed.
+    /// Gets several batches, in the order asked for, and opens those that are sealed.
     pub async fn permitted(
         self: &Arc<Self>,
         permits: &[ReadPermit],
@@ -133,9 +137,9 @@ impl Delivery {
         payloads
     }
 
-    /// For each batch of ours whose key is lost, opens the newest earlier payload that is here and has a key. `tried` names the payloads
-    /// that had none. A rewrite's key can be lost with a single node's disk while its payload survives in a bucket or a
-    /// database.
+    /// For each batch of ours whose key is lost, opens the newest earlier payload that is here and has a key. `tried`
+    /// names the payloads whose keys were missing. This is needed because a rewrite's key can be lost with a single
+    /// node's disk while its payload survives in a bucket or a database.
     async fn open_earlier(
         self: &Arc<Self>,
         permits: &[ReadPermit],
@@ -161,7 +165,7 @@ impl Delivery {
                     sealed.push(Ok(payload));
                 }
             }
-            // Together, because each search for keys asks all nodes that may have them.
+            // Unseal the payloads together, because each search for keys asks every node that may have them.
             let opened = self.unseal(&permitted, sealed, |permit| self.batch_ref(permit), deadline).await;
             places.into_iter().zip(opened).for_each(|(place, opened)| payloads[place] = opened);
             keyless.retain(|place| lacks_own_key(&payloads[*place]));
@@ -174,10 +178,11 @@ impl Delivery {
         Lookup { sender: &batch.sender, commitment, is_old }
     }
 
-    /// Returns each payload, or why it is not available by the deadline, in the order asked for. If another
-    /// organisation has rewritten a batch, our earlier copy is served while we have it: it is removed only after the
-    /// rewrite is checked. An earlier payload of our own is served if neither our nodes nor our partners have the current
-    /// one, as after a restore.
+    /// Returns each payload, or why it is not available by the deadline, in the order asked for.
+    ///
+    /// If another organisation has rewritten a batch, our earlier copy is served for as long as we have it. That copy
+    /// is removed only after the rewrite has been checked. For a batch of our own, an earlier payload is served if
+    /// neither our nodes nor our partners have the current one, which can happen after a restore.
     pub async fn payloads(
         self: &Arc<Self>,
         mut batches: Vec<BatchRef>,
@@ -294,15 +299,15 @@ impl Delivery {
         payloads
     }
 
-    /// Starts to read those of the batches that are in our own stores.
+    /// Starts to read ahead the given batches, as far as they are in our own stores.
     pub fn read_ahead(&self, batches: Vec<BatchRef>) {
         self.by_store(&batches)
             .into_iter()
             .for_each(|(verified_store, expected)| verified_store.read_ahead(expected, &self.tasks));
     }
 
-    /// See [`VerifiedStore::examine`]. A damaged copy in the inbox is removed, or it would be believed again after a restart. One in the outbox
-    /// is replaced when it is next read.
+    /// See [`VerifiedStore::examine`]. A damaged copy in the inbox is removed, because it would otherwise be trusted
+    /// again after a restart. A damaged payload in the outbox is replaced when it is next read.
     pub async fn examine(&self, batches: Vec<BatchRef>) -> Result<(), StoreError> {
         let [(outbox, sent), (inbox, received)] = self.by_store(&batches);
         outbox.examine(sent).await;
@@ -310,7 +315,7 @@ impl Delivery {
         if damaged.is_empty() { Ok(()) } else { inbox.remove(damaged, Disposal::Remove).await.map(drop) }
     }
 
-    /// Outbox and inbox, each with the current payloads that belong there.
+    /// Splits the batches' current payloads between the outbox and the inbox.
     fn by_store(&self, batches: &[BatchRef]) -> [(&VerifiedStore, Vec<Expected>); 2] {
         let own =
             batches.iter().filter(|batch| self.is_ours(batch)).map(|batch| Expected::under(batch.commitment, batch));
@@ -342,7 +347,8 @@ impl Delivery {
         waiting
     }
 
-    /// Fetches batches of one ledger and one connector. Inbox hits resolve at once, and what no open pull brings is pulled.
+    /// Fetches batches of one ledger and one connector. Batches in the inbox resolve at once. The rest are pulled,
+    /// unless an open pull has already brought them.
     async fn fetch_group(self: Arc<Self>, group: Vec<(BatchRef, FlightGuard)>, deadline: Instant, cause: Cause) {
         let mut missing = Vec::new();
         for group in read_groups(group, |(batch, _)| batch.size_bytes) {

@@ -1,16 +1,17 @@
-//! Evidence about payloads for the ledger: who was served (`Retrieve`), what was received (`Receive`) and who was
-//! refused (`Refuse`).
+//! This module reports evidence about payloads to the ledger.
 //!
-//! Events are collected briefly, or until their ledger's evidence is due. They are merged into ranges and reported in batches. If a
-//! ledger records only the digest of a signed pull request, the request is made durable here before its `Retrieve` is reported.
+//! The evidence says who was served (`Retrieve`), what was received (`Receive`) and who was refused (`Refuse`). Events
+//! are collected briefly, or until their ledger's deferred evidence is due, and are then merged into ranges and
+//! reported together. If a ledger records only the digest of a signed pull request, the request is made durable here
+//! before its `Retrieve` is reported.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `receipt` | what we sign for one payload, and the ledger entries for many |
-//! | `signer` | collects receipts, and submits them until their ledger has them |
+//! | `receipt` | the receipt for one payload, and the merging of many receipts into ledger entries |
+//! | `signer` | the task that collects receipts, and submits them until their ledger has them |
 //! | `owed` | the entries that are not on their ledgers yet, in memory and on disk |
-//! | `acknowledged` | which batches need no second receipt |
-//! | `deferred`, `refusals` | the sender's events that wait, and the refusals that are not repeated |
+//! | `acknowledged` | the batches that need no second receipt |
+//! | `deferred`, `refusals` | the sender's deferred events, and the deduplication of refusals |
 
 use crate::model::NodeLedgers;
 use crate::request::SignedPullRequest;
@@ -42,7 +43,7 @@ pub(crate) use signer::{Signer, ToSigner};
 use refusals::RecentRefusals;
 use waybill_tasks::contain;
 
-/// The most batches that one `Receive` of any release covers.
+/// The most batches that one `Receive` covers, whichever release has made it.
 pub const BATCHES_PER_RECEIVE_MAX: usize = 4096;
 
 /// The proof of delivery in a `Receive`:
@@ -105,21 +106,23 @@ impl Evidence {
         }
     }
 
-    /// Owes a receipt from now on. Waits while the queue is full.
+    /// Queues a receipt, which the connector owes from now on. Waits while the queue is full.
     pub async fn owe(&self, receipt: Receipt) {
         self.tell_signer(ToSigner::Owe(receipt)).await;
     }
 
-    /// Submits what is owed on a ledger without further delay. `guard` is dropped after the first attempt.
+    /// Submits the receipts that are owed on a ledger without further delay. `guard` is dropped after the first
+    /// attempt.
     pub async fn hurry(&self, ledger: LedgerId, guard: Box<dyn Send>) {
         self.tell_signer(ToSigner::Hurry(ledger, guard)).await;
     }
 
-    /// Resolves when what is owed so far would survive a crash, or writing it has failed. It waits for no ledger.
+    /// Resolves when the receipts that are owed so far would survive a crash, or when writing them has failed. It does
+    /// not wait for any ledger.
     pub async fn await_noted(&self) {
         let (noted, is_noted) = oneshot::channel();
         self.tell_signer(ToSigner::Note(noted)).await;
-        // The sender is dropped to say so.
+        // The signer signals completion by dropping the channel's sender.
         let _ = is_noted.await;
     }
 
@@ -147,7 +150,8 @@ impl Reporter {
     /// Runs until `closing` resolves, then reports the events that are already queued.
     pub async fn drive(self, mut events: mpsc::Receiver<Event>, closing: impl Future<Output = ()>) {
         let mut closing = pin!(closing);
-        // Partners cause these events, so a panic loses those that were gathered and does not end the process.
+        // Partners cause these events, so a panic must not end the process. It only loses the events that were
+        // gathered.
         while contain("evidence", self.report(&mut events, closing.as_mut())).await.is_err() {}
     }
 
@@ -200,7 +204,7 @@ impl Reporter {
 
     /// Makes signed requests durable before referring to them: a `Retrieve` whose request is lost would prove nothing.
     async fn keep_requests(&self, events: &[Event]) -> Vec<(LedgerId, LedgerEntry)> {
-        // All at once, so that they share a sync.
+        // Store the requests concurrently, so that they share a sync.
         join_all(events.iter().map(|event| self.keep_request(event))).await.into_iter().flatten().collect()
     }
 

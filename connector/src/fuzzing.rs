@@ -1,4 +1,4 @@
-//! This crate's fuzz targets. Only built with the `fuzzing` feature, and not part of the API.
+//! This module has the crate's fuzz targets. It is built only with the `fuzzing` feature, and is not part of the API.
 
 use crate::{pull, serve};
 use waybill_types::fuzzing::Target;

@@ -1,7 +1,8 @@
-//! Batches that are rebuilt from their originals.
+//! Batches in place are not stored, but are rebuilt from the files or objects that they were read from.
 //!
-//! The outbox has a small *recipe* instead of such a payload, under the same commitment and with the same salt and label. So it is
-//! listed, removed and destroyed like any other. A sealed batch's recipe is encrypted, and is useless once the batch's key is gone.
+//! The outbox has a small *recipe* instead of such a payload, under the same commitment and with the same salt and
+//! label. A recipe is therefore listed, removed and destroyed like any other payload. A sealed batch's recipe is
+//! encrypted, and is useless once the batch's key is gone.
 
 use crate::model::{Extent, InPlace, Originals, Payload, StoreError, Verified};
 use crate::sealing::cipher::{self, DataKey};
@@ -15,7 +16,8 @@ use std::sync::{Arc, OnceLock};
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Commitment, OrgId, codec_struct};
 
-/// What recipes begin with. No payload does: a canonical batch begins with zeros, and a sealed one with a hash.
+/// The prefixes of plain and sealed recipes. No payload begins like this: a canonical batch begins with zeros, and a
+/// sealed one with a hash.
 const PLAIN: &[u8] = b"waybill-in-place-v1\0";
 const SEALED: &[u8] = b"waybill-in-place-v1\x01";
 
@@ -35,7 +37,7 @@ impl Recipe {
         Recipe { head, extent, tail: copy(parts, end..usize::MAX) }
     }
 
-    /// As it is stored. `key` is the batch's, if that is sealed.
+    /// Returns the recipe's stored form. `key` is the batch's data key, if the batch is sealed.
     pub fn stored(&self, key: Option<DataKey>) -> Result<Bytes, StoreError> {
         let encoded = self.to_bytes();
         let Some(key) = key else { return Ok([PLAIN, &encoded].concat().into()) };
@@ -58,7 +60,8 @@ pub(crate) struct Rebuilder {
 }
 
 impl Rebuilder {
-    /// `None` if the original has changed or gone. That is no damage: originals belong to other programs.
+    /// Rebuilds a payload from its recipe and its original. Returns `None` if the original has changed or is gone. That
+    /// does not count as damage, because originals belong to other programs.
     pub async fn rebuild(&self, commitment: Commitment, kept: Kept) -> Result<Option<Verified>, StoreError> {
         let starting = || StoreError::Unavailable("the node's sources have not started".into());
         let originals = self.originals.get().ok_or_else(starting)?;
@@ -79,7 +82,8 @@ impl Rebuilder {
             if let Some(key) = key {
                 parts = vec![cipher::seal_under(key, parts).await?];
             }
-            // A mismatch is dropped whole: even its hash is derived from a second message under this key and nonce.
+            // Discard a mismatch without revealing anything of it. Even its hash is derived from a second message under
+            // the same key and nonce.
             if let Ok(verified) = Payload::hash(parts, kept.salt).await.verify(&commitment) {
                 count("matched");
                 return Ok(Some(verified));
@@ -98,7 +102,7 @@ fn count(result: &'static str) {
     counter!("waybill_connector_rebuilt_chunks_total", "result" => result).increment(1);
 }
 
-/// A key encrypts one message only.
+/// Derives a separate key for the recipe, because each key may encrypt only one message.
 fn recipe_key(batch: DataKey) -> DataKey {
     DataKey { bytes: Hasher::digest(b"waybill-recipe-key-v1", &batch.bytes).0 }
 }

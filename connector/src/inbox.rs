@@ -1,8 +1,8 @@
-//! Payloads from other organisations that this connector has pulled and verified.
+//! The inbox holds the payloads of other organisations that this connector has pulled and verified.
 //!
 //! Commitments are public, so a sender can put another sender's commitment in a batch of its own. Copies are therefore
 //! keyed by sender and commitment, and such a batch can neither read nor delete the other sender's copy. Release 0.1
-//! keyed them by commitment alone.
+//! keyed copies by commitment alone.
 
 use crate::model::{BatchRef, Verified};
 use crate::store::{Label, Store, StoreError};
@@ -13,18 +13,18 @@ use waybill_ledger::state_machine::ReadPermit;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Commitment, NodeId, OrgId};
 
-/// Embedded in every key. Anyone can compute a key and announce it as a commitment, and it must not then be taken for a
-/// key of release 0.1.
+/// A marker that is embedded in every inbox key. Anyone can compute such a key and announce it as a commitment, and the
+/// marker keeps it from being taken for a key of release 0.1.
 const MARK: &[u8] = b"filed";
-/// The disk store tells keys apart by their first 16 bytes.
+/// The marker's position in a key. It lies within the first 16 bytes, by which the disk store tells keys apart.
 const MARK_AT: std::ops::Range<usize> = 11..16;
 
 /// Stores received payloads.
 #[derive(Debug)]
 pub struct Inbox {
     pub(crate) verified_store: VerifiedStore,
-    /// Payloads for which there was no room, for the fetch that has missed its deadline. They are not in the store's cache, which
-    /// has only what is durable.
+    /// Payloads that did not fit into their sender's budget, kept for the retry of a fetch that has missed its
+    /// deadline. They are not in the store's cache, which holds only durable payloads.
     pub(crate) unstored: PayloadCache,
 }
 
@@ -70,7 +70,7 @@ impl Inbox {
         self.verified_store.at_hand(&key(sender, commitment)).await
     }
 
-    /// Several batches at once, in the order asked for.
+    /// Reads several copies at once, in the order asked for. A damaged copy counts as absent.
     pub(crate) async fn read_all(&self, wanted: Vec<Lookup<'_>>) -> Vec<Result<Option<Verified>, StoreError>> {
         let filed = wanted.iter().map(|copy| (key(copy.sender, copy.commitment), copy.commitment)).collect();
         let mut payloads = self.verified_store.read_under(filed).await;
@@ -89,7 +89,7 @@ impl Inbox {
     }
 }
 
-/// The copy of a batch's current payload.
+/// Describes the inbox's copy of a batch's current payload.
 pub(crate) fn expected(batch: &BatchRef) -> Expected {
     Expected::under(key(&batch.sender, batch.commitment), batch)
 }

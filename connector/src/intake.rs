@@ -1,8 +1,8 @@
-//! Takes in our own clients' batches and our rewrites: stores each here while it is copied to the organisation's other
-//! nodes.
+//! The intake stores our own clients' batches and our rewrites, and at the same time copies them to our other nodes.
 //!
-//! Every reachable node is sent a copy, but only as many are waited for as the producer needs. The quickest get theirs at once,
-//! and the others a little later, in fewer requests. A node that misses one pulls it later.
+//! Every reachable node is sent a copy, but the intake waits only for as many as the producer needs. The quickest nodes
+//! get their copies at once, and the others a little later, in fewer requests. A node that misses a copy pulls it
+//! later.
 
 use crate::deliver::Delivery;
 use crate::in_place::Recipe;
@@ -74,7 +74,7 @@ impl Intake {
     ) -> Result<(), KeepError> {
         let parcel = Parcel { payload: payload.clone(), key, label, acks: Acks::One };
         let replicators = self.replicators(&takers.others);
-        // With `acks=1` too, one other node gets it at once.
+        // Even with `acks=1`, one other node is sent its copy at once.
         let urgencies = repeat_n(Urgency::Awaited, takers.awaited.max(2) - 1).chain(repeat(Urgency::Spare));
         let mut copies: FuturesUnordered<_> = replicators
             .iter()
@@ -105,7 +105,8 @@ impl Intake {
         }
     }
 
-    /// Resolves when a payload's recipe and its key are durable here. No other node could use them.
+    /// Stores a payload's recipe and its key, and resolves when they are durable here. They are not copied, because no
+    /// other node could use them.
     pub async fn keep_in_place(
         &self,
         ledger: LedgerId,
@@ -118,17 +119,19 @@ impl Intake {
         storage.keep_proposed(payload, Some(recipe), key, proposal.label(*node)).await.map(|()| proposal)
     }
 
-    /// Where the copies of a new batch go. Fails if too few nodes are up.
+    /// Chooses the nodes that get copies of a new batch. Fails if too few nodes are up.
     pub fn takers(&self, acks: Acks, is_sealed: bool) -> Result<Takers, KeepError> {
-        // Keys are always on the local disk.
+        // A store that outlives the disk makes copies unnecessary, except for a sealed batch, whose key is always on
+        // the local disk.
         self.reachable_takers(if self.outlives_the_disk && !is_sealed { Acks::One } else { acks })
     }
 
-    /// Where the copies of a rewrite go. Fails if too few nodes are up.
+    /// Chooses the nodes that get copies of a rewrite. Fails if too few nodes are up.
     ///
-    /// Once a rewrite is sequenced, no node serves the earlier payload while the node with the new one is away. So a
-    /// bucket or a database does not replace the copies, since no other node can read this one's part of it. And of two
-    /// nodes the other is waited for, although it is not needed.
+    /// Once a rewrite is sequenced, no node serves the earlier payload, even while the node with the new payload is
+    /// down. A bucket or a database is therefore no substitute for copies, because no other node can read this node's
+    /// part of it. For the same reason, in an organisation with two nodes the second copy is waited for, although it is
+    /// not required.
     pub fn takers_of_rewrite(&self) -> Result<Takers, KeepError> {
         let takers = self.reachable_takers(Acks::All(1))?;
         Ok(Takers { awaited: takers.needed.max(2), ..takers })
@@ -150,7 +153,7 @@ impl Intake {
         ledgers.copy_takers().into_iter().all(|taker| ledgers.is_reachable(taker))
     }
 
-    /// The queues to these nodes, the quickest first. Those to all others end.
+    /// Returns the queues of copies to these nodes, the quickest first. The queues to all other nodes are closed.
     fn replicators(&self, nodes: &[NodeId]) -> Vec<Arc<Replicator>> {
         let mut replicators = self.replicators.lock();
         replicators.retain(|node, _| nodes.contains(node));

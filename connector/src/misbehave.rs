@@ -1,4 +1,4 @@
-//! Misbehaviour that tests can switch on, to check that partners contain and report it. Never in a release build.
+//! Tests switch on this misbehaviour to check that partners contain and report it. It is never part of a release build.
 
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");
@@ -58,7 +58,7 @@ pub(crate) fn replayed() -> Option<SignedPullRequest> {
     REPLAYED.try_with(Clone::clone).ok().flatten()
 }
 
-/// A payload's salt.
+/// Returns a payload's salt, for use in tests.
 pub fn salt(payload: &Verified) -> Salt {
     payload.salt()
 }

@@ -1,16 +1,16 @@
-//! What all other modules talk about. Nothing here stores, sends or decides.
+//! This module defines the types and traits that all other modules share. Nothing here stores, sends or decides.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `payload` | unverified and verified batch bytes |
 //! | `batch_ref` | a batch as its ledger describes it |
-//! | `acks` | how a producer's batch is to be kept |
+//! | `acks` | how a producer's batch is to be stored |
 //! | `originals` | where the bytes of a batch in place are |
-//! | `label` | what is stored with a payload |
+//! | `label` | the label that is stored with each payload |
 //! | `writes` | waiting for the writes that are under way |
 //! | `errors` | why storing, pulling or delivering failed |
-//! | `node`, `permissions` | what the connector gets from its own node, and asks it |
-//! | `groups` | lists of batches, cut to size |
+//! | `node`, `permissions` | the traits through which the connector asks its own node |
+//! | `groups` | splitting lists of batches into groups of limited size |
 
 mod acks;
 mod batch_ref;

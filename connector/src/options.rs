@@ -1,4 +1,4 @@
-//! Every limit of a connector, with its default.
+//! This module defines every limit of a connector, with its default.
 
 use crate::store::choice::Choice;
 use crate::store::disk::DiskOptions;
@@ -9,8 +9,8 @@ use std::time::Duration;
 pub struct Options {
     /// The largest canonical batch that is stored or pulled.
     pub batch_bytes_limit: usize,
-    /// Cache size for recent payloads. Outbox and inbox each have a cache of this size, and as much again, up to 16 MiB, for
-    /// reading ahead.
+    /// The size in bytes of the cache of recent payloads. The outbox and the inbox each have a cache of this size, and
+    /// the same amount again, up to 16 MiB, for reading ahead.
     pub cache_bytes_limit: usize,
     /// Where payloads are stored.
     pub store: Choice,
@@ -27,7 +27,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Options {
-            // More than fits in a Kafka request, also when it is sealed.
+            // This is more than fits in a Kafka request, even after sealing.
             batch_bytes_limit: 101 << 20,
             cache_bytes_limit: 16 << 20,
             store: Choice::default(),
@@ -52,7 +52,8 @@ pub struct ServeOptions {
     pub pulls_per_org_limit: usize,
     /// Payload bytes in memory for responses to one organisation. A larger payload is let through on its own.
     pub in_flight_bytes_per_org_limit: usize,
-    /// Payload bytes in memory for handovers from our own gateways, and as much for copies from our other connectors. A larger request is let through on its own.
+    /// The most payload bytes in memory for handovers from our own gateways. Copies from our other connectors have a
+    /// separate allowance of the same size. A larger request is let through on its own.
     pub handed_over_bytes_limit: usize,
     /// Batches in one request.
     pub batches_per_request_limit: usize,
@@ -60,16 +61,17 @@ pub struct ServeOptions {
     pub head_bytes_limit: usize,
     /// Headers of one request.
     pub headers_limit: usize,
-    /// From the connection's first byte to the end of its handshake.
+    /// The time allowed from a connection's first byte to the end of its handshake.
     pub handshake_timeout: Duration,
-    /// From the first byte of a request to the end of its head and body; also how long a connection may idle.
+    /// The time allowed from a request's first byte to the end of its body. It is also how long a connection may be
+    /// idle.
     pub request_timeout: Duration,
     /// How long a receiver may take to accept one chunk.
     pub chunk_timeout: Duration,
     /// Payloads are handed to HTTP in pieces of this size at most.
     pub chunk_bytes: usize,
     /// The largest accepted difference between a receiver's clock and ours. It only keeps the times in the evidence
-    /// plausible. Replay is prevented otherwise: a request is accepted only on a connection from its signer.
+    /// plausible. It is not the defence against replay: a request is accepted only on a connection from its signer.
     pub clock_skew_limit: Duration,
 }
 
@@ -108,7 +110,7 @@ pub struct PullOptions {
     pub request_bytes_limit: usize,
     /// Batches that one request asks for.
     pub batches_per_request_limit: usize,
-    /// For connecting, and again for the handshake.
+    /// The time allowed for connecting. The handshake is allowed the same time again.
     pub connect_timeout: Duration,
     /// How long a connector may stall during a response.
     pub silence_timeout: Duration,

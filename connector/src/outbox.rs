@@ -1,4 +1,5 @@
-//! Payloads that this organisation sent. A batch is durable here before any ledger can refer to it.
+//! The outbox holds the payloads that this organisation has sent. A batch is durable here before any ledger can refer
+//! to it.
 
 pub use crate::model::OutboxError;
 
@@ -14,19 +15,20 @@ use waybill_ledger::findings::Findings;
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_types::{Commitment, NodeId, Salt};
 
-/// Proof that a batch is durable in the outbox. The metadata of a `Send` is built from it, and only a connector
-/// creates one. That `Send` must not be submitted after this is dropped.
+/// Proof that a batch is durable in the outbox, which only a connector can create. The metadata of the batch's `Send`
+/// is built from it, and that `Send` must not be submitted after this proof is dropped.
 #[derive(Debug)]
 pub struct Stored {
     commitment: Commitment,
     size_bytes: u32,
     connector: NodeId,
-    /// `None` where a separate connector holds it.
+    /// The batch's open proposal. It is `None` in a gateway with a separate connector, because that connector holds the
+    /// proposal.
     pub(crate) proposal: Option<Proposal>,
 }
 
 impl Stored {
-    /// Says that the batch's `Send` has executed, and whether the ledger now names its payload.
+    /// Records that the batch's `Send` has been executed. `is_used` says whether the ledger now names its payload.
     pub fn executed(self, is_used: bool) {
         if let Some(proposal) = self.proposal {
             proposal.executed(is_used);
@@ -72,8 +74,8 @@ impl Outbox {
         self
     }
 
-    /// Seals the canonical batch made up of `parts` if so wanted, then salts and commits to it. The caller must make payload and key
-    /// durable before using the returned `Stored`.
+    /// Seals the canonical batch made up of `parts` if `seals` is set, then salts and commits to it. The caller must
+    /// make the payload and its key durable before using the returned `Stored`.
     pub(crate) async fn commit(
         &self,
         parts: Vec<Bytes>,
@@ -110,7 +112,7 @@ impl Outbox {
         self.read_committed(vec![commitment]).await.pop().unwrap_or(Err(OutboxError::Missing { commitment }))
     }
 
-    /// Several batches at once, in the order asked for. They must fit into memory together.
+    /// Reads several batches at once, in the order asked for. They must fit into memory together.
     pub(crate) async fn read_committed(&self, commitments: Vec<Commitment>) -> Vec<Result<Verified, OutboxError>> {
         let payloads = self.verified_store.read(commitments.clone()).await;
         commitments.into_iter().zip(payloads).map(|(commitment, payload)| found(commitment, payload)).collect()

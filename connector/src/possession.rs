@@ -1,8 +1,8 @@
-//! The one gate for signatures that claim possession.
+//! Every signature that claims possession of a payload needs a proof from this module.
 //!
-//! A [`Possession`] shows that a partner's payload has been durable in the inbox. Only this module can make one, and
-//! neither a `Receive` nor a `ReceiveAgain` can be made without. A gateway signs that it has checked a file only once
-//! the `Receive` of each piece is on the ledger, so that rests on this gate too.
+//! A [`Possession`] shows that a partner's payload has been durable in the inbox. Only this module can create one, and
+//! neither a `Receive` nor a `ReceiveAgain` can be made without one. A gateway signs that it has checked a file only
+//! once the `Receive` of each piece is on the ledger, so that signature depends on this proof too.
 
 use crate::inbox::Lookup;
 use crate::model::{BatchRef, StoreError, Verified, Write};
@@ -18,19 +18,19 @@ pub(crate) struct Possession {
 }
 
 impl Possession {
-    /// The one exception, for a payload that finds no room: with `key-on-receipt`, a consumer gets no key without a
-    /// signature.
+    /// Waives the proof for a payload that does not fit into its sender's budget. This is the only exception, and
+    /// applies only to `key-on-receipt`, where a consumer would get no key without a signature.
     pub fn waived(batch: &BatchRef, payload: &Verified) -> Option<Self> {
         (batch.sealing == Some(Sealing::KeyOnReceipt)).then(|| Self::of(payload))
     }
 
-    /// Which payload it is.
+    /// Returns the commitment of the stored payload.
     pub fn commitment(&self) -> Commitment {
         self.commitment
     }
 
-    /// The salt of its commitment. It must never be stored apart from the payload: with it, erased content could be
-    /// guessed.
+    /// Returns the commitment's salt. The salt must never be stored apart from the payload, because it would let
+    /// somebody confirm a guess at erased content.
     pub fn salt(&self) -> &Salt {
         &self.salt
     }
@@ -46,7 +46,8 @@ impl Possession {
 }
 
 impl Storage {
-    /// Stores a pulled payload. The ledger must have wanted it when `write` began: a destruction waits for that to end.
+    /// Stores a pulled payload. The ledger must still have wanted the payload when `write` began. A later destruction
+    /// waits until `write` has ended.
     pub async fn store_pulled(
         &self,
         write: Write,

@@ -1,9 +1,9 @@
-//! The new batches and the rewrites that this node has stored and may still put on a ledger.
+//! This module tracks the new batches and rewrites that this node has stored and may still put on a ledger.
 //!
-//! That no entry names a payload does not show that none ever will: its entry may be waiting in a queue, here or at a
-//! replica, even one from before a restart. But a node's ledger entries execute in the order in which it submitted
-//! them, and a later one shuts out all earlier ones that have not. So once any later entry of ours has executed, a
-//! proposal's fate is on the ledger.
+//! A missing entry does not prove that a payload is garbage. The entry may still be waiting in a queue, here or at a
+//! replica, even if it was submitted before a restart. But a node's ledger entries are executed in the order in which
+//! it submitted them, and a later entry shuts out all earlier ones that have not been executed. Once any later entry of
+//! ours has been executed, the ledger therefore shows a proposal's fate.
 
 use crate::model::{Label, Origin};
 use parking_lot::Mutex;
@@ -13,7 +13,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset};
 
-/// How long a gateway has to order a batch that it has handed over. It tries for ten seconds.
+/// How long a gateway has to ask for a batch to be sequenced after handing it over. The gateway itself gives up after
+/// ten seconds.
 const PARKED_MAX: Duration = Duration::from_secs(60);
 
 /// A node's proposals. Clones share them.
@@ -25,11 +26,12 @@ pub struct Proposals {
 
 #[derive(Debug)]
 struct OfLedger {
-    /// How many are open, by the height after which they began.
+    /// The number of open proposals, by the height of the last executed block when they began.
     open: BTreeMap<Height, usize>,
-    /// Counts the proposals that were dropped without an outcome. All of earlier processes count as the first.
+    /// The number of proposals that were dropped without an outcome. It starts at 1, which stands for all proposals of
+    /// earlier processes.
     abandoned: u64,
-    /// How many of those a later ledger entry has shut out.
+    /// How many of the abandoned proposals can no longer be executed, because a later ledger entry has shut them out.
     shut_out: u64,
     has_unused: bool,
 }
@@ -40,15 +42,16 @@ impl Default for OfLedger {
     }
 }
 
-/// Proposals whose gateway has yet to order them.
+/// The proposals for batches that a gateway has handed over, but has not yet asked to have sequenced.
 #[derive(Debug, Default)]
 struct Parked {
     by_payload: HashMap<Commitment, (Proposal, Instant)>,
-    /// At this size the overdue ones are dropped, and it is set anew.
+    /// The size of `by_payload` at which overdue proposals are next dropped.
     sweep_at: usize,
 }
 
-/// The right to submit one ledger entry, also repeatedly. Nothing may be submitted in its name after it is dropped.
+/// The right to submit one ledger entry, as often as necessary. The entry must not be submitted after the proposal is
+/// dropped.
 #[derive(Debug)]
 pub struct Proposal {
     ledgers: Arc<Mutex<HashMap<LedgerId, OfLedger>>>,
@@ -56,7 +59,7 @@ pub struct Proposal {
     after: Height,
     from: Offset,
     abandoned_before: u64,
-    /// Once it has executed: whether the ledger names its payload.
+    /// Whether the ledger names the payload. It is `None` until the entry has been executed.
     is_used: Option<bool>,
 }
 
@@ -77,8 +80,9 @@ impl Proposals {
         }
     }
 
-    /// A height such that every proposal that began below it has executed here or never will. `None` while some were abandoned: any
-    /// proposal that executes ends that. `executed` gives the last executed block, and must not block.
+    /// Returns a height such that every proposal that began below it has been executed here or never will be. Returns
+    /// `None` while the fate of abandoned proposals is open, which lasts until any later proposal is executed.
+    /// `executed` gives the last executed block, and must not block.
     pub fn decided_below(&self, ledger: LedgerId, executed: impl FnOnce() -> Height) -> Option<Height> {
         self.parked.lock().drop_overdue();
         let ledgers = self.ledgers.lock();
@@ -95,7 +99,7 @@ impl Proposals {
         self.ledgers.lock().remove(&deleted);
     }
 
-    /// Keeps a proposal open until a gateway [claims](Self::claim) it, or is overdue.
+    /// Keeps a proposal open until a gateway [claims](Self::claim) it, or until it is overdue.
     pub(crate) fn park(&self, payload: Commitment, proposal: Proposal) {
         let mut parked = self.parked.lock();
         parked.by_payload.insert(payload, (proposal, Instant::now()));
@@ -117,7 +121,8 @@ impl Parked {
 }
 
 impl Proposal {
-    /// Ends it: its entry has executed, with whatever outcome. `is_used` says whether that has put its payload on the ledger.
+    /// Ends the proposal, because its entry has been executed, with whatever outcome. `is_used` says whether the ledger
+    /// now names its payload.
     pub fn executed(mut self, is_used: bool) {
         self.is_used = Some(is_used);
     }

@@ -1,4 +1,4 @@
-//! Pulls payloads from other connectors, with batching, retries, resumption and limits.
+//! This module pulls payloads from other connectors, with batching, retries, resumption and limits.
 //!
 //! A pull asks one connector for some batches of one ledger. Bytes are hashed as they arrive. A transfer that breaks
 //! off inside a batch resumes with a ranged `GET`. Payloads count against the in-flight limits until they are stored.
@@ -39,7 +39,7 @@ use pool::{PeerPool, Pools};
 use unpack::Unpacker;
 use waybill_tasks::Backoff;
 
-/// Less is not worth another connection to a distant connector.
+/// The fewest bytes that are worth another connection to a distant connector.
 const SPREAD_BYTES_MIN: usize = 256 << 10;
 
 /// A payload that has arrived. It counts against the limits until `hold` is dropped.
@@ -58,7 +58,7 @@ pub(crate) struct Puller {
     options: PullOptions,
     pools: Pools,
     reach: OnceLock<reach::Reach>,
-    /// At most one for each node.
+    /// The open pulls from each node, which share one connection.
     open: dashmap::DashMap<NodeId, Arc<open::OpenPulls>>,
     runs: Runs,
     in_flight: ByteBudget,
@@ -90,7 +90,7 @@ impl Progress {
 }
 
 impl Puller {
-    /// All connections are closed when the context's tasks stop.
+    /// Creates a puller. All its connections are closed when the context's tasks stop.
     pub fn new(context: NetworkContext, ledgers: Arc<dyn NodeLedgers>, options: PullOptions) -> Self {
         let in_flight = ByteBudget::new(options.in_flight_bytes_limit);
         let pace = options.bytes_per_second_limit.map(Pace::new);
@@ -108,16 +108,18 @@ impl Puller {
         }
     }
 
-    /// Splits the wanted batches of one connector and ledger, in ascending order, into requests within the limits.
+    /// Splits the wanted batches into requests within the limits. The batches must be of one connector and one ledger,
+    /// in ascending order.
     ///
-    /// If it is far, they are spread over all connections: each brings at most one TCP window per round trip, and a lost packet shrinks
-    /// only one window.
+    /// If the connector is far away, the batches are spread over all connections. Each connection carries at most one
+    /// TCP window per round trip, and a lost packet shrinks only one window.
     pub fn requests<T>(&self, wanted: Vec<T>, size_bytes: impl Fn(&T) -> u32, is_far: bool) -> Vec<Vec<T>> {
         let PullOptions { mut request_bytes_limit, requests_per_peer_limit, batches_per_request_limit, .. } =
             self.options;
         if is_far {
             let sizes = wanted.iter().map(|batch| size_bytes(batch) as usize);
-            // Batches are whole, so an even share alone could leave some for a further round trip.
+            // Add the largest batch's size. Batches cannot be split, so with an exactly even share some would be left
+            // for a further round trip.
             let share = sizes.clone().sum::<usize>() / requests_per_peer_limit.max(1) + sizes.max().unwrap_or(0);
             request_bytes_limit = request_bytes_limit.min(share.saturating_sub(1).max(SPREAD_BYTES_MIN));
         }
@@ -147,7 +149,8 @@ impl Puller {
             counter!("waybill_connector_pull_failures_total", "kind" => error.kind(), "node" => node).increment(1);
             let left = wanted.len() - progress.done;
             if matches!(error, PullError::PeerBehind { .. }) {
-                // Its node executes the same block a moment after ours. That is normal, so no warning.
+                // The sender's node may execute a block a moment after ours. That is normal, so it is not logged as a
+                // warning.
                 tracing::debug!(node = %pool.node, ledger = %first.ledger, left, "the sender's node has not reached the batch yet");
             } else {
                 tracing::warn!(parent: &self.ledgers.span_of(first.ledger), node = %pool.node, ledger = %first.ledger, left, %error,
@@ -159,7 +162,8 @@ impl Puller {
         }
     }
 
-    /// An error applies to every batch that is not done yet.
+    /// Retries until every batch is done or the deadline passes. A returned error applies to every batch that is not
+    /// done yet.
     async fn pull_all(
         &self,
         pool: &PeerPool,
@@ -303,7 +307,7 @@ impl Puller {
         counter!("waybill_connector_pulled_bytes_total").increment(bytes as u64);
     }
 
-    /// Raises an alert if a node has sent wrong bytes.
+    /// Verifies a pulled payload, and raises an alert if the node has sent wrong bytes.
     fn verify(&self, node: NodeId, expected: &BatchRef, payload: Payload) -> Result<Verified, PullError> {
         expected.verify(payload).map_err(|mismatch| {
             counter!("waybill_connector_wrong_payloads_total", "node" => node.to_string()).increment(1);
@@ -324,7 +328,7 @@ impl Puller {
         wait_limit: Duration,
     ) -> Result<(pool::Connection, Response<hyper::body::Incoming>), Setback> {
         let silent = || {
-            // Whatever has lost this connection without a word has probably lost the others too.
+            // Whatever silently dropped this connection has probably dropped the idle connections too.
             pool.close_idle();
             Setback::Transient(broken_off(pool.node, "it stopped responding"))
         };
@@ -422,7 +426,8 @@ fn setback_of<B>(node: NodeId, response: &Response<B>) -> Option<Setback> {
         }
         // The peer has already waited. Fail instead of retrying, to free the request slot for other pulls.
         ErrorCode::Late => Setback::All(PullError::PeerUnavailable { node, reason: reason.into() }),
-        // A hold can last for days. Retrying here would take the turns of other topics' pulls from this connector.
+        // A hold can last for days. Retrying here would use up the request slots that other topics need for their pulls
+        // from this connector.
         ErrorCode::Refused(Refusal::PartnerHeld) => {
             Setback::All(PullError::PeerUnavailable { node, reason: reason.into() })
         }

@@ -1,8 +1,8 @@
-//! The signed pull request. The receiver's node signs what it asks for, and the sender puts that on the ledger as
-//! evidence.
+//! A pull carries a signed request, which the sender puts on the ledger as evidence.
 //!
-//! It is sent in hexadecimal in the [`PULL_HEADER`] header. The mutual-TLS peer must be its signer, so no third party
-//! can replay it. It names the connector it is addressed to, so that connector cannot replay it elsewhere.
+//! The receiver's node signs what it asks for, and sends the request in hexadecimal in the [`PULL_HEADER`] header. The
+//! mutual-TLS peer must be the request's signer, so no third party can replay it. The request names the connector that
+//! it is addressed to, so that connector cannot replay it elsewhere.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ pub enum RequestError {
     /// It was made for another network or another connector.
     #[error("the pull request is for another connector")]
     ElsewhereAddressed,
-    /// Its signer is not the TLS peer.
+    /// The request's signer is not the TLS peer.
     #[error("the pull request was not signed by the TLS peer")]
     NotThePeers,
     /// The receiver's clock and ours differ too much.

@@ -1,4 +1,7 @@
-//! Sealed batches: encrypted before the commitment, each under its own data key. Stores and pulls see only ciphertext.
+//! This module seals batches and manages their keys.
+//!
+//! A sealed batch is encrypted under its own data key before the commitment is computed. Stores and pulls therefore see
+//! only ciphertext.
 //!
 //! | module | holds |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The client that a gateway uses when its organisation's connector is a separate process beside the storage.
+//! A gateway uses this client when its organisation's connector is a separate process beside the storage.
 //!
 //! ```text
 //! keep:      salted and hashed here -> handed over with other queued batches -> durable there -> `Stored`
@@ -34,13 +34,14 @@ use waybill_tasks::{Backoff, BoxFuture};
 use waybill_types::entry::SendEntry;
 use waybill_types::{LedgerId, NodeId, Outcome};
 
-/// Concurrent pulls from the connector. One that waits for a partner must not hold up the others.
+/// The most concurrent pulls from the connector. The limit is high so that a pull that waits for a partner does not
+/// hold up the others.
 const PULLS_AT_ONCE: usize = 32;
 
 /// Backoff between attempts to submit batches.
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-/// Order requests being submitted concurrently.
+/// The most requests to sequence batches that are submitted concurrently.
 const ORDERS_AT_ONCE: usize = 128;
 
 /// Why a batch has no offset.
@@ -54,7 +55,7 @@ pub enum OrderError {
     FateUnknown,
 }
 
-/// A batch that is being ordered.
+/// A batch that is being sequenced.
 #[derive(Debug)]
 pub struct Ordering(oneshot::Receiver<Result<(Outcome, u64), OrderError>>);
 
@@ -76,8 +77,8 @@ pub struct SeparateConnector {
 }
 
 impl SeparateConnector {
-    /// The connector of node `connector`, of the same organisation. `ledgers` is where this node publishes its key for sealed topics.
-    /// Needs a tokio runtime.
+    /// Creates a client for the connector of node `connector`, which must belong to our organisation. This node
+    /// publishes its key for sealed topics through `ledgers`. Needs a tokio runtime.
     pub fn new(
         context: &NetworkContext,
         connector: NodeId,
@@ -134,8 +135,8 @@ impl SeparateConnector {
         self.connector
     }
 
-    /// Asks the connector's node to put stored batches on their ledger, in order. Resolves once they are submitted or
-    /// have failed to be, so consecutive calls keep their order. Outcomes arrive later.
+    /// Asks the connector's node to put stored batches on their ledger, in order. Resolves once they have been
+    /// submitted or have failed, so consecutive calls keep their order. The outcomes arrive later.
     pub fn order(&self, ledger: LedgerId, sends: Vec<SendEntry>) -> BoxFuture<'_, Vec<Ordering>> {
         Box::pin(async move {
             let (mut tell, told): (Vec<_>, Vec<_>) =
@@ -163,7 +164,7 @@ impl SeparateConnector {
                         continue;
                     }
                     Ok(_) => {}
-                    // The connector has restarted since it took them, or has submitted them already.
+                    // The connector has restarted since it stored the batches, or has already submitted them.
                     Err(NotOrdered::Unsent(PullError::PeerLost { .. })) => break,
                     Err(NotOrdered::Unsent(error)) => {
                         tracing::debug!(%ledger, %error, "batches are waiting to be sequenced")

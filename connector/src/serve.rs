@@ -1,4 +1,4 @@
-//! The connector's HTTPS server. It serves outbox payloads to the organisations that its own node's ledgers allow.
+//! The connector's HTTPS server serves outbox payloads to the organisations that its own node's ledgers allow.
 //!
 //! Gateways of its own organisation may also hand over their clients' batches, and fetch batches that others sent.
 //!
@@ -55,13 +55,13 @@ const DIAL_BACKS_QUEUED: usize = 256;
 /// How long responses in flight may take at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How much longer the tasks behind those responses have to note what they served.
+/// The extra time at shutdown for the tasks that feed those responses to note what they have served.
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The smallest buffer that hyper accepts for a request head.
 const HEAD_BYTES_MIN: usize = 8192;
 
-/// A connector's port, with or without a listener yet.
+/// The serving side of a connector. It exists from the start, and accepts connections once `serve` is called.
 #[derive(Debug)]
 pub(crate) struct Port {
     context: NetworkContext,
@@ -69,7 +69,7 @@ pub(crate) struct Port {
     intake: Arc<Intake>,
     options: ServeOptions,
     pub observer: PullObserver,
-    /// Set once it serves.
+    /// The queue of requests to dial back. It is `None` until the connector serves.
     dial_backs: Mutex<Option<mpsc::Sender<Peer>>>,
 }
 
@@ -160,7 +160,7 @@ impl Server {
     fn admit(self: &Arc<Self>, opening: Opening) -> Option<Job<()>> {
         let limit = match &opening {
             Opening::Own(..) => Some(self.limits.handshakes.clone()),
-            // The port has a limit of its own.
+            // The node's peer port limits its handshakes itself.
             Opening::Shared(_) => None,
             Opening::DialBack(peer) => Some(self.limits.of(&peer.org).connections.clone()),
         };
@@ -172,8 +172,8 @@ impl Server {
         Some(self.tasks.graceful_job("connector-connection", self.clone().drive_connection(opening, place)))
     }
 
-    /// Feeds the body of a response. That outlives its connection, to note what was served, and a shutdown waits for it
-    /// unless a store is slow.
+    /// Spawns the task that feeds a response's body. The task outlives its connection, so that it can note what was
+    /// served. A shutdown waits for it, unless a slow store delays it for too long.
     fn respond(&self, sending: impl Future<Output = ()> + Send + 'static) {
         let tasks = self.tasks.clone();
         self.tasks.graceful_job("pull-response", async move {
@@ -207,7 +207,7 @@ impl Server {
         };
         let protocol = Protocol {
             read_timeout: self.options.request_timeout,
-            // A response notices by itself that its receiver has stopped reading.
+            // No timeout is needed here, because each response detects that its receiver has stopped reading.
             write_timeout: None,
             buffer_bytes: Some(self.options.head_bytes_limit.max(HEAD_BYTES_MIN)),
             headers_max: Some(self.options.headers_limit),

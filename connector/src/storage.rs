@@ -1,7 +1,8 @@
-//! Outbox, inbox and data keys as one. Every write of a payload or a key passes here, so that a destruction can be final.
+//! `Storage` combines the outbox, the inbox and the data keys.
 //!
-//! A write first asks whether it is still wanted, and a destruction first [settles](Storage::settle). So each write either sees
-//! what the destruction has seen, or has ended before it.
+//! Every write of a payload or a key passes through it, so that a destruction can be final. A write first asks whether
+//! the ledger still wants it, and a destruction first [settles](Storage::settle). Each write therefore either sees the
+//! ledger state that the destruction has seen, or has ended before the destruction.
 
 use crate::in_place::{Rebuilder, Recipe};
 use crate::inbox::{self, Inbox};
@@ -29,15 +30,16 @@ pub(crate) struct Storage {
     pub outbox: Outbox,
     pub inbox: Inbox,
     pub keyring: Arc<Keyring>,
-    /// `None` where the inbox is only a cache.
+    /// The count of partners' stored bytes. It is `None` where the inbox is only a cache.
     pub tally: Option<Arc<Tally>>,
     ledgers: Arc<dyn NodeLedgers>,
     writes: Writes,
-    /// Proposals below these heights are refused: nothing would look at them again.
+    /// The heights below which proposals are refused. Those proposals are decided, so nothing would ever clean up a
+    /// payload that arrived for them now.
     closed: DashMap<LedgerId, Decided>,
-    /// What `closed` begins with.
+    /// The notes on disk from which `closed` is loaded.
     decided: Option<Notes>,
-    /// The ledgers for which proposed payloads have begun to be written since this was last taken.
+    /// The ledgers for which a write of a proposed payload has begun since the set was last taken.
     pub proposed_on: Mutex<BTreeSet<LedgerId>>,
 }
 
@@ -48,9 +50,9 @@ pub struct Holding {
     pub has_current: bool,
     /// Whether it has that payload's key, or none is needed.
     pub has_key: bool,
-    /// The oldest of the replaced payloads that it has, by its place among them.
+    /// The oldest replaced payload that the node has, as an index into the batch's replaced payloads.
     pub former: Option<usize>,
-    /// Whether it has one of those together with its key, if it needs one.
+    /// Whether the node has a replaced payload that it can read, which for a sealed batch requires that payload's key.
     pub can_read_former: bool,
 }
 
@@ -60,7 +62,8 @@ impl Holding {
         self.has_current && self.has_key
     }
 
-    /// The same if an earlier payload will do, which has all the records of the current one.
+    /// Whether the batch can be read without any other node if an earlier payload is acceptable. An earlier payload has
+    /// all the records of the current one.
     pub fn is_readable(&self) -> bool {
         self.is_whole() || self.can_read_former
     }
@@ -115,8 +118,9 @@ impl Storage {
         };
         let Some(key) = key else { return keeping.await };
         let slot = Slot::new(&self.org, commitment);
-        // Producers keep retrying while one store is unavailable, and that must not fill the other. Either half alone is of no use
-        // to anyone, so removing it is enough.
+        // If one of the two writes fails, undo the other. Producers keep retrying while one store is unavailable, and
+        // that must not fill the other store. A payload or a key is useless alone, so it need only be removed, not
+        // destroyed.
         match tokio::join!(keeping, self.keyring.keep(slot, key, Some(label))) {
             (Ok(()), Ok(())) => Ok(()),
             (Err(error), _) => {
@@ -134,7 +138,7 @@ impl Storage {
     pub async fn keep_ordered(&self, batch: &BatchRef, payload: &Verified) -> Result<Fate, StoreError> {
         let (_write, fate) = self.begin_write(batch, payload.commitment());
         match fate {
-            // Its original is its only copy in the organisation.
+            // Our batch in place is not stored, because its original is meant to be the organisation's only copy.
             Fate::Kept if batch.sender == self.org && batch.in_place => {}
             Fate::Kept if batch.sender == self.org => {
                 self.outbox.verified_store.keep(payload.clone(), Some(batch.label())).await?
@@ -145,7 +149,7 @@ impl Storage {
         Ok(fate)
     }
 
-    /// Stores the key of one of a batch's payloads, unless the ledger no longer wants that.
+    /// Stores the key of one of a batch's payloads, unless the ledger no longer wants that payload.
     pub async fn keep_key(&self, batch: &BatchRef, payload: Commitment, key: DataKey) -> Result<(), StoreError> {
         let (_write, fate) = self.begin_write(batch, payload);
         // An earlier copy is served, and so needs its key, until its replacement is checked.
@@ -155,11 +159,11 @@ impl Storage {
         Ok(())
     }
 
-    /// Begins a write that concerns one of a batch's payloads, and says what the ledger wants of that.
+    /// Begins a write for one of a batch's payloads, and returns whether the ledger still wants that payload.
     pub fn begin_write(&self, batch: &BatchRef, payload: Commitment) -> (Write, Fate) {
         let write = self.writes.begin();
         match self.ledgers.fate(batch.copy(payload)) {
-            // Other readers may still need what we have sent.
+            // Keep our own batches of a dropped topic, because other readers may still need them.
             Fate::Declined if batch.sender == self.org => (write, Fate::Kept),
             fate => (write, fate),
         }
@@ -200,7 +204,8 @@ impl Storage {
         [self.outbox.verified_store.store(), self.inbox.verified_store.store(), self.keyring.store()]
     }
 
-    /// Counts a pulled payload against its sender's budget. If there is no room, it stays in memory for a while, and this is false.
+    /// Counts a pulled payload against its sender's budget. If there is no room, it returns false and keeps the payload
+    /// in memory for a while.
     pub fn admit(&self, batch: &BatchRef, payload: &Verified) -> bool {
         let is_admitted = self.tally_of(batch).is_none_or(|it| it.admit(&batch.sender, batch.ledger, batch.size_bytes));
         if !is_admitted {
@@ -221,12 +226,13 @@ impl Storage {
         kept.map(drop)
     }
 
-    /// An admitted payload was not stored after all.
+    /// Gives a payload's bytes back to its sender's budget, when the payload was admitted but not stored after all.
     pub fn refund(&self, batch: &BatchRef) {
         self.tally_of(batch).inspect(|tally| tally.refund(&batch.sender, batch.ledger, batch.size_bytes));
     }
 
-    /// A payload that was not admitted, while there is still no room. Afterwards it is pulled again, and so stored.
+    /// Returns a payload that was not admitted, as long as its sender's budget is still full. Once there is room it
+    /// returns `None`, so that the payload is pulled again and stored.
     pub fn unstored(&self, batch: &BatchRef) -> Option<Verified> {
         let tally = self.tally_of(batch).filter(|tally| tally.room(&batch.sender) == 0)?;
         let payload = self.inbox.unstored.read(&inbox::key(&batch.sender, batch.commitment));
@@ -256,7 +262,7 @@ impl Storage {
             || is_in(inbox, inbox::keys(sender, payload, true).collect()).await?)
     }
 
-    /// What the stores have of each batch. Reads no payload.
+    /// Returns which payloads and keys the stores have of each batch, without reading any payload.
     pub async fn holdings(&self, batches: &[BatchRef]) -> Result<Vec<Holding>, StoreError> {
         // For each store: the keys to look for, each with its batch and version.
         let mut wanted: [Vec<(Commitment, usize, usize)>; 3] = Default::default();
@@ -309,13 +315,14 @@ impl Storage {
         listed: &[Commitment],
         disposal: Disposal,
     ) -> Result<Removed, StoreError> {
-        // The stores derive their keys differently, so each finds only its own among the listed ones.
+        // Each store is given all the listed keys. The stores derive their keys differently, so each finds only its
+        // own.
         let keys = self
             .keys(payloads)
             .map(|keys| keys.into_iter().map(|(key, _)| key).chain(listed.iter().copied()).collect::<Vec<_>>());
         let [sent, received, slots] = keys.clone();
         self.inbox.unstored.forget(&received);
-        // All are tried, so that one failing store does not keep the others' bytes.
+        // Try all stores, so that one store's failure does not leave the bytes in the others.
         let (sent, received, slots) = tokio::join!(
             self.outbox.verified_store.remove(sent, disposal),
             self.inbox.verified_store.remove(received, disposal),
@@ -330,7 +337,8 @@ impl Storage {
         Ok(removed)
     }
 
-    /// Those of the payloads of which any store has something, and how many payloads and keys are there without a label.
+    /// Returns those of `payloads` for which any store has the payload or its data key, and how many of the stored
+    /// items have no label.
     pub async fn find(&self, payloads: &[Removal]) -> Result<(Vec<Removal>, u64), StoreError> {
         let mut places = BTreeSet::new();
         let mut unlabelled = 0;
@@ -344,12 +352,13 @@ impl Storage {
         Ok((places.into_iter().map(|place| payloads[place].clone()).collect(), unlabelled))
     }
 
-    /// Whether what is [listed](Self::list) under `key` belongs to one of these payloads.
+    /// Whether the item that is [listed](Self::list) under `key` is one of these payloads, or the data key of one.
     pub fn is_key_of(&self, key: Commitment, payloads: &[Removal]) -> bool {
         self.keys(payloads).iter().flatten().any(|(own, _)| *own == key)
     }
 
-    /// For each store, the keys under which it may have something of these payloads, each with the payload's place.
+    /// Returns, for each store, the keys under which it may have these payloads or their data keys. Each key comes with
+    /// its payload's index in `payloads`.
     fn keys(&self, payloads: &[Removal]) -> [Vec<(Commitment, usize)>; 3] {
         let [mut sent, mut received, mut slots] = [(); 3].map(|()| Vec::new());
         for (place, Removal { sender, commitment }) in payloads.iter().enumerate() {
@@ -361,7 +370,7 @@ impl Storage {
         [sent, received, slots]
     }
 
-    /// Resolves when all that was accepted is durable.
+    /// Closes the stores, and resolves when every accepted write is durable.
     pub async fn close(&self) {
         for store in self.stores() {
             store.close().await;

@@ -1,8 +1,8 @@
-//! Payload storage. One trait hides the backend from outbox and inbox.
+//! This module stores payloads behind one trait, which hides the backend from the outbox and the inbox.
 //!
-//! A store keeps bytes durably and returns whatever is on the medium now. Unless it [vouches](Store::vouches) for them, the reader
-//! verifies the commitment ([`Outbox`](crate::outbox::Outbox), [`Inbox`](crate::inbox::Inbox)). One test suite runs
-//! against every implementation.
+//! A store keeps bytes durably and returns whatever is on the medium now. Unless it [vouches](Store::vouches) for them,
+//! the reader verifies the commitment ([`Outbox`](crate::outbox::Outbox), [`Inbox`](crate::inbox::Inbox)). One test
+//! suite runs against every implementation.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -36,7 +36,7 @@ pub struct Record {
     pub parts: Vec<Bytes>,
     /// The commitment's salt.
     pub salt: Salt,
-    /// What it can be [listed](Store::list) by.
+    /// The label by which the payload can be [listed](Store::list).
     pub label: Option<Label>,
 }
 
@@ -100,7 +100,7 @@ impl Add for Removed {
     }
 }
 
-/// How thoroughly payloads go.
+/// How thoroughly payloads are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disposal {
     /// See [`Store::remove`].
@@ -127,13 +127,15 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// once, so the caller must make sure that they fit in memory.
     fn read(&self, commitments: Vec<Commitment>) -> Pending<'_, Vec<Reading>>;
 
-    /// The same for payloads of `bytes` in all that were probably stored in this order. Of one that was stored twice, it may return
-    /// the earlier copy, even after a [removal](Self::remove), but not once it is [destroyed](Self::destroy).
+    /// Like `read`, for payloads that were probably stored in this order and are `bytes` long in total. For a payload
+    /// that was stored twice it may return the earlier copy, even after a [removal](Self::remove), but not once the
+    /// payload is [destroyed](Self::destroy).
     fn read_run(&self, commitments: Vec<Commitment>, _bytes: usize) -> Pending<'_, Vec<Reading>> {
         self.read(commitments)
     }
 
-    /// A payload has been found damaged. Once it is replaced, no [run](Self::read_run) may bring this copy back.
+    /// Tells the store that a payload has been found damaged. Once the payload is replaced, no [run](Self::read_run)
+    /// may return the damaged copy again.
     fn suspect(&self, _commitment: Commitment) -> Pending<'_, Result<(), StoreError>> {
         Box::pin(async { Ok(()) })
     }
@@ -141,13 +143,14 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// Reads only the salt, unverified. For evidence that covers many payloads.
     fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>>;
 
-    /// Several of them, in the same order.
+    /// Reads the salts of several payloads, in the same order.
     fn salts(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Option<Salt>>, StoreError>> {
         Box::pin(stream::iter(commitments).then(|commitment| self.salt(commitment)).try_collect())
     }
 
-    /// Whether only this node writes to the medium, and each read checks a checksum over key, batch and salt that was made when they
-    /// were verified. Whoever could forge that could also change the commitments in the node's archive.
+    /// Whether readers can trust this store's bytes without hashing them. That requires that only this node writes to
+    /// the medium, and that each read checks a checksum over key, batch and salt that was made when they were verified.
+    /// Anybody who could forge that checksum could also change the commitments in the node's archive.
     fn vouches(&self) -> bool {
         false
     }
@@ -158,7 +161,7 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// Up to `limit` labelled payloads that sort after `after` and belong to its ledger, in ascending order.
     fn list(&self, after: Labelled, limit: usize) -> Pending<'_, Result<Vec<Labelled>, StoreError>>;
 
-    /// One step of counting the payloads without a label. The first begins at no bytes.
+    /// Performs one step of counting the payloads without a label. `from` is empty for the first step.
     fn census(&self, from: Bytes) -> Pending<'_, Result<Census, StoreError>>;
 
     /// Resolves when no write that began earlier can still take effect: neither one whose caller has gone, nor one that
@@ -172,12 +175,13 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
         Box::pin(async { Ok(()) })
     }
 
-    /// How many more bytes the local disk can spare for a partner of which this store has `stored_bytes`. Must not block.
+    /// Returns how many more bytes the local disk can spare for a partner whose payloads already take `stored_bytes` in
+    /// this store. Must not block.
     fn room_for_copies(&self, _stored_bytes: u64) -> u64 {
         u64::MAX
     }
 
-    /// Whether reading a payload is billed, so that only readers should.
+    /// Whether each read of a payload costs money, in which case payloads should be read only for readers.
     fn charges_for_reads(&self) -> bool {
         false
     }

@@ -1,9 +1,10 @@
-//! How many bytes of each partner's batches the inbox has, and whether it may take more.
+//! The tally counts the bytes that the inbox holds for each partner, and decides whether it may take more.
 //!
-//! Every pulled payload passes [`Tally::admit`]. One that does not fit still reaches whoever asked for it, but is not stored.
+//! Every pulled payload passes [`Tally::admit`]. A payload that does not fit still reaches the caller that asked for
+//! it, but is not stored.
 //!
-//! Writes are added as they happen. A removal only marks its ledger, which the node then counts again. So an error, as after a
-//! crash, lasts only until the next count.
+//! Writes are added as they happen. A removal only marks its ledger, which the node then counts again. A wrong count,
+//! for example after a crash, therefore lasts only until the next recount.
 
 use crate::model::NodeLedgers;
 use crate::store::{Notes, Store, StoreError};
@@ -14,7 +15,8 @@ use waybill_types::{LedgerId, OrgId};
 
 /// About what a store needs for a payload's salt, label and index entries.
 const OVERHEAD_BYTES: u64 = 256;
-/// A count is repeated if more than this fraction was written meanwhile, since it may have seen that twice.
+/// A recount is repeated if more than one part in this many of a sender's bytes was written while it ran, because those
+/// bytes may have been counted twice.
 const RECOUNTED_FRACTION: u64 = 64;
 
 /// Bytes by the organisation that has sent them.
@@ -35,7 +37,7 @@ struct State {
     totals: BySender,
     unsaved: BTreeSet<LedgerId>,
     outdated: BTreeSet<LedgerId>,
-    /// Where each sender last found no room.
+    /// For each sender, the ledger on which its payloads last found no room.
     stopped: BTreeMap<OrgId, LedgerId>,
     /// How many of each sender's payloads were pulled and not stored.
     unstored: BTreeMap<OrgId, u64>,
@@ -54,17 +56,17 @@ impl Tally {
         Tally { inbox, ledgers, notes, state: state.into() }
     }
 
-    /// What a payload of this size counts.
+    /// Returns how many bytes a payload of this size counts against a budget, including the store's overhead.
     pub fn cost(size_bytes: u32) -> u64 {
         u64::from(size_bytes) + OVERHEAD_BYTES
     }
 
-    /// What the inbox has of all ledgers.
+    /// Returns the bytes that the inbox holds for each sender, over all ledgers.
     pub fn totals(&self) -> BySender {
         self.state.lock().totals.clone()
     }
 
-    /// What it has of one.
+    /// Returns the bytes that the inbox holds for each sender on one ledger.
     pub fn of(&self, ledger: LedgerId) -> BySender {
         self.state.lock().by_ledger.get(&ledger).cloned().unwrap_or_default()
     }
@@ -95,7 +97,8 @@ impl Tally {
         has_room
     }
 
-    /// The same for a copy from another of our nodes. That one has admitted it within the budget, so only the disk can refuse it.
+    /// Like `admit`, for a copy from another of our nodes. That node has already admitted the payload within the
+    /// budget, so only a full disk can refuse it.
     pub(crate) fn admit_copy(&self, sender: &OrgId, ledger: LedgerId, size_bytes: u32) -> bool {
         let mut state = self.state.lock();
         let has_room = self.inbox.room_for_copies(state.totals.get(sender).copied().unwrap_or(0)) > 0;
@@ -115,7 +118,8 @@ impl Tally {
         state.set(ledger, left);
     }
 
-    /// Grows before anybody is given a payload of this sender for which there was no room.
+    /// Returns how often a payload of this sender has not been stored for lack of room. The count grows before any
+    /// reader is given such a payload.
     pub fn unstored(&self, sender: &OrgId) -> u64 {
         self.state.lock().unstored.get(sender).copied().unwrap_or(0)
     }
@@ -124,12 +128,12 @@ impl Tally {
         *self.state.lock().unstored.entry(sender.clone()).or_default() += 1;
     }
 
-    /// The senders that have found no room since the last call, each with a ledger where that was.
+    /// Takes the senders that have found no room since the last call, each with a ledger on which that happened.
     pub fn take_stopped(&self) -> BTreeMap<OrgId, LedgerId> {
         std::mem::take(&mut self.state.lock().stopped)
     }
 
-    /// Payloads of a ledger have been removed.
+    /// Records that payloads of a ledger have been removed, so that the ledger is counted again.
     pub fn note_removal(&self, ledger: LedgerId) {
         let mut state = self.state.lock();
         if state.by_ledger.contains_key(&ledger) {
@@ -142,7 +146,8 @@ impl Tally {
         std::mem::take(&mut self.state.lock().outdated)
     }
 
-    /// Takes the result of a count, at whose start the ledger had `before`. What was admitted since is added.
+    /// Replaces a ledger's counts with the result of a recount. `before` is the ledger's tally when the recount began,
+    /// and the bytes admitted since then are added.
     pub fn correct(&self, ledger: LedgerId, before: &BySender, mut counted: BySender) {
         let mut state = self.state.lock();
         for (sender, now) in state.by_ledger.get(&ledger).cloned().unwrap_or_default() {

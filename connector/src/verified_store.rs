@@ -1,6 +1,7 @@
-//! The part that outbox and inbox share: a store behind a cache, with every read verified.
+//! The outbox and the inbox are each built on a store behind a cache, with every read verified.
 //!
-//! The node's own disk is read at the price of a checksum. The scrub [examines](VerifiedStore::examine) it by the commitments.
+//! A read of the node's own disk is verified only by a checksum, which is cheaper than hashing. The scrub
+//! [examines](VerifiedStore::examine) those payloads against their commitments.
 
 mod ahead;
 mod cache;
@@ -33,9 +34,10 @@ pub(crate) struct VerifiedStore {
     is_trusted: AtomicBool,
     cache: PayloadCache,
     ahead: ReadAhead,
-    /// Where damage is reported, and as whose.
+    /// Where damage is reported, and the node that the findings are about.
     pub findings: Option<(Findings, NodeId)>,
-    /// Only an outbox has one: what a partner sends is never taken for a recipe.
+    /// Rebuilds batches in place. Only an outbox has a rebuilder, so a partner's payload is never mistaken for a
+    /// recipe.
     pub rebuilder: Option<Arc<Rebuilder>>,
     kept: Counter,
     kept_bytes: Counter,
@@ -101,10 +103,10 @@ impl VerifiedStore {
         Ok(())
     }
 
-    /// Permanently removes those of the payloads that are here.
+    /// Permanently removes any of these payloads that are stored.
     pub async fn remove(&self, commitments: Vec<Commitment>, disposal: Disposal) -> Result<Removed, StoreError> {
         let removed = disposal.apply(&*self.store, commitments.clone()).await;
-        // Also after a failure, which may have removed some.
+        // Evict the payloads even after a failure, because some may have been removed.
         self.cache.forget(&commitments);
         commitments.iter().for_each(|key| drop(self.ahead.take(key)));
         let removed = removed?;
@@ -151,7 +153,8 @@ impl VerifiedStore {
         self.cached(key)
     }
 
-    /// The same, but waits for no store that may be slow.
+    /// Like `in_memory`, but waits for a read that is under way only if the store is our own disk. Other stores may be
+    /// slow.
     pub async fn at_hand(&self, key: &Commitment) -> Option<Verified> {
         if self.store.vouches() { self.in_memory(key).await } else { self.cached(key) }
     }
@@ -160,15 +163,17 @@ impl VerifiedStore {
         self.is_trusted.load(Ordering::Relaxed)
     }
 
-    /// Caches what was read, unless reading it again is cheap. A consumer that is behind would push out the newest payloads.
+    /// Caches a payload that was read, unless reading it again is cheap. Otherwise a consumer that is behind would push
+    /// the newest payloads out of the cache.
     fn remember(&self, key: Commitment, payload: &Verified) {
         if payload.is_hashed() {
             self.cache.keep(key, payload.clone());
         }
     }
 
-    /// Hashes payloads that reads take on trust. If one has passed its checksum and is not what it should be, it is reported, and
-    /// every later read is hashed. Returns the keys of those that a second read finds damaged too.
+    /// Hashes payloads that ordinary reads accept on their checksum alone. If a payload passes its checksum but does
+    /// not match its commitment, it is reported, and every later read of this store is hashed. Returns the keys of the
+    /// payloads that a second read also finds damaged.
     pub async fn examine(&self, expected: Vec<Expected>) -> Vec<Commitment> {
         let mut damaged = Vec::new();
         for group in read_groups(expected, |payload| payload.size_bytes).into_iter().filter(|_| self.store.vouches()) {
@@ -202,7 +207,7 @@ impl VerifiedStore {
                 let verified = rebuild_or_verify(rebuilder.as_deref(), is_trusted, readings);
                 for ((_, verified), (_, waiting)) in verified.await.into_iter().zip(group) {
                     if let Ok(Some(payload)) = verified {
-                        // It may have been removed, or given way to others.
+                        // The send fails if the payload has been removed, or evicted to make room for others.
                         let _ = waiting.send(payload);
                     }
                 }

@@ -1,22 +1,25 @@
-//! The HTTP protocol between connectors: paths, error codes and multi-get frames.
+//! This module defines the HTTP protocol between connectors: its paths, error codes and multi-get frames.
 //!
 //! | request | response |
 //! |---|---|
-//! | `GET /v1/ledgers/{topic-hex}/{partition}/batches/{offset}` | `batch`, `salt[32]`; RFC 9110 ranges cover both together, the commitment as `ETag` |
+//! | `GET /v1/ledgers/{topic-hex}/{partition}/batches/{offset}` | `batch`, `salt[32]`; RFC 9110 ranges cover both together, with the commitment as `ETag` |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/batches` with first offsets, `i64` big-endian each, ascending | for each batch `offset i64`, `length u32`, `batch`, `salt[32]` |
-//! | `POST /v2/open-pulls` with signed requests for the offsets to come | their batches, as they are ordered: see [`open`] |
+//! | `POST /v2/open-pulls` with signed requests for the offsets to come | their batches, as they are sequenced: see [`open`] |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/keys` with offsets and commitments of sealed batches | their data keys, wrapped for the caller |
-//! | `POST /v2/outbox` with, for each batch, `commitment[32]`, `length u32`, `label[41]`, `acks u8`, `sealed u8`, `key[32]`, `batch`, `salt[32]` | one byte for each, once it is durable and copied: 0, or why not |
-//! | `POST /v2/copies`, with the same | the same, once it is durable |
+//! | `POST /v2/outbox` with, for each batch, `commitment[32]`, `length u32`, `label[41]`, `acks u8`, `sealed u8`, `key[32]`, `batch`, `salt[32]` | one status byte for each batch, once it is durable and copied: 0 for success, or the reason for its failure |
+//! | `POST /v2/copies`, with the same body as `/v2/outbox` | one status byte for each batch, once it is durable |
 //! | `POST /v1/outbox/keys` with commitments and their data keys | nothing, once all of them are durable |
 //! | `POST /v1/outbox` with, for each batch, `commitment[32]`, `length u32`, `batch`, `salt[32]` | nothing, once all of them are durable |
-//! | `POST /v1/ledgers/{topic-hex}/{partition}/sends` with entries about such batches, encoded as on the ledger | the outcome of each, once they are ordered |
+//! | `POST /v1/ledgers/{topic-hex}/{partition}/sends` with the entries for handed-over batches, encoded as on the ledger | the outcome of each entry, once they are sequenced |
 //!
-//! The first two carry the header [`PULL_HEADER`](crate::request::PULL_HEADER). Offsets are those of batches' first
-//! records. A multi-get that cannot continue ends after a whole batch, and a new request from there gets the reason as
-//! its status. An error carries its code in the header [`ERROR_HEADER`], and in a JSON body with a readable message.
-//! All from the fifth on are only for the connector's own organisation, and `/v1/outbox` is how releases up to 0.2 hand over
-//! batches. Gateways may also ask for batches that others sent, which the connector fetches for them.
+//! The first two requests carry the header [`PULL_HEADER`](crate::request::PULL_HEADER). A batch is named by the offset
+//! of its first record. A multi-get that cannot continue ends after a whole batch, and a new request from there gets
+//! the reason as its status. An error carries its code in the header [`ERROR_HEADER`], and in a JSON body with a
+//! readable message.
+//!
+//! The last five requests are only for the connector's own organisation. `/v1/outbox` is how releases up to 0.2 hand
+//! over batches. The organisation's gateways may also ask for batches that others sent, which the connector fetches for
+//! them.
 
 pub(crate) mod open;
 
@@ -26,7 +29,8 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use waybill_types::{Codec, Commitment, LedgerId, Offset, TopicId};
 
-/// The ALPN name by which a node's peer port knows a connection for its connector. Releases before 0.3 offer none.
+/// The ALPN name by which a node's peer port recognises a connection for its connector. Releases before 0.3 offer no
+/// name.
 pub(crate) const PULL_ALPN: &[u8] = b"waybill-pull/1";
 /// The ALPN name of a connection that a connector opens so that the accepting node can pull from it.
 pub(crate) const DIAL_BACK_ALPN: &[u8] = b"waybill-dial-back/1";
@@ -55,13 +59,15 @@ pub(crate) const SALT_BYTES: usize = 32;
 pub(crate) struct Parcel {
     pub payload: Verified,
     pub key: Option<DataKey>,
-    /// Of a gateway's label only the ledger counts: its connector is the one that proposes the batch.
+    /// The payload's label. In a parcel from a gateway only the label's ledger is used, because it is the connector
+    /// that proposes the batch.
     pub label: Label,
     pub acks: Acks,
 }
 
 impl Parcel {
-    /// What `/v2` has between a batch's length and its bytes.
+    /// The length of the fields that `/v2` sends between a batch's length and its bytes: label, acks, sealed flag and
+    /// key.
     pub const TERMS_BYTES: usize = Label::BYTES + 34;
 
     pub fn terms(&self) -> Vec<u8> {
@@ -92,7 +98,8 @@ impl Parcel {
         }
     }
 
-    /// The inverse of [`status`](Self::status). Those of later releases count as an unavailable store.
+    /// The inverse of [`status`](Self::status). An unknown status, from a later release, counts as an unavailable
+    /// store.
     pub fn outcome(&self, status: u8) -> Result<(), KeepError> {
         match status {
             0 => Ok(()),
@@ -115,11 +122,11 @@ pub(crate) enum Route {
     OpenPulls,
     /// Gateways hand over their clients' batches.
     Parcels,
-    /// Connectors send each other copies of those.
+    /// Connectors send each other copies of their organisation's batches.
     Copies,
     /// Like `Parcels`, without labels and keys.
     Outbox,
-    /// Gateways ask for handed-over batches to be ordered.
+    /// Gateways ask for handed-over batches to be sequenced.
     Sends(LedgerId),
     /// Gateways hand over the keys of batches that they sealed.
     OutboxKeys,

@@ -1,7 +1,7 @@
-//! The checks for every run of a fuzz target, and the replay of a corpus. Included by the fuzzer and by each crate's
-//! tests.
+//! Checks every run of a fuzz target, and replays a corpus.
 //!
-//! It counts what the allocator hands out to the thread that runs the target.
+//! The fuzzer and each crate's tests include this file. It counts the memory that the allocator hands out to the thread
+//! that runs the target.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

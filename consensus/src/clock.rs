@@ -1,4 +1,6 @@
-//! A clock that never goes back. It reads the wall clock at startup, and then follows the monotonic clock.
+//! The node's clock, which never goes back.
+//!
+//! It reads the wall clock at startup, and then follows the monotonic clock.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;

@@ -14,16 +14,17 @@ const BEHIND_MAX: usize = 1024;
 /// What has changed since a subscriber last asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// These replicas have started or stopped; have a new role, epoch, configuration, log start or erasure; or have
-    /// their first record or rewrite. Or the system ledger has changed for their partitions, which need not have a replica
-    /// here. Every change of the system ledger lists that ledger too.
+    /// The ledgers that are affected. A ledger is listed when its replica starts or stops, has a new role, epoch,
+    /// configuration, log start or erasure, or gets its first record or rewrite. It is also listed when a change of the
+    /// system ledger concerns its partition, even if it has no replica here. Every change of the system ledger lists
+    /// the system ledger too.
     Replicas(BTreeSet<LedgerId>),
     /// Topics, organisations, nodes or any replica may have changed. Every subscription starts with this.
     Anything,
 }
 
 impl Changed {
-    /// Whether this ledger is among them.
+    /// Whether this ledger may have changed.
     pub fn concerns(&self, ledger: LedgerId) -> bool {
         match self {
             Changed::Replicas(ledgers) => ledgers.contains(&ledger),
@@ -31,7 +32,7 @@ impl Changed {
         }
     }
 
-    /// The same, and these ledgers.
+    /// Adds further ledgers to the set of changed ones.
     pub fn and(mut self, further: impl IntoIterator<Item = LedgerId>) -> Self {
         if let Changed::Replicas(ledgers) = &mut self {
             ledgers.extend(further);

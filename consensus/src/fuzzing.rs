@@ -1,4 +1,5 @@
-//! The fuzz targets of this crate. Only built with the feature `fuzzing`, and not part of the API.
+//! Lists the fuzz targets of this crate. The module is only built with the feature `fuzzing`, and is not part of the
+//! API.
 
 use crate::node;
 use crate::replica::catch_up;

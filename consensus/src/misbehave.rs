@@ -1,5 +1,6 @@
-//! Byzantine behaviour that tests can switch on, to check that other nodes contain and report it. Never part of a
-//! release build.
+//! Byzantine behaviour that tests can switch on, to check that other nodes contain and report it.
+//!
+//! This module is never part of a release build.
 
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");

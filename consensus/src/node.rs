@@ -71,7 +71,7 @@ use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::Port;
 use waybill_types::{Codec, Height, LedgerId, Member, NetworkChange, NetworkId, NodeId, OrgId, Takeover, TopicId};
 
-/// A running node, without its gateway and connector. Clones are the same node.
+/// A running node, without its gateway and connector. Clones refer to the same node.
 #[derive(Clone)]
 pub struct Node(Arc<Parts>);
 
@@ -100,7 +100,7 @@ struct Parts {
     peer_statements: Arc<accidents::history::PeerStatements>,
     time: Arc<Time>,
     ending: accidents::ending::Ending,
-    /// How long the start has waited for peers.
+    /// How long the node waited for its peers at startup.
     waited: Duration,
     waits: Waits,
     /// The root of all tasks of the node.
@@ -127,12 +127,13 @@ impl Node {
         &self.0.tasks
     }
 
-    /// The nodes with the addresses that are in use. In `waybill dev`, those of the roster are only placeholders.
+    /// The nodes and the addresses that they really use. In `waybill dev`, the roster's addresses are only
+    /// placeholders.
     pub fn directory(&self) -> &Directory {
         &self.0.directory
     }
 
-    /// Where an upper layer registers what answers other nodes' calls.
+    /// The registry in which an upper layer puts its handlers for other nodes' calls.
     pub fn services(&self) -> &Services {
         &self.0.services
     }
@@ -179,7 +180,8 @@ impl Node {
         }
     }
 
-    /// Names a partition in the log as its replica's span does, also if it has none here. A deleted topic has only its id.
+    /// Returns a span that names a partition in the log as its replica's span does, even if it has no replica here. A
+    /// deleted topic is named only by its id.
     pub fn span_of(&self, ledger: LedgerId) -> Span {
         self.0.network.span_of(self.tasks().span(), ledger)
     }
@@ -189,7 +191,7 @@ impl Node {
         self.0.replicas.all()
     }
 
-    /// Measures the load of all nodes from now on, so that work avoids the slow ones. To be called once at most.
+    /// Starts measuring the load of all nodes, so that work avoids the slow ones. Call this at most once.
     pub fn balance_load(&self) {
         let Parts { network, replicas, peers, load, work, .. } = &*self.0;
         let probes = Probes {
@@ -213,8 +215,9 @@ impl Node {
         members.map_or_else(Vec::new, |members| network::gateways::gateways(&self.0.network, ledger, &members))
     }
 
-    /// Whether this is the node that looks after a ledger for our organisation: its assigned leader, or else the preferred one of those that
-    /// are there. It pulls what partners send, and submits the receipts.
+    /// Whether this node looks after a ledger for our organisation, which means that it pulls what partners send and
+    /// submits the receipts. Among the ledger's gateways that serve clients, the assigned leader has this job, or
+    /// failing that the most preferred one.
     pub fn looks_after(&self, ledger: LedgerId) -> bool {
         self.organisation_size() == 1 || {
             let siblings = self.0.presence.now();
@@ -225,8 +228,9 @@ impl Node {
         }
     }
 
-    /// Asks a node, which may be this one, for the highest checkpoint of a ledger that it has countersigned. The certificate and the
-    /// countersignature in the answer are verified. Any node of another organisation than the orderer may have been a witness.
+    /// Asks a node, which may be this one, for the highest checkpoint of a ledger that it has countersigned. The
+    /// certificate and the countersignature in the answer are verified. Any node outside the organisation that
+    /// sequences the ledger may have been a witness.
     pub fn countersigned_by(
         &self,
         node: NodeId,
@@ -235,24 +239,25 @@ impl Node {
         Box::pin(self.0.oversight.countersigned_by(node, ledger))
     }
 
-    /// For each partition whose lost replicas our organisation has dismissed: fetches the newest state that any party has, and returns
-    /// the step for the root to sign. The organisations in `without` are not waited for.
+    /// Plans a takeover of each partition whose lost replicas our organisation has dismissed: fetches the newest state
+    /// that any party has, and returns the takeover for the root to sign. The organisations in `without` are not waited
+    /// for.
     pub fn plan_takeovers(&self, without: BTreeSet<OrgId>) -> BoxFuture<'_, Vec<Plan>> {
         Box::pin(async move { self.0.oversight.plan_takeovers(&without).await })
     }
 
-    /// Carries out such a step once it is signed. The partition then takes writes again.
+    /// Carries out a takeover that the root has signed. The partition then accepts writes again.
     pub fn take_over(&self, takeover: Takeover) -> BoxFuture<'_, Result<(), Obstacle>> {
         Box::pin(self.0.oversight.take_over(takeover, Vec::new()))
     }
 
-    /// Like [`plan_takeovers`](Self::plan_takeovers) for the system ledger, whose quorum must not respond. Other roots may have to
-    /// sign the step too.
+    /// Like [`plan_takeovers`](Self::plan_takeovers), but for the system ledger, and only if no quorum of its replicas
+    /// responds. Other roots may have to sign the takeover too.
     pub fn plan_founding(&self, without: BTreeSet<OrgId>) -> BoxFuture<'_, Result<Takeover, Obstacle>> {
         Box::pin(async move { self.0.oversight.plan_founding(&without).await })
     }
 
-    /// Like [`take_over`](Self::take_over), for a node that only these changes bring into the network.
+    /// Like [`take_over`](Self::take_over), for a node that is not in the network until `changes` add it.
     pub fn recreate(&self, takeover: Takeover, changes: Vec<NetworkChange>) -> BoxFuture<'_, Result<(), Obstacle>> {
         Box::pin(self.0.oversight.take_over(takeover, changes))
     }
@@ -262,7 +267,7 @@ impl Node {
         self.0.oversight.fork(ledger)
     }
 
-    /// Where every part of this node reports what should become an alert.
+    /// The channel through which every part of this node reports findings that should become alerts.
     pub fn findings(&self) -> &Findings {
         &self.0.findings
     }
@@ -277,12 +282,13 @@ impl Node {
         self.0.presence.open();
     }
 
-    /// Whether clients can be sent here: they are let in, and the node has caught up.
+    /// Whether clients can be sent here: the node accepts them, and has caught up.
     pub fn serves_clients(&self) -> bool {
         self.0.presence.serves_clients()
     }
 
-    /// Which nodes of our organisation are there. Also wakes when another one may [look after](Self::looks_after) a ledger.
+    /// Watches which nodes of our organisation are present. Also wakes when a different node may now [look
+    /// after](Self::looks_after) a ledger.
     pub fn siblings(&self) -> watch::Receiver<Siblings> {
         self.0.presence.subscribe()
     }
@@ -310,7 +316,7 @@ impl Node {
         self.0.groups.organisation.watch()
     }
 
-    /// The same for the global ledger's group.
+    /// Watches the leader and term of the global ledger's Raft group.
     pub fn global_status(&self) -> waybill_raft::StatusWatch {
         self.0.groups.global.watch()
     }
@@ -326,7 +332,7 @@ impl Node {
         &self.0.organisation
     }
 
-    /// Orders a command on the organisation's own ledger. It succeeds only once this node has applied the command.
+    /// Sequences a command on the organisation's own ledger. It succeeds only once this node has applied the command.
     pub fn write_organisation(
         &self,
         command: Bytes,
@@ -382,8 +388,8 @@ impl Node {
         self.0.network.is_member()
     }
 
-    /// Whether news of the network reach this node: the global ledger has a leader or, at a member, a node of the core responds.
-    /// After our organisation's removal there are none to miss.
+    /// Whether changes of the network reach this node: the global ledger has a leader or, at a member, a node of the
+    /// core responds. This is also true once our organisation has been removed, since it then has no changes to miss.
     pub fn is_in_touch(&self) -> bool {
         let roster = self.roster();
         let is_core = |contact: &Contact| roster.owner(contact.node).is_some_and(|org| roster.is_core(org));
@@ -394,7 +400,8 @@ impl Node {
         }
     }
 
-    /// This node, and those that it should have a link to: all, or at a member those of the core and of its partners.
+    /// This node and the nodes that it should have a link to: all nodes or, at a member, the nodes of the core and of
+    /// its partners.
     pub fn linked(&self) -> Vec<Member> {
         self.0.network.linked()
     }
@@ -417,7 +424,7 @@ impl Node {
         self.0.network.roster()
     }
 
-    /// Changes with each change of organisations, nodes or topics that reaches this node.
+    /// Returns a watch that fires whenever a change of organisations, nodes or topics reaches this node.
     pub fn system_changed(&self) -> watch::Receiver<u64> {
         self.0.network.changes()
     }
@@ -453,7 +460,7 @@ impl Node {
         self.0.liveness.round_trip(node)
     }
 
-    /// The longest of these.
+    /// The longest round trip that has been measured to any peer.
     pub fn longest_round_trip(&self) -> Duration {
         self.0.liveness.longest_round_trip()
     }
@@ -483,12 +490,13 @@ impl Node {
         self.0.network.following()
     }
 
-    /// Whether we have no part in a partner's topic, and an operator has said that nothing of it shall stay.
+    /// Whether we are no party to a partner's topic, and an operator has asked for all that we hold of it to be
+    /// dropped.
     pub fn has_dropped(&self, topic: TopicId) -> bool {
         self.0.network.has_dropped(topic)
     }
 
-    /// The network.
+    /// The id of the network that this node belongs to.
     pub fn network(&self) -> NetworkId {
         self.0.network.id()
     }

@@ -1,4 +1,4 @@
-//! The log of the process.
+//! Sets up the process's log on standard error, as lines for people or as JSON.
 
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ pub fn log(format: LogFormat) {
     let is_urgent = |line: &Metadata| *line.level() <= Level::WARN;
     let writer = std::io::stderr.with_filter(move |line| is_urgent(line) || !IS_QUIET.load(Ordering::Relaxed));
     let logs = tracing_subscriber::fmt().with_env_filter(with_fixed_directives(filter)).with_writer(writer);
-    // It would report a closed standard error there, and panic.
+    // Otherwise the subscriber would report a closed standard error on standard error, and panic.
     let logs = logs.log_internal_errors(false);
     // A second call changes nothing: tests start several networks in one process.
     let _ = match format {
@@ -43,7 +43,7 @@ pub fn set_quiet(is_quiet: bool) {
     IS_QUIET.store(is_quiet && std::env::var_os(EnvFilter::DEFAULT_ENV).is_none(), Ordering::Relaxed);
 }
 
-/// Adds what holds whatever `RUST_LOG` says.
+/// Adds the directives that apply whatever `RUST_LOG` says.
 fn with_fixed_directives(filter: EnvFilter) -> EnvFilter {
     // s3s would log files' names at every level. A filter by module would hide the spans that name node and partition.
     let fixed = ["s3s=off".parse(), format!("{}=error", span::TARGET).parse()];

@@ -1,4 +1,4 @@
-//! The `waybill` binary, with a subcommand for each task.
+//! The entry point of the `waybill` binary, which tunes the allocator and then runs the command line.
 
 use std::process::ExitCode;
 
@@ -8,9 +8,11 @@ fn main() -> ExitCode {
     waybill_gateway::cli::run(std::env::args_os())
 }
 
-/// glibc gives threads up to eight arenas for each processor, and each arena keeps what it has once used. Tasks move between many
-/// threads, so a node would take several times the memory that it needs. With less than one for each processor, running threads
-/// wait for each other. An operator's `MALLOC_ARENA_MAX` takes precedence.
+/// Limits glibc's allocator to one arena for each processor.
+///
+/// By default glibc creates up to eight arenas per processor, and each arena keeps the memory that it has once used.
+/// Tasks move between many threads, so a node would take several times the memory that it needs. With fewer arenas than
+/// processors, running threads would wait for each other. An operator's `MALLOC_ARENA_MAX` takes precedence.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "the allocator has no safe interface")]
 fn limit_arenas() {

@@ -1,13 +1,15 @@
-//! Assembles a node: for `waybill node` and `waybill connector` from a configuration, and for `waybill dev` and the simulator.
+//! Assembles and starts a node. `waybill node` and `waybill connector` build it from a configuration file, and
+//! `waybill dev` and the simulator from ready-made parts.
 //!
 //! ```text
 //! sockets bound -> consensus and connector start -> HTTP answers -> the node can serve reads -> Kafka clients are let in
 //! ```
 //!
-//! A connector is a node that serves no Kafka clients, and stores payloads for gateways that have no connector.
+//! A separate connector process is a node that serves no Kafka clients, and stores payloads for gateways that have no
+//! connector.
 //!
-//! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers
-//! serves reads alone.
+//! A new node waits for the other nodes without a time limit, so nodes may start in any order. A node that already has
+//! its ledgers serves reads without waiting for them.
 
 use crate::renewal::Configured;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -37,7 +39,8 @@ use waybill_web::WebListener;
 pub use crate::renewal::Renewal;
 pub use waybill_consensus::node::Stop;
 
-/// How long clients are kept waiting for a new administrator, who can be created only while most of the organisation's nodes run.
+/// The longest that the node delays opening to clients while it creates a new administrator. That can succeed only
+/// while most of the organisation's nodes run.
 const ADMINISTRATOR_WAIT: Duration = Duration::from_secs(10);
 
 /// Why a node does not start.
@@ -46,7 +49,8 @@ pub enum NodeError {
     /// Files that the configuration names are missing or inconsistent.
     #[error(transparent)]
     Config(#[from] Mistakes),
-    /// The data directory is not writable. Unlike a mistake in the configuration this may pass, so a restart is worth trying.
+    /// The data directory is not writable. Unlike a mistake in the configuration, this may be temporary, so a restart
+    /// is worth trying.
     #[error(transparent)]
     Unwritable(Mistakes),
     /// A socket cannot be bound.
@@ -54,7 +58,7 @@ pub enum NodeError {
     Listen {
         /// The setting that names it.
         setting: &'static str,
-        /// The address.
+        /// The address that could not be bound.
         address: Address,
         /// The I/O error.
         source: io::Error,
@@ -69,11 +73,11 @@ pub enum NodeError {
 
 /// Everything that a node is assembled from.
 pub struct Parts {
-    /// Its keys, its network and its settings.
+    /// The node's keys, network and settings.
     pub broker: BrokerParts,
-    /// Where it serves its own organisation.
+    /// The sockets for the organisation's own clients and operators.
     pub listeners: Listeners,
-    /// The authorities of clients' certificates, if it is configured with any.
+    /// The CAs that are trusted for clients' certificates, if any are configured.
     pub trust: Option<Trust>,
     /// The metrics of its process.
     pub metrics: PrometheusHandle,
@@ -84,7 +88,7 @@ pub struct Parts {
 pub struct Listeners {
     /// The HTTP port.
     pub http: Vec<TcpListener>,
-    /// Who may ask there.
+    /// The host names and the token that the HTTP port requires.
     pub http_access: http::Access,
     /// The web page over HTTPS.
     pub web: Option<WebListener>,
@@ -106,7 +110,7 @@ pub struct ClientListeners {
 /// A running node.
 pub struct Node {
     broker: Arc<Broker>,
-    /// Bound, but not served until the node opens.
+    /// The sockets for clients, which are bound but not served until the node opens.
     clients: ClientListeners,
     /// `None` without a configuration file, as in `waybill dev`.
     configured: Option<Configured>,
@@ -161,7 +165,8 @@ impl Node {
         Self::start_process(&config.process, config.prepare()?, config.settings(), Default::default(), metrics).await
     }
 
-    /// Assembles a node, and adds what needs the files of its configuration.
+    /// Assembles a node, and starts the parts that depend on its configuration's files, such as sources and sinks,
+    /// invitations and certificate renewal.
     async fn start_process(
         config: &ProcessConfig,
         prepared: Prepared,
@@ -271,7 +276,7 @@ impl Node {
         }
     }
 
-    /// Stops serving, and answers what is in flight. The node still votes.
+    /// Stops serving clients, and answers the requests in flight. The node keeps voting.
     pub async fn close(&self) {
         self.serving.shutdown().await;
     }
@@ -283,7 +288,7 @@ impl Node {
     }
 }
 
-/// Binds all but the HTTP port, which connectors have too.
+/// Binds all listeners for clients. The HTTP port is bound elsewhere, because connector processes have one too.
 async fn bind_for_clients(config: &NodeConfig, tls: Option<&Keystore>) -> Result<Listeners, NodeError> {
     let mut listeners = Listeners::default();
     let hosts = || config.process.web_hosts.clone();
@@ -311,7 +316,8 @@ async fn bind_for_clients(config: &NodeConfig, tls: Option<&Keystore>) -> Result
     Ok(listeners)
 }
 
-/// Whatever else is wrong with the files, the checks that follow report it.
+/// Issues a provisional certificate if the node's own has expired and the root is online. Other problems with the files
+/// are ignored here, because the checks that follow report them.
 fn renew_if_expired(config: &ProcessConfig) {
     if let (Some(root), Ok(agreement)) = (&config.root, config.own_agreement())
         && let Ok(current) = Current::find(&config.keys, agreement.roster())

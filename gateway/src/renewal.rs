@@ -1,4 +1,5 @@
-//! What a running node reads again from the files of its configuration: all of it at SIGHUP, and certificates when they change.
+//! Reloads the files of a running node's configuration: everything reloadable on SIGHUP, and certificates whenever
+//! their files change.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -11,15 +12,15 @@ use waybill_setup::credentials::NodeKeys;
 use waybill_setup::credentials::certificates::Certificates;
 use waybill_tasks::blocking;
 
-/// Files are compared at this interval. That works on every file system, and through the links that Kubernetes and certbot
-/// replace.
+/// The interval at which files are polled for changes. Polling works on every file system, and through the symbolic
+/// links that Kubernetes and certbot replace.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The parts of a node that come from its configuration.
 #[derive(Clone)]
 pub(crate) struct Configured {
     pub file: PathBuf,
-    /// A separate connector has no clients.
+    /// Whether this is a separate connector process, which has no clients.
     pub is_connector: bool,
     /// The directory of the node's keys.
     pub keys: PathBuf,
@@ -80,21 +81,21 @@ impl Renewal {
     }
 }
 
-/// Files that are read together.
+/// A group of files that are watched for changes, and reloaded together.
 #[derive(Default)]
 struct Followed {
-    /// As they were at the last reload, or at the first look.
+    /// The files' versions at the last reload, or at the first poll.
     loaded: Option<Vec<Version>>,
-    /// As they were at the last look.
+    /// The files' versions at the last poll.
     seen: Vec<Version>,
 }
 
-/// The inode, its length, and the time of its last change, which a change of permissions sets too. `None` for a missing file.
+/// A file's inode, length and `ctime`, which also changes with its permissions. It is `None` for a missing file.
 type Version = Option<(u64, u64, i64, i64)>;
 
 impl Followed {
-    /// True once for each change, when the files have stayed the same for two looks: a file that is half written could lack a
-    /// CA, and its clients would be disconnected.
+    /// Returns true once for each change, after the files have stayed the same for two polls. A half-written file could
+    /// lack a CA, whose clients would then be disconnected.
     fn has_changed(&mut self, files: &[PathBuf]) -> bool {
         let version = |file: &PathBuf| file.metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
         let now: Vec<_> = files.iter().map(version).collect();

@@ -1,5 +1,7 @@
-//! How long a receipt takes to verify: `receipt_bench [FILE GENESIS]`. Without arguments it takes the test vector with four levels among
-//! a million entries.
+//! This example measures how long a receipt takes to verify.
+//!
+//! Run it as `receipt_bench [FILE GENESIS]`. Without arguments it uses the test vector with four levels among a million
+//! entries.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};

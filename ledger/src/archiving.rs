@@ -1,11 +1,12 @@
-//! Which receipts an organisation's receipt archive has yet to write.
+//! This module works out which receipts an organisation's receipt archive has yet to write.
 //!
-//! Each batch that the organisation has sent or signed for is written once, in the order of offsets. Evidence can come any time
-//! later, so the blocks are read too, and a batch is written again when one of them adds to its evidence. The index keeps only
-//! the first report of each level, which bounds how often a partner can cause that.
+//! The receipt of each batch that the organisation has sent or signed for is written once, in offset order. Evidence
+//! can arrive at any later time, so the archive also reads new blocks, and writes a receipt again when a block adds to
+//! the batch's evidence. The index keeps only the first report of each level, which bounds how often a partner can
+//! cause that.
 //!
-//! A batch can be stored here without our signature on the ledger, which may come late or never. Before such batches go
-//! out of reach, the archive looks for them among the [`unsigned`] ones.
+//! A node can store a batch without our signature being on the ledger, since the signature may arrive late or never.
+//! Before such batches are deleted or can no longer be pulled, the archive looks for them with [`unsigned`].
 
 use crate::evidence::{LedgerSource, Level, SourceError};
 use crate::global::{GlobalLedger, News, SentBatch, StoreError, Walk};
@@ -14,20 +15,22 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use waybill_types::{Epoch, Height, LedgerId, Offset, OrgId, codec_enum, codec_struct};
 
-/// A step ends after this many batches that are due, …
+/// A step ends once this many batches are due.
 const DUE_MAX: usize = 4096;
-/// … or once their payloads have this many bytes, …
+/// A step also ends once the payloads of its due batches have this many bytes.
 const DUE_BYTES_MAX: u64 = 16 << 20;
-/// … or after this many batches or blocks of any kind.
+/// A step also ends after reading this many batches or blocks, whether or not any are due.
 const READ_MAX: usize = 32_768;
-/// Reading blocks pauses when this many ranges wait.
+/// The cursor stops reading blocks while this many ranges are waiting to be written again.
 const AGAIN_MAX: usize = 1024;
-/// How many of a ledger's batches can wait for their rewrites. Each is looked for in every round.
+/// How many of a ledger's batches can wait for their rewritten payloads. The archive looks for each of them in every
+/// round.
 const UNREWRITTEN_MAX: usize = 1024;
 
-/// Where a ledger stands now for an organisation. All that it can no longer pull counts as deleted.
+/// Returns a ledger's current position, as seen by an organisation. Batches that the organisation can no longer pull
+/// count as deleted.
 pub fn mark(global: &GlobalLedger, ledger: LedgerId, org: &OrgId) -> Mark {
-    // Read before the tip, which then has all that came before the deletion.
+    // Read this before the tip, so that the tip includes everything that was sequenced before the deletion.
     let deleted_before =
         if global.is_closed_to(ledger, org) { Mark::CLOSED } else { global.out_of_reach_before(ledger, org) };
     let tip = global.head(ledger);
@@ -36,10 +39,10 @@ pub fn mark(global: &GlobalLedger, ledger: LedgerId, org: &OrgId) -> Mark {
     Mark { height: end.height, tree_size: end.tree_size, next_offset: end.next_offset, time_ms, deleted_before }
 }
 
-/// The offset before which an archive that has passed a mark needs no deleted payload any more.
+/// Returns the offset before which an archive that has passed `mark` no longer needs any deleted payload.
 ///
-/// A mark from the time of a revocation holds only while that lasts. After a new grant, the organisation pulls batches
-/// that the archive has passed.
+/// A mark that was taken during a revocation is valid only while the revocation lasts. After a new grant, the
+/// organisation pulls batches that the archive has already passed.
 pub fn released_before(global: &GlobalLedger, ledger: LedgerId, org: &OrgId, mark: Mark) -> Offset {
     match mark.deleted_before {
         Mark::CLOSED if global.is_closed_to(ledger, org) => mark.next_offset,
@@ -48,10 +51,12 @@ pub fn released_before(global: &GlobalLedger, ledger: LedgerId, org: &OrgId, mar
     }
 }
 
-/// The first of the partners' batches within these offsets that an organisation had not signed for at a mark. Of files,
-/// these are the manifests of those that it had not checked. Also returns the offset at which to continue.
+/// Returns the first few of the partners' batches within `offsets` that the organisation had not signed for as of
+/// `mark`, and the offset at which to continue. For files, it returns only the manifests of files that the organisation
+/// had not checked.
 ///
-/// A signature after the mark does not count. The archive would read it in its next round, when the batch may be gone.
+/// A signature after the mark does not count, because the archive would read it only in its next round, when the batch
+/// may be gone.
 pub fn unsigned(
     global: &GlobalLedger,
     ledger: LedgerId,
@@ -87,24 +92,25 @@ fn tree_size(global: &GlobalLedger, ledger: LedgerId) -> u64 {
     global.head(ledger).map_or(0, |tip| tip.boundary().tree_size)
 }
 
-/// Why a batch is written. Of several causes the greatest counts.
+/// Why a batch's receipt is written. If several causes apply, the greatest is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// A witness has signed since.
+    /// A witness has countersigned since the receipt was written.
     Countersigned,
     /// There is further evidence, such as a refusal or an erasure.
     Reported,
-    /// Its transaction has ended.
+    /// The batch's Kafka transaction has ended.
     TxnEnded,
-    /// A reader has signed for it.
+    /// A reader has signed for the batch.
     Signed,
-    /// Our nodes have got it without its erased records.
+    /// Our nodes have received the rewritten payload, without the erased records.
     Rewritten,
-    /// Our organisation has checked the file of which it is the manifest.
+    /// The batch is a manifest, and our organisation has checked its file.
     Checked,
-    /// The archive has come to its offset.
+    /// The archive has reached the batch's offset for the first time.
     Reached,
-    /// It is going out of reach, and our nodes have it without our signature.
+    /// Our nodes store the batch without having signed for it, and it is about to be deleted or become impossible to
+    /// pull.
     Stored,
 }
 codec_enum!(Cause {
@@ -118,12 +124,12 @@ codec_enum!(Cause {
     8 => Stored
 });
 
-/// A batch whose receipt is to be written. Of a file that is only the manifest.
+/// A batch whose receipt is to be written. For a file, only the manifest gets a receipt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// The batch.
+    /// The batch, as the ledger recorded it.
     pub batch: SentBatch,
-    /// Why.
+    /// Why the receipt is due.
     pub cause: Cause,
 }
 
@@ -134,23 +140,26 @@ impl Due {
     }
 }
 
-/// How far the archive has come in one ledger.
+/// The receipt archive's progress through one ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
     /// The batches before this offset have been reached.
     next_offset: Offset,
-    /// What the blocks up to this one add to those is written, or in `again`.
+    /// The last block that was read. Any evidence that blocks up to here add to the batches already reached is either
+    /// written or queued in `again`.
     height: Height,
-    /// The ledger's epoch when they were read.
+    /// The ledger's epoch when those blocks were read.
     epoch: Epoch,
     again: Vec<Again>,
-    /// Whether one of the batches may be ours. Otherwise only our own signatures can be news.
+    /// Whether we may have sent one of the batches reached. If not, and we have signed for none either, new blocks need
+    /// not be read.
     has_sent: bool,
-    /// The batches from this offset on were reached when the ledger had this many leaves, so those are no news to them.
+    /// The offset at which the latest step began to reach batches, and the ledger's number of leaves at that time.
+    /// Those leaves are not new evidence for the batches from that offset on.
     reached: (Offset, u64),
     /// The first batch that was written while its transaction was open.
     undecided_from: Option<Offset>,
-    /// The batches that were written without a countersignature, and the leaf that one has to cover.
+    /// The batches that were written without a countersignature, and the leaf that a countersignature has to cover.
     unwitnessed: Option<Again>,
     /// The batches that were written without content, because an erasure's rewrite had yet to bring back their other records.
     unrewritten: BTreeSet<Offset>,
@@ -167,15 +176,16 @@ codec_struct!(Cursor {
     unrewritten
 });
 
-/// Offsets whose batches are written again.
+/// A range of offsets whose receipts must be written again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Again {
     first: Offset,
     last: Offset,
     cause: Cause,
-    /// The leaf that has caused it.
+    /// The leaf that made the range due again.
     leaf_index: u64,
-    /// Evidence about another reader belongs only to the receipts of what we have sent.
+    /// Whether the evidence concerns another reader. Such evidence belongs only in the receipts of batches that we
+    /// sent.
     is_of_others: bool,
 }
 codec_struct!(Again { first, last, cause, leaf_index, is_of_others });
@@ -186,7 +196,8 @@ impl Cursor {
         Cursor { next_offset: mark.next_offset, height: mark.height, has_sent: true, ..Cursor::default() }
     }
 
-    /// Moves towards a mark, and returns the batches that it has passed, in order. They may be none. `None` once it is there.
+    /// Advances towards `mark`, and returns the batches that have become due, in offset order. The list may be empty.
+    /// Returns `None` once the cursor has reached the mark.
     pub fn step(
         &mut self,
         global: &GlobalLedger,
@@ -217,7 +228,7 @@ impl Cursor {
     /// Notes that the receipt of these batches lacks a countersignature, so that they are due again once there is one.
     pub fn note_unwitnessed(&mut self, global: &GlobalLedger, ledger: LedgerId, written: &[Due]) {
         let leaf_index = tree_size(global, ledger).saturating_sub(1);
-        // A second attempt is the last: a witness never signs a checkpoint of an earlier epoch.
+        // Batches get only one more attempt, because a witness never signs a checkpoint of an earlier epoch.
         for Due { batch, .. } in written.iter().filter(|due| due.cause != Cause::Countersigned) {
             let (first, last) = batch.offsets().into_inner();
             let (first, last) = self.unwitnessed.map_or((first, last), |it| (it.first.min(first), it.last.max(last)));
@@ -226,7 +237,8 @@ impl Cursor {
         }
     }
 
-    /// Notes that the batch at this offset is written without content until its rewrite arrives. False if too many wait.
+    /// Notes that the receipt of the batch at this offset lacks content until the rewritten payload arrives. Returns
+    /// `false` if too many batches are already waiting.
     pub fn note_unrewritten(&mut self, offset: Offset) -> bool {
         if self.unrewritten.len() < UNREWRITTEN_MAX {
             self.unrewritten.insert(offset);
@@ -234,12 +246,12 @@ impl Cursor {
         self.unrewritten.contains(&offset)
     }
 
-    /// The first offsets of those batches, in order.
+    /// Returns the first offsets of the batches that are waiting for a rewritten payload, in order.
     pub fn unrewritten(&self) -> Vec<Offset> {
         self.unrewritten.iter().copied().collect()
     }
 
-    /// Makes one of them due again, since its rewrite is here.
+    /// Makes the batch at this offset due again, because its rewritten payload has arrived.
     pub fn note_rewritten(&mut self, offset: Offset) {
         self.give_up_rewrite(offset);
         let first = offset;
@@ -247,17 +259,18 @@ impl Cursor {
         self.again.push(Again { first, last, cause: Cause::Rewritten, leaf_index: 0, is_of_others: false });
     }
 
-    /// Stops waiting for one of them.
+    /// Stops waiting for the rewritten payload of the batch at this offset.
     pub fn give_up_rewrite(&mut self, offset: Offset) {
         self.unrewritten.remove(&offset);
     }
 
-    /// Whether a countersignature or a rewritten payload would make batches due, although the ledger stands still.
+    /// Whether a countersignature or a rewritten payload could make batches due, even if the ledger gets no new blocks.
     pub fn is_waiting(&self) -> bool {
         self.unwitnessed.is_some() || !self.unrewritten.is_empty()
     }
 
-    /// A takeover may have left out blocks that were read, and others then have their heights. Offsets are never used twice.
+    /// Rewinds the height if a new epoch begins before it. A takeover may have left out blocks that were already read,
+    /// and other blocks then have their heights. The offset need not be rewound, because offsets are never used twice.
     fn follow_epochs(&mut self, global: &GlobalLedger, ledger: LedgerId) {
         for known in global.epochs_of(ledger) {
             if known.term.membership.epoch > self.epoch {
@@ -317,7 +330,7 @@ impl Cursor {
         })
     }
 
-    /// Takes the batches that have not been reached yet.
+    /// Adds our batches that have not been reached yet to the step.
     fn reach(&mut self, step: &mut Step<'_>, end: Offset) -> Result<(), StoreError> {
         self.reached = (self.next_offset, tree_size(step.global, step.ledger));
         let mut walk = step.global.walk(step.ledger, self.next_offset);
@@ -336,7 +349,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// Takes the batches that are due again.
+    /// Adds the batches that are due again to the step.
     fn repeat(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         self.again.sort_by_key(|again| again.first);
         let mut left = VecDeque::from(std::mem::take(&mut self.again));
@@ -355,7 +368,8 @@ impl Cursor {
                 let txn_end = self.txn_end(step, &batch)?;
                 match again.cause {
                     Cause::TxnEnded if txn_end < Some(again.leaf_index) => {}
-                    // A reader that signs for each offset by itself must not have the content written each time.
+                    // Only a signature that covers the batch's last offset includes the content. Otherwise a reader
+                    // that signs for each offset separately would make us write the content each time.
                     Cause::Signed if again.last < *batch.offsets().end() => step.add(batch, Cause::Reported),
                     cause => step.add(batch, cause),
                 }
@@ -365,7 +379,8 @@ impl Cursor {
         Ok(())
     }
 
-    /// The leaf that has ended a batch's transaction. One that is still open is noted.
+    /// Returns the leaf that ended a batch's transaction. If the transaction is still open, the batch is noted in
+    /// `undecided_from`.
     fn txn_end(&mut self, step: &Step<'_>, batch: &SentBatch) -> Result<Option<u64>, StoreError> {
         let end = step.global.txn_end(step.ledger, batch)?.first().map(|(_, leaf_index)| *leaf_index);
         if end.is_none() && batch.send.txn(&batch.sender).is_some() {

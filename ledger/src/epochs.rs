@@ -1,8 +1,9 @@
-//! The epochs of one ledger: which replicas order it, and from which height.
+//! This module tracks one ledger's epochs: which replicas sequence it, and from which height.
 //!
-//! A ledger's first replicas come from the system ledger or the genesis. Each later membership is decided by
-//! entries on the ledger itself ([`LedgerEntry::Reconfigure`]) and starts after the deciding block, which the
-//! previous epoch certifies. If its replicas are lost, a [takeover](waybill_types::takeover) takes the place of their votes.
+//! A ledger's first replicas come from the system ledger or the genesis. Each later set of replicas is decided by
+//! entries on the ledger itself ([`LedgerEntry::Reconfigure`]). It starts after the deciding block, which the previous
+//! epoch's replicas certify. If those replicas are lost, a [takeover](waybill_types::takeover) takes the place of their
+//! votes.
 
 use crate::placement::{OWN_FACTOR_MAX, REPLICATION_FACTORS, is_certifiable};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,12 +13,12 @@ use waybill_types::{
     Epoch, Height, Leaf, LedgerEntry, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover,
 };
 
-/// One epoch of a ledger. Unrelated to Raft's terms.
+/// One epoch of a ledger. Despite its name, it is unrelated to Raft's terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term {
     /// The last height of the previous epoch, or 0 in the first.
     pub base: Height,
-    /// The replicas that order and certify the heights above `base`.
+    /// The replicas that sequence and certify the heights above `base`.
     pub membership: Arc<Membership>,
     /// See [`Reconfiguration::origins`].
     pub origins: Arc<Vec<Member>>,
@@ -25,7 +26,8 @@ pub struct Term {
     pub left: Arc<Vec<NodeId>>,
 }
 
-/// The rules that a reconfiguration switches to, if any. They are encoded among the nodes that leave.
+/// Returns the rules that a reconfiguration switches to, if any. A version of the rules is encoded as a special node id
+/// in the list of nodes that leave.
 pub fn wanted_rules(left: &[NodeId]) -> Option<Rules> {
     left.iter().filter_map(|node| Rules::from_node(*node)).max()
 }
@@ -37,7 +39,7 @@ impl Term {
         Term { base, membership: Arc::new(membership), origins: Arc::new(origins), left: Arc::new(left) }
     }
 
-    /// The epoch of a successor.
+    /// Returns the epoch that a takeover begins, in which the successor continues the ledger.
     pub(crate) fn after(takeover: &Takeover) -> Self {
         Term::new(takeover.certified, &takeover.membership().into())
     }
@@ -87,7 +89,7 @@ impl Terms {
         &self.later
     }
 
-    /// The newest epoch, which orders the next block.
+    /// Returns the newest epoch, whose replicas sequence the next block.
     pub fn current(&self) -> &Term {
         self.later.last().unwrap_or(&self.first)
     }
@@ -129,8 +131,8 @@ impl Terms {
         self.later.iter().flat_map(|term| term.origins.iter().chain(&term.membership.members))
     }
 
-    /// The nodes that may submit entries now apart from admissions, given the ledger's first origins. If a node rejoined with a
-    /// different key, the newest key applies.
+    /// Returns the nodes that may submit entries now, given the ledger's first origins. Nodes that were added by an
+    /// admission are not included. If a node has rejoined with a different key, the newest key applies.
     pub(crate) fn origins(&self, first: &[Member]) -> BTreeMap<NodeId, Member> {
         let by_node = |member: &Member| (member.node, member.clone());
         let mut origins: BTreeMap<NodeId, Member> = first.iter().map(by_node).collect();
@@ -160,7 +162,8 @@ pub(crate) fn decided(leaf: &Leaf) -> Option<&Reconfiguration> {
     }
 }
 
-/// The nodes that a leaf lets submit, if it is the vote that has decided an admission.
+/// Returns the nodes that a leaf admits as submitters. There are none unless the leaf is the vote that decided an
+/// admission.
 pub(crate) fn admitted(leaf: &Leaf) -> &[Member] {
     match (&leaf.entry, leaf.outcome) {
         (LedgerEntry::Admit(admission), Outcome::Reconfigured) => &admission.origins,
@@ -173,7 +176,7 @@ pub fn taken_over(leaf: &Leaf) -> Option<&Takeover> {
     takeover_in(&leaf.entry, leaf.outcome)
 }
 
-/// The same for the parts of a leaf.
+/// Like `taken_over`, for a leaf's entry and outcome that are given separately.
 pub(crate) fn takeover_in(entry: &LedgerEntry, outcome: Outcome) -> Option<&Takeover> {
     match (entry, outcome) {
         (LedgerEntry::TakeOver(takeover), Outcome::Appended { .. }) => Some(takeover),
@@ -181,14 +184,18 @@ pub(crate) fn takeover_in(entry: &LedgerEntry, outcome: Outcome) -> Option<&Take
     }
 }
 
-/// Whether `next` is a valid successor of `current` under the newest rules. Those who check certified blocks use this: the
-/// replicas have applied the rules of their time, which [allow no more](may_follow_under).
+/// Returns whether `next` is a valid successor of `current` under the newest rules. This is for checking certified
+/// blocks: their replicas have applied the rules of their time, which [allow no more](may_follow_under) than the newest
+/// do.
 pub fn may_follow(current: &Membership, next: &Membership) -> bool {
     may_follow_under(Rules::NEWEST, current, next)
 }
 
-/// Whether `next` is a valid successor of `current`: the next epoch number, distinct nodes and keys, and 3f + 1 replicas, or
-/// three of one organisation. Otherwise an organisation may have several only if `current` already shares trust.
+/// Returns whether `next` is a valid successor of `current` under these rules.
+///
+/// It must have the next epoch number, distinct nodes and keys, and either 3f + 1 replicas or three of one
+/// organisation. Among 3f + 1 replicas, an organisation may have several only if `current` already shares trust in that
+/// way.
 pub fn may_follow_under(rules: Rules, current: &Membership, next: &Membership) -> bool {
     let members = &next.members;
     let nodes: BTreeSet<_> = members.iter().map(|member| member.node).collect();

@@ -1,7 +1,7 @@
-//! What a node has noticed and its operators should know: a check that failed, or unusual behaviour.
+//! This module collects what a node's operators should know about: failed checks and unusual behaviour.
 //!
-//! Any layer puts a [`Finding`] into the node's [`Findings`]. The gateway takes them out, and orders them on the organisation's
-//! ledger, where they become [alerts](crate::organisation::alerts).
+//! Any layer can put a [`Finding`] into the node's [`Findings`]. The gateway takes the findings out and writes them to
+//! the organisation's ledger, where they become [alerts](crate::organisation::alerts).
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,18 +12,21 @@ use waybill_types::{LedgerId, NodeId, OrgId, TopicId, codec_enum, codec_struct};
 
 /// The kind of all findings about behaviour. Every other kind is a [`Check`].
 pub const UNUSUAL: &str = "unusual";
-/// How many different findings wait for the organisation's ledger, and how many of them can be about one subject.
+/// How many different findings may wait for the organisation's ledger. The next constant limits those about one
+/// subject.
 const PENDING_MAX: usize = 1024;
 const PENDING_PER_SUBJECT_MAX: usize = 128;
-/// The limits of a finding. Its texts can quote a partner's.
+/// The maximum length in bytes of a finding's summary and of each value in its evidence. These texts need a limit
+/// because they can quote a partner's.
 const TEXT_BYTES_MAX: usize = 400;
 const EVIDENCE_MAX: usize = 16;
-/// If the last command's time is further ahead than this, the clock has been set back.
+/// If the last command's time is further ahead of the clock than this, we assume that the clock has been set back.
 const COMMAND_AHEAD_MS_MAX: u64 = 60_000;
 
 macro_rules! checks {
     ($($variant:ident, $kind:literal, $summary:literal;)*) => {
-        /// An exact check, by how it fails. `docs/reference/alerts.md` says what to do about each.
+        /// An exact check, named after the way in which it fails. `docs/reference/alerts.md` says what to do about
+        /// each.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Check {
             $(#[doc = $summary] $variant,)*
@@ -33,7 +36,7 @@ macro_rules! checks {
             /// Every check.
             pub const ALL: &[Check] = &[$(Check::$variant),*];
 
-            /// Its name in alerts, events and metrics.
+            /// Returns the check's name in alerts, events and metrics.
             pub fn kind(self) -> &'static str {
                 match self { $(Check::$variant => $kind),* }
             }
@@ -106,15 +109,15 @@ checks! {
 pub struct Finding {
     /// [`UNUSUAL`], or a [`Check::kind`].
     pub kind: String,
-    /// Who did it.
+    /// The party that the finding is about.
     pub subject: Subject,
-    /// Where, unless it concerns no topic or several.
+    /// The topic concerned, or `None` if the finding concerns no topic or several.
     pub topic: Option<TopicId>,
     /// What was unusual, if this is about behaviour.
     pub unusual: Option<Unusual>,
-    /// One sentence.
+    /// One sentence that describes the finding.
     pub summary: String,
-    /// Names and values. Never a payload.
+    /// Details as names and values. They never include a payload.
     pub evidence: Vec<(String, String)>,
 }
 codec_struct!(Finding { kind, subject, topic, unusual, summary, evidence });
@@ -141,7 +144,7 @@ impl Finding {
         self
     }
 
-    /// Findings with equal keys are repeats of each other.
+    /// Returns the key by which repeats are recognised: findings with equal keys are repeats of each other.
     pub(crate) fn key(&self) -> Key {
         let feature = self.unusual.as_ref().map(|unusual| unusual.feature.clone());
         (self.subject.clone(), self.kind.clone(), self.topic, feature)
@@ -159,7 +162,7 @@ impl Finding {
 
 pub(crate) type Key = (Subject, String, Option<TopicId>, Option<String>);
 
-/// Whom a finding is about.
+/// The party that a finding is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// Another organisation.
@@ -178,11 +181,11 @@ codec_enum!(Subject { 1 => Partner(org), 2 => User(name), 3 => Node(node), 4 => 
 pub struct Unusual {
     /// What was measured.
     pub feature: String,
-    /// The measurement.
+    /// The measured value.
     pub value: f64,
     /// The lower end of the usual range.
     pub usual_low: f64,
-    /// Its upper end.
+    /// The upper end of the usual range.
     pub usual_high: f64,
 }
 codec_struct!(Unusual { feature, value, usual_low, usual_high });
@@ -210,7 +213,8 @@ struct Shared {
 }
 
 impl Findings {
-    /// Adds a finding. Never blocks: at the limits it is counted and dropped.
+    /// Adds a finding without ever waiting for the ledger. If too many are pending, it is dropped and counted in a
+    /// metric.
     pub fn raise(&self, mut finding: Finding) {
         finding.truncate();
         let key = finding.key();
@@ -240,7 +244,7 @@ impl Findings {
         *last_ms
     }
 
-    /// Calls `wake` after each new finding. Only the first caller is heard.
+    /// Registers `wake`, which is then called after each new finding. Only the first registration has any effect.
     pub fn subscribe(&self, wake: impl Fn() + Send + Sync + 'static) {
         let _ = self.0.wake.set(Box::new(wake));
     }

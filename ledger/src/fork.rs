@@ -1,7 +1,8 @@
-//! Proof that a ledger's replicas have signed two histories.
+//! This module finds and checks proofs that a ledger's replicas have signed two histories.
 //!
-//! Two checkpoints of one epoch conflict if they differ at the same height, or if the headers below the later one do not lead back to
-//! the earlier one. Every node has the headers of every ledger, also where it may not see the blocks.
+//! Two checkpoints of one epoch conflict if they differ at the same height, or if the headers below the later one do
+//! not lead back to the earlier one. A proof needs only headers, which every node has of every ledger, even where it
+//! may not see the blocks.
 
 use crate::partition::Reader;
 use waybill_storage::hint::Hint;
@@ -14,11 +15,11 @@ pub const HEADERS_MAX: usize = 16 << 10;
 /// Two certificates that cannot both be true.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fork {
-    /// The one with the lower height, if they differ in that.
+    /// The certificate with the lower height, or either one if the heights are equal.
     pub earlier: Certificate,
-    /// The history of `later` above the height of `earlier`.
+    /// The headers of the history of `later`, above the height of `earlier`.
     pub headers: Vec<Header>,
-    /// The other one.
+    /// The certificate that contradicts `earlier`.
     pub later: Certificate,
 }
 codec_struct!(Fork { earlier, headers, later });
@@ -79,13 +80,14 @@ impl Fork {
         height == earlier.height && if self.headers.is_empty() { earlier != later } else { head != earlier.head }
     }
 
-    /// Checks that these replicas have signed both.
+    /// Checks that these replicas have signed both certificates.
     pub fn verify_signatures(&self, replicas: &Membership) -> Result<(), CertificateError> {
         self.earlier.verify(replicas).and_then(|()| self.later.verify(replicas))
     }
 }
 
-/// What follows if a [`History`] cannot be read. Nobody is accused without a proof, and a witness needs no blocks.
+/// The consequence that is logged if a [`History`] cannot be read. Leaving it out is safe, because nobody is accused
+/// without a proof and a witness needs no blocks.
 pub(crate) const LEFT_OUT: &str = "this copy of the ledger is left out of the search for forks";
 
 impl History for Reader {

@@ -1,4 +1,6 @@
-//! The fuzz targets of this crate. Only built with the feature `fuzzing`, and not part of the API.
+//! This module holds the fuzz targets of this crate.
+//!
+//! It is built only with the feature `fuzzing`, and is not part of the API.
 //!
 //! | target | what comes from another organisation |
 //! |---|---|

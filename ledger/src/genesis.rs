@@ -1,5 +1,6 @@
-//! The genesis: the organisations and nodes that exist before the first block. Its digest identifies the network, and
-//! every signature and certificate is bound to it.
+//! This module defines the genesis: the organisations and nodes that exist before the first block.
+//!
+//! The digest of the genesis identifies the network, and every signature and certificate is bound to it.
 
 mod agreement;
 
@@ -34,7 +35,7 @@ pub struct Genesis {
     pub organisations: Vec<OrgEntry>,
     /// The nodes, in ascending order of id.
     pub nodes: Vec<NodeEntry>,
-    /// The nodes that order the system ledger, in the order of their replica indices.
+    /// The nodes that sequence the system ledger, in the order of their replica indices.
     pub system_replicas: Vec<NodeId>,
     /// See [`Founding::approval_percent`].
     pub approval_percent: u8,
@@ -66,7 +67,7 @@ pub enum GenesisError {
     /// The file cannot be read or written.
     #[error("{path}: {source}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: String,
         /// The I/O error.
         source: std::io::Error,
@@ -74,7 +75,7 @@ pub enum GenesisError {
     /// The file is not JSON of the expected shape.
     #[error("{path} is not a valid genesis file: {reason}. Get an unchanged copy from another organisation")]
     Shape {
-        /// The file.
+        /// The path of the file.
         path: String,
         /// What is wrong, with line and column where JSON knows them.
         reason: String,
@@ -82,7 +83,7 @@ pub enum GenesisError {
     /// An `organisation.json` is malformed, or is not what its root has signed.
     #[error("{path} is not a valid organisation.json: {reason}. Use an unchanged copy from the root's directory")]
     Organisation {
-        /// The file.
+        /// The path of the file.
         path: String,
         /// What is wrong, with line and column if known.
         reason: String,
@@ -174,7 +175,7 @@ impl Genesis {
         Body { proposed_time_ms: self.created_ms, checkpoint: true, config, envelopes: Vec::new() }
     }
 
-    /// The cluster that orders the system ledger.
+    /// Returns the id of the cluster that sequences the system ledger.
     pub fn system_cluster(&self) -> ClusterId {
         ClusterId::new(self.network_id(), LedgerId::SYSTEM, Body::digest(&self.system_body().to_bytes()))
     }

@@ -1,10 +1,11 @@
-//! Which keys are whose, by the word of the organisations' roots alone.
+//! This module records which keys belong to which organisation, trusting only the organisations' roots.
 //!
-//! Whoever orders a ledger can write any key into it. So a key counts for an organisation only if the genesis has it, or
-//! a [`NetworkChange`] that the organisation's root has signed. Changes prove themselves, and may come from anywhere.
+//! The replicas that sequence a ledger could write any key into it. A key therefore counts for an organisation only if
+//! it is in the genesis, or in a [`NetworkChange`] that the organisation's root has signed. A change is proved by its
+//! own signatures, so it may come from any source.
 //!
-//! Unlike the [`Roster`](crate::roster::Roster), a keyring forgets no key, since old evidence stays valid. It also needs no
-//! complete history: a change that is left out only leaves keys unknown.
+//! Unlike the [`Roster`](crate::roster::Roster), a keyring never forgets a key, since old evidence stays valid. It also
+//! needs no complete history: a missing change only leaves some keys unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::card::SignedCard;
@@ -20,19 +21,20 @@ pub struct Keyring {
     roots: BTreeMap<OrgId, Vec<PublicKey>>,
     /// The organisations that have not left.
     present: BTreeSet<OrgId>,
-    /// Those of them that approve changes.
+    /// The present organisations that are in the core, and therefore approve changes.
     core: BTreeSet<OrgId>,
-    /// Every organisation that has.
+    /// Every organisation that has ever been in the core.
     ever_core: BTreeSet<OrgId>,
-    /// Each node's keys, oldest first. All are of one organisation.
+    /// Each node's keys, oldest first. All keys of one node belong to the same organisation.
     keys: BTreeMap<NodeId, Vec<Member>>,
-    /// For each node, the index among its organisation's roots of the one that first certified it.
+    /// For each node, the root that first certified it, as an index into its organisation's `roots`.
     certifiers: BTreeMap<NodeId, usize>,
     /// The changes that have added something, in order.
     changes: Vec<NetworkChange>,
-    /// The indices of those that did more than certify keys.
+    /// The indices of the `changes` that did more than certify keys: they changed an organisation's presence, role or
+    /// root.
     structural: BTreeSet<usize>,
-    /// What the roots have signed of every change that was authorised.
+    /// The signed digest of every authorised change, by which a repeat is recognised.
     digests: BTreeSet<Digest>,
 }
 
@@ -49,7 +51,7 @@ impl Keyring {
         keyring
     }
 
-    /// Takes in a change. One that lacks a signature that it needs has no effect.
+    /// Learns the keys and roles in a change. A change that lacks a required signature has no effect.
     pub fn learn(&mut self, change: &NetworkChange) {
         let Some(signed) = self.founding.map(|founding| change.signed(&founding)) else { return };
         if self.digests.contains(&signed) || !self.is_authorised(change, &signed) {
@@ -57,9 +59,10 @@ impl Keyring {
         }
         self.digests.insert(signed);
         let part = &change.part;
-        // A change to a new root is signed by the one before.
+        // A change that introduces a new root is signed by the previous root, so look that up before applying the
+        // change.
         let signer = self.roots.get(&part.org.id).map_or(0, |roots| roots.len() - 1);
-        // A leaving organisation need not sign, so the root that such a change names is not believed.
+        // An organisation need not sign its own removal, so the root that such a change names is not trusted.
         let is_structural = match part.nodes.is_empty() {
             true => self.core.remove(&part.org.id) | self.present.remove(&part.org.id),
             false => self.place(part, self.role_after(change)),
@@ -70,7 +73,8 @@ impl Keyring {
         }
     }
 
-    /// Takes in the nodes that our own root has given our organisation after its removal. No receipt carries them.
+    /// Learns the nodes that our own root has given our organisation after its removal from the network. These keys
+    /// never appear in a receipt.
     pub(crate) fn learn_own(&mut self, part: &OrganisationNodes) {
         let last_root = self.roots.get(&part.org.id).map_or(0, |roots| roots.len() - 1);
         self.certify(part, last_root);
@@ -81,9 +85,11 @@ impl Keyring {
         self.keys_of(member.node).any(|known| known == member)
     }
 
-    /// Whether a takeover names a certified successor, and roots that their organisations have or have had.
+    /// Returns whether a takeover's successor is certified, and every root that it names is or was a root of its
+    /// organisation.
     pub fn knows_parties_of(&self, takeover: &Takeover) -> bool {
-        // The change that certifies the system ledger's successor may follow the takeover. Until then its root's signature does.
+        // On the system ledger, the change that certifies the successor may come after the takeover. Until then, the
+        // root's signature on the takeover vouches for the successor.
         (takeover.last.ledger == LedgerId::SYSTEM || self.certifies(&takeover.successor))
             && takeover.roots().all(|(org, root)| self.has_had_root(org, root))
     }
@@ -95,8 +101,9 @@ impl Keyring {
             && self.founding.is_some_and(|founding| signed.verifies(&founding))
     }
 
-    /// An organisation's roots, from its first to the one that first certified this node. Each has signed the change to the next, but
-    /// none for those before it. Empty unless the node is certified for the organisation.
+    /// Returns an organisation's roots, from its first up to the one that first certified this node. Each root has
+    /// signed the change to the next, but no root vouches for its predecessors. The result is empty unless the node is
+    /// certified for the organisation.
     pub fn roots_behind(&self, org: &OrgId, node: NodeId) -> &[PublicKey] {
         let is_its = self.keys_of(node).any(|member| member.org == *org);
         let found = self.roots.get(org).zip(self.certifiers.get(&node)).filter(|_| is_its);
@@ -136,13 +143,13 @@ impl Keyring {
         self.keys.values().flat_map(|keys| keys.iter().rev())
     }
 
-    /// Whether any organisation has been there without ever being in the core.
+    /// Returns whether the network has ever had an organisation that was never in the core.
     pub fn has_members(&self) -> bool {
         self.ever_core.len() < self.roots.len()
     }
 
-    /// The changes that certify the keys of these organisations: their own, and those that show who could approve them. Other members'
-    /// are never among them.
+    /// Returns the changes that certify the keys of these organisations. They are the organisations' own changes, and
+    /// the changes to the core that show who could approve them. Changes of other members are never included.
     pub fn changes_for(&self, signers: &BTreeSet<OrgId>) -> Vec<NetworkChange> {
         let is_own = |change: &NetworkChange| signers.contains(&change.part.org.id);
         let count = self.changes.iter().rposition(is_own).map_or(0, |last| last + 1);
@@ -152,7 +159,7 @@ impl Keyring {
         needed.map(|(_, change)| change.clone()).collect()
     }
 
-    /// Voters count as members here.
+    /// Returns an organisation's role after a change. The keyring does not distinguish voters from other members.
     fn role_after(&self, change: &NetworkChange) -> Role {
         let org = &change.part.org.id;
         let is_member = self.present.contains(org) && !self.core.contains(org);
@@ -178,7 +185,7 @@ impl Keyring {
         has_signed(&org.id, self.root(&org.id).unwrap_or(&org.root_key)) && (keeps_place || is_approved())
     }
 
-    /// Notes that an organisation is there, with its root and role. Returns whether any of that is new.
+    /// Records that an organisation is in the network, with its root and role. Returns whether any of that is new.
     fn place(&mut self, OrganisationNodes { org, .. }: &OrganisationNodes, role: Role) -> bool {
         let mut is_new = self.present.insert(org.id.clone());
         if self.root(&org.id) != Some(&org.root_key) {
@@ -189,12 +196,13 @@ impl Keyring {
         is_new | if role == Role::Core { self.core.insert(org.id.clone()) } else { self.core.remove(&org.id) }
     }
 
-    /// Returns whether any key was new. `signer` is an index among the organisation's roots.
+    /// Records the keys of an organisation's nodes, and returns whether any was new. `signer` is the certifying root's
+    /// index among the organisation's roots.
     fn certify(&mut self, OrganisationNodes { org, nodes }: &OrganisationNodes, signer: usize) -> bool {
         let mut is_new = false;
         for member in nodes.iter().filter(|node| node.org == org.id).map(|node| node.member()) {
             let keys = self.keys.entry(member.node).or_default();
-            // An envelope names only its node, so a number must stay with one organisation.
+            // An envelope names only its node, so a node id must never pass to another organisation.
             if keys.iter().all(|known| known.org == member.org && known.key != member.key) {
                 self.certifiers.entry(member.node).or_insert(signer);
                 keys.push(member);

@@ -1,11 +1,11 @@
-//! The keys in the [archive](waybill_storage::archive): what each one means, and when it is written and deleted.
+//! This module defines the keys of the rows in the [archive](waybill_storage::archive).
 //!
-//! A node has one archive for all its ledgers. A key consists of a kind byte, the ledger id and big-endian numbers, so
-//! the keys of one kind and ledger form one ascending range. It can have the only copy of a ledger that this
-//! node orders alone.
+//! It says what each key means, and when its row is written and deleted. A node has one archive for all its ledgers,
+//! and that archive may hold the only copy of a ledger that this node sequences alone. A key consists of a kind byte,
+//! the ledger id and big-endian numbers, so the keys of one kind and ledger form one ascending range.
 //!
-//! Partitions and the global ledger share the rows of blocks and rewritten batches. Whichever gets one first writes it,
-//! and both would write the same bytes.
+//! Partitions and the global ledger share the rows of blocks and rewritten batches. Whichever of them gets a row first
+//! writes it, and both would write the same bytes.
 //!
 //! | first byte | used by |
 //! |---|---|
@@ -20,7 +20,7 @@ use waybill_types::{Codec, Height, LedgerId, Offset, OrgId};
 pub const GLOBAL: u8 = 0x40;
 /// The kind byte of blocks. It is in the global ledger's range, but shared with partitions.
 pub const BLOCK: u8 = GLOBAL + 4;
-/// The kind byte of rewritten batches, which is shared in the same way.
+/// The kind byte of rewritten batches. Like blocks, they are in the global ledger's range, but shared with partitions.
 pub const REWRITTEN: u8 = GLOBAL + 15;
 /// The lowest kind byte of the organisation ledger.
 pub const ORGANISATION: u8 = 0x80;
@@ -58,10 +58,10 @@ pub enum Key<'a> {
     Rejected(LedgerId, Offset),
     /// The drops of files in one block. Written once.
     Drops(LedgerId, Height),
-    /// One of them again, by its file and its leaf. Written once.
+    /// A second copy of one drop, indexed by its file and its leaf. Written once.
     Dropped(LedgerId, Offset, u64),
-    /// A certificate up to which the stored blocks are to be [executed again](crate::rebuild). At height 0, the cut to begin from.
-    /// Deleted once that is done.
+    /// A certificate up to which the stored blocks must be [executed again](crate::rebuild). The row at height 0 holds
+    /// the cut from which to begin. These rows are deleted once the replay is done.
     Replay(LedgerId, Height),
 }
 
@@ -88,11 +88,11 @@ pub struct Track<'a> {
     pub kind: DeliveryKind,
     /// The reporting organisation, if it is not the receiver itself.
     pub by: Option<&'a OrgId>,
-    /// The receiver.
+    /// The organisation that the batches were delivered to.
     pub org: &'a OrgId,
 }
 
-/// A half of a node.
+/// The lower or upper half of the offsets that a node of the binary tree spans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Half {
@@ -112,7 +112,7 @@ pub enum DeliveryKind {
     Received = 2,
     /// A consumer group committed past it.
     Committed = 3,
-    /// The reader claims that it did not come in time.
+    /// The reader claims that the batch was not served in time.
     NotServed = 4,
     /// The receiver refused it, because it fails the contract's `check`.
     FailedCheck = 5,
@@ -135,7 +135,8 @@ mod kind {
     pub const DROPS: u8 = 0x0e;
     pub const DROPPED: u8 = 0x0f;
     pub const REPLAY: u8 = 0x10;
-    /// The first kind makes the others valid, so it is deleted first.
+    /// The kinds of row that are deleted with a ledger. `APPLIED` comes first because the other rows count only while
+    /// that row exists.
     pub const ALL: [u8; 14] = [
         APPLIED,
         ENTRIES,

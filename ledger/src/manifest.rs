@@ -1,4 +1,7 @@
-//! The record that commits a file. Its key is the file's name, and its value this JSON. It is a payload, so no ledger has it.
+//! This module defines a manifest, the record that commits a file.
+//!
+//! The record's key is the file's name, and its value is a `Manifest` in JSON. A manifest is a payload, so no ledger
+//! contains it.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -6,7 +9,8 @@ use waybill_types::{Digest, Offset};
 
 /// The longest name, as in S3.
 pub const NAME_BYTES_MAX: usize = 1024;
-/// The most metadata of a file, as JSON. S3 allows users 2 KB, beside headers such as `Content-Type`.
+/// The maximum size of a file's metadata as JSON, in bytes. S3 allows 2 KB of user metadata, in addition to headers
+/// such as `Content-Type`.
 pub const METADATA_BYTES_MAX: usize = 4096;
 /// Key and value are padded to this size, or to the next power of two, so that the ledger does not show how long a name is.
 const PADDED_BYTES: usize = 1024;
@@ -14,30 +18,31 @@ const PADDED_BYTES: usize = 1024;
 /// Names and values that travel with a file. By convention they are its headers in S3, in lower case.
 pub type Metadata = BTreeMap<String, String>;
 
-/// What a file is.
+/// The description of a file: its name, size, hash and chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Another organisation's text, which need not be a safe path.
+    /// The file's name. It may come from another organisation, and need not be safe to use as a path.
     pub name: String,
-    /// In bytes.
+    /// The file's size in bytes.
     pub size: u64,
-    /// Of the whole file, as `sha256sum` prints it.
+    /// The SHA-256 of the whole file, as `sha256sum` prints it.
     #[serde(with = "in_hex")]
     pub sha256: Digest,
-    /// Also another organisation's text.
+    /// The file's metadata. Like the name, it may come from another organisation.
     pub metadata: Metadata,
     /// How many chunks it has.
     pub chunks: u64,
     /// The RFC 6962 root over the commitments of its chunks, in the file's order.
     #[serde(with = "in_hex")]
     pub root: Digest,
-    /// The note that says whose chunks make up the file. Without one they are the first writer's.
+    /// The offset of the note that says whose chunks make up the file. Without such a note, the first writer's chunks
+    /// do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<Offset>,
     /// S3's ETag without its quotes, if the file came that way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etag: Option<String>,
-    /// The sender read it from an original, which no erasure touches.
+    /// Whether the sender read the file in place from an original, which no erasure touches.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_place: bool,
 }
@@ -65,7 +70,7 @@ impl Manifest {
         let manifest: Manifest = serde_json::from_slice(value).map_err(|_| ManifestError::Malformed)?;
         check(&manifest.name, &manifest.metadata)?;
         let is_etag = |etag: &str| etag.len() <= 40 && etag.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-');
-        // serde would also take the fields as an array.
+        // Require an object, because serde would also accept the fields as an array.
         let is_valid =
             value.starts_with(b"{") && key == manifest.name.as_bytes() && manifest.etag.as_deref().is_none_or(is_etag);
         if is_valid { Ok(manifest) } else { Err(ManifestError::Malformed) }
@@ -76,13 +81,14 @@ impl Manifest {
         padded(self, self.name.len())
     }
 
-    /// S3's ETag. A file that came another way gets one in the form of a multipart upload's, which no client takes for an MD5.
+    /// Returns the file's ETag for S3. A file that was not uploaded through S3 gets an ETag in the form of a multipart
+    /// upload's, so that no client takes it for an MD5.
     pub fn etag(&self) -> String {
         self.etag.clone().unwrap_or_else(|| format!("{}-1", waybill_types::hex::Hex(&self.sha256.0[..16])))
     }
 }
 
-/// Checks what a user gives a file.
+/// Checks the name and metadata that a user gives a file.
 pub fn check(name: &str, metadata: &Metadata) -> Result<(), ManifestError> {
     match json(metadata).len() {
         _ if !(1..=NAME_BYTES_MAX).contains(&name.len()) => Err(ManifestError::NameLength(name.len())),
@@ -92,7 +98,8 @@ pub fn check(name: &str, metadata: &Metadata) -> Result<(), ManifestError> {
     }
 }
 
-/// JSON followed by spaces, for a record whose key has this length.
+/// Renders a record's value as JSON and pads it with spaces. The padding takes account of the record's key, which has
+/// `key_bytes` bytes.
 pub fn padded(value: &impl Serialize, key_bytes: usize) -> Vec<u8> {
     let mut value = json(value);
     value.resize((key_bytes + value.len()).next_power_of_two().max(PADDED_BYTES) - key_bytes, b' ');

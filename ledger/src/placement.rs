@@ -1,15 +1,16 @@
-//! Chooses the nodes that order a ledger: one per organisation, or several if a small network allows shared trust.
+//! This module chooses the nodes that sequence a ledger.
 //!
-//! An organisation with a quorum of the replicas could decide alone, and its certificates would be rejected
-//! ([`Certificate::verify`](waybill_types::Certificate::verify)). So no organisation gets that many, unless it runs all
-//! of them.
+//! Each organisation gets at most one replica, or several if a small network allows shared trust. An organisation with
+//! a quorum of the replicas could decide alone, and its certificates would be rejected
+//! ([`Certificate::verify`](waybill_types::Certificate::verify)). No organisation therefore gets that many, unless it
+//! runs all of them.
 
 use waybill_types::NodeId;
 use waybill_types::membership::quorum;
 
 /// The possible numbers of replicas per ledger: 3f + 1, down to a single one.
 pub const REPLICATION_FACTORS: [usize; 3] = [7, 4, 1];
-/// How many of an owner's nodes order a topic if it has that many. Any one of them may crash.
+/// How many of its own nodes an owner uses to sequence a topic alone, if it has that many. Any one of them may crash.
 pub const OWN_FACTOR_MAX: usize = 3;
 /// The fewest replicas that tolerate one Byzantine fault.
 pub const BFT_FACTOR_MIN: usize = 4;

@@ -1,7 +1,8 @@
 //! Rebuilds ledgers in the archive of a node that has not started yet.
 //!
-//! Blocks, certificates and cuts are the facts, and all other rows of a ledger follow from them. [`reset`] deletes those other rows.
-//! When the ledger's replica starts, [`open_replayed`] executes the blocks again, and the global ledger gets them from the replica or from Raft.
+//! Blocks, certificates and cuts are a ledger's primary data, and all its other rows are derived from them. [`reset`]
+//! deletes the derived rows. When the ledger's replica starts, [`open_replayed`] executes the blocks again, and the
+//! global ledger gets them from the replica or from Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -16,7 +17,8 @@ use crate::global::keys as global;
 use crate::keys::{self, Key};
 use crate::partition::{self, BlockRow, Cut, Partition, Reader};
 
-/// Copies every row that can be read, and resets the ledgers that may have lost one. Returns those.
+/// Copies every readable row of a damaged archive to a new one. Resets the ledgers that may have lost a row, and
+/// returns their ids.
 pub fn salvage(damaged: &Archive, new: &Archive) -> Result<BTreeSet<LedgerId>, TableError> {
     let mut ledgers = BTreeSet::from([LedgerId::SYSTEM]);
     let holes = damaged.readable_rows(&mut |key, value| {
@@ -32,13 +34,15 @@ pub fn salvage(damaged: &Archive, new: &Archive) -> Result<BTreeSet<LedgerId>, T
     Ok(ledgers)
 }
 
-/// Leaves only the facts of a ledger, up to the block `last`. After a crash it can be repeated.
+/// Deletes a ledger's derived rows, and keeps only its blocks, certificates and cut up to the height `last`. The call
+/// can safely be repeated after a crash.
 pub fn reset(archive: &Archive, ledger: LedgerId, last: Height) -> Result<(), TableError> {
     reset_replica(archive, ledger, last)?;
-    // Without this row Raft applies its snapshot and its log again, and what is stored already is skipped.
+    // Deleting this row makes Raft apply its snapshot and its log again. Anything that is already stored is then
+    // skipped.
     archive.write([(vec![global::APPLIED], None)]);
     for kind in (keys::GLOBAL..keys::ORGANISATION).filter(|kind| is_per_ledger(*kind)) {
-        // A hidden member has these in place of the system ledger's blocks.
+        // Keep the extract and its attestations, which a hidden member has in place of the system ledger's blocks.
         if [global::EXTRACT_LEAF, global::ATTESTATION].contains(&kind) && last > 0 {
             continue;
         }
@@ -54,7 +58,8 @@ pub fn reset(archive: &Archive, ledger: LedgerId, last: Height) -> Result<(), Ta
     Ok(())
 }
 
-/// The same for the rows of the ledger's replica alone. The global ledger may be open meanwhile.
+/// Resets only the rows of the ledger's replica, and sets aside its certificates and cut up to `last` for the replay.
+/// The global ledger's rows are untouched, so the global ledger may be open during the call.
 pub fn reset_replica(archive: &Archive, ledger: LedgerId, last: Height) -> Result<(), TableError> {
     let own = Key::Certificate(ledger, 0).encode()..Key::Certificate(ledger, Height::MAX).encode();
     for row in archive.range(own).chain(archive.range(rows_of(global::CERTIFICATE, ledger))) {
@@ -73,7 +78,8 @@ pub fn reset_replica(archive: &Archive, ledger: LedgerId, last: Height) -> Resul
     partition::forget(archive, ledger)
 }
 
-/// Has replicas execute the blocks that the global ledger has beyond theirs, for when the journal has lost them.
+/// Queues for replay the blocks that the global ledger has beyond each replica's archived height. This recovers blocks
+/// that the journal has lost.
 pub fn adopt_global_blocks(archive: &Archive) -> Result<(), TableError> {
     let applied: BTreeMap<_, _> = partition::applied_heights(archive)?.into_iter().collect();
     for row in archive.scan(&[global::CERTIFICATE]) {
@@ -86,7 +92,8 @@ pub fn adopt_global_blocks(archive: &Archive) -> Result<(), TableError> {
     Ok(())
 }
 
-/// Opens a partition with `open`, and executes the blocks that a [`reset`] has left of it.
+/// Opens a partition with `open`, and executes the blocks that a [`reset`] has kept. If that fails, the partition is
+/// opened again in the state of its last flush.
 pub fn open_replayed<E>(
     archive: &Archive,
     open: impl Fn() -> Result<(Partition, Reader), E>,
@@ -99,8 +106,9 @@ pub fn open_replayed<E>(
     Ok((partition, reader))
 }
 
-/// Executes what a [`reset`] has left, up to the first block that is missing. The rest waits for a later start, by which a backup may
-/// have supplied that block. After an error, the partition must be opened again.
+/// Executes the blocks that a [`reset`] has kept, up to the first missing one. The remaining blocks wait for a later
+/// start, since a backup may have supplied the missing block by then. After an error, the partition must be opened
+/// again.
 fn replay(archive: &Archive, partition: &mut Partition, reader: &Reader) -> Result<(), Box<dyn Error + Send + Sync>> {
     let ledger = reader.ledger();
     let up_to =
@@ -121,7 +129,8 @@ fn replay(archive: &Archive, partition: &mut Partition, reader: &Reader) -> Resu
                 partition.apply(block.header.height, block.body)?;
             }
             if let Err(error) = partition.certified(&Certificate::from_bytes(&row)?) {
-                // An epoch's last certificate may be lost. What was certified before it stays.
+                // The last certificate of an epoch may have been lost. Flush, so that the blocks certified before it
+                // are kept.
                 partition.flush_now()?;
                 return Err(error.into());
             }
@@ -134,13 +143,13 @@ fn replay(archive: &Archive, partition: &mut Partition, reader: &Reader) -> Resu
     Ok(archive.remove(up_to(partition.flushed_height()))?)
 }
 
-/// The offset after the last block that the archive has of a ledger, also behind missing ones.
+/// Returns the offset after the last block that the archive has of a ledger, even if earlier blocks are missing.
 pub fn known_end(archive: &Archive, ledger: LedgerId) -> Result<Offset, TableError> {
     let last = archive.range(rows_of(keys::BLOCK, ledger)).next_back().transpose()?;
     Ok(last.and_then(|(_, row)| decode::<BlockRow>(&row)).map_or(0, |row| row.block.header.next_offset))
 }
 
-/// `None` unless all are there.
+/// Reads the blocks at these heights. Returns `None` if any of them is missing or does not decode.
 fn blocks(archive: &Archive, ledger: LedgerId, heights: Range<Height>) -> Result<Option<Vec<BlockRow>>, TableError> {
     heights.map(|height| Ok(archive.get(Key::Block(ledger, height).encode())?.and_then(|row| decode(&row)))).collect()
 }
@@ -149,7 +158,7 @@ fn decode<T: Codec>(row: &[u8]) -> Option<T> {
     T::from_bytes(&Bytes::copy_from_slice(row)).ok()
 }
 
-/// Whether a ledger's id follows this first byte of a key.
+/// Whether keys that begin with the byte `kind` continue with a ledger's id.
 fn is_per_ledger(kind: u8) -> bool {
     !(keys::GLOBAL..global::LEDGER).contains(&kind) && ![global::TOPIC, global::HOME_TOPIC].contains(&kind)
 }

@@ -1,4 +1,4 @@
-//! The network's organisations and nodes, from the genesis through every change.
+//! This module tracks the network's organisations and nodes, from the genesis through every change.
 //!
 //! A change is authorised only by signatures of root keys, which are kept offline. It does not matter which node
 //! submits it.
@@ -6,14 +6,14 @@
 //! | change | required signatures |
 //! |---|---|
 //! | an organisation joins | its own root, and more than [`Founding::approval_percent`] of the core |
-//! | it changes its nodes, keys or addresses | its own root, using the key that the network has so far |
-//! | it gains nodes | the same for a member. In the core as for joining, because each node has a vote in the global ledger's Raft group |
-//! | it enters or leaves the core | as for joining |
+//! | it changes its nodes, keys or addresses | its own root, with the key that the network knows so far |
+//! | it gains nodes | for a member, its own root. In the core, the same as for joining, because each node has a vote in the global ledger's Raft group |
+//! | it enters or leaves the core | the same as for joining |
 //! | a member becomes a voter, or the reverse | its own root |
-//! | it leaves | more than that same share of the core; its own signature counts like any other there |
+//! | it leaves | more than that same share of the core; if it is in the core, its own signature counts like any other |
 //!
-//! The same roster is maintained by the system ledger's state machine, by every reader of that ledger, and in the file that
-//! a new node starts from ([`Agreement`](crate::genesis::Agreement)).
+//! The same roster is maintained by the system ledger's state machine, by every reader of that ledger, and in the file
+//! that a new node starts from ([`Agreement`](crate::genesis::Agreement)).
 
 mod departure;
 mod partial;
@@ -40,9 +40,11 @@ pub fn organisations_max(rules: Rules) -> usize {
     if rules.fit_large_networks() { 4096 } else { 1024 }
 }
 
-/// How many it can ever have had. Their names and roots are remembered, since they stay on ledgers.
+/// How many organisations a network can have over its whole life. Their names and roots are remembered, since they stay
+/// on ledgers.
 pub const ORGANISATIONS_EVER_MAX: usize = 32_768;
-/// How many organisations the core can be given. One that has grown by changes without a role may be larger.
+/// The size of the core beyond which a change that names the role `Core` is refused. A core that has grown by changes
+/// without a role may be larger.
 pub const CORE_MAX: usize = 7;
 /// How many nodes an organisation can have at a time.
 pub const NODES_PER_ORGANISATION_MAX: usize = 64;
@@ -51,8 +53,11 @@ pub const NODES_EVER_PER_ORGANISATION_MAX: usize = 1024;
 /// The longest CA certificate, in bytes.
 pub const CERTIFICATE_BYTES_MAX: usize = 8192;
 
-/// Approved changes that name a role count from here. With the numbers of an organisation's own changes, one that added a node could
-/// be replayed after a later one, as its own change that removes the later node.
+/// The revisions of approved changes that name a role start above this number.
+///
+/// That keeps them apart from the revisions of an organisation's own changes. If the two overlapped, an approved change
+/// that added a node could be replayed after a later addition, and pass as the organisation's own change that removes
+/// the later node.
 const ROLE_REVISIONS_AFTER: u64 = 1_000_000_000;
 /// Flag in the encoded revision. Without roles, a roster is encoded as under rules 0.1.
 const ROLES_FOLLOW: u64 = 1 << 63;
@@ -60,7 +65,8 @@ const ROLES_FOLLOW: u64 = 1 << 63;
 /// Why a change to the network is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Its revision is wrong: the network has changed since it was signed, or an earlier change is still missing.
+    /// The change's revision is wrong: the network has changed since it was signed, or an earlier change is still
+    /// missing.
     #[error("it is change {found} of its kind, and the next one is {next}: it must be made and signed again")]
     Stale {
         /// The change's revision.
@@ -68,7 +74,7 @@ pub enum ChangeError {
         /// The expected revision.
         next: u64,
     },
-    /// Its description of the organisation is invalid.
+    /// The change describes the organisation in a way that is not valid.
     #[error("{0}")]
     Invalid(String),
     /// Required signatures are missing.
@@ -88,7 +94,7 @@ pub struct MissingSignatures {
     pub own: bool,
     /// How many others must sign.
     pub others: usize,
-    /// Those that can.
+    /// The organisations of the core that could still sign.
     pub of: Vec<OrgId>,
 }
 
@@ -119,7 +125,8 @@ pub struct Roster {
     core: Vec<OrgId>,
     former: Former,
     extent: Extent,
-    /// Where this is the network as a removed organisation [sees](Self::alone) it: its nodes then, and after each change since.
+    /// In the roster that a removed organisation [sees](Self::alone), that organisation's nodes at its removal and
+    /// after each change since. It is empty in any other roster.
     since_removal: Vec<Arc<OrganisationNodes>>,
 }
 
@@ -186,8 +193,9 @@ impl Roster {
         self.core.iter()
     }
 
-    /// The organisations that may have a newer copy of the system ledger than `org`, and must say so before it re-creates that:
-    /// the rest of the core or, if there is none, all others.
+    /// Returns the organisations that may have a newer copy of the system ledger than `org`, and must therefore be
+    /// heard before `org` re-creates that ledger. They are the rest of the core or, if `org` is the whole core, all
+    /// other organisations.
     pub fn must_be_heard<'a>(&'a self, org: &'a OrgId) -> impl Iterator<Item = &'a OrgId> {
         let is_alone = self.core().all(|other| other == org);
         self.organisations().filter(move |other| *other != org && (is_alone || self.is_core(other)))
@@ -223,7 +231,8 @@ impl Roster {
         replicas.members.iter().filter(|member| self.member(member.node).is_some()).count()
     }
 
-    /// Whether one organisation ran these replicas, and too few of them are left for a quorum.
+    /// Returns whether these replicas all belonged to one organisation, and too few of them are still in the network
+    /// for a quorum.
     pub fn has_lost(&self, replicas: &Membership) -> bool {
         replicas.is_of_one_organisation() && self.count_among(replicas) < replicas.quorum()
     }
@@ -254,7 +263,8 @@ impl Roster {
         self.generations.iter().any(|nodes| nodes.contains(&node))
     }
 
-    /// An organisation's nodes after each change that added or removed some, and left it any.
+    /// Returns an organisation's nodes after each change that added or removed some. Changes that left it without nodes
+    /// are omitted.
     pub fn generations_of(&self, org: &OrgId) -> Vec<Vec<NodeId>> {
         if let Some(generations) = self.roles.generations_of(org) {
             return generations.to_vec();
@@ -271,7 +281,8 @@ impl Roster {
         self.numbered(NetworkChange { revision: 0, part, role: None, consents: Vec::new() })
     }
 
-    /// An unsigned change that also sets the organisation's role. It stays valid whatever other organisations change meanwhile.
+    /// Returns an unsigned change that also sets the organisation's role. It stays valid whatever other organisations
+    /// change before it is submitted.
     pub fn change_with_role(&self, part: OrganisationNodes, role: Role) -> NetworkChange {
         self.numbered(NetworkChange { revision: 0, part, role: Some(role), consents: Vec::new() })
     }
@@ -365,7 +376,8 @@ impl Roster {
     /// Who must still sign a change. The signatures that it has are not verified here.
     pub fn missing_signatures(&self, change: &NetworkChange) -> MissingSignatures {
         let mut signers: BTreeSet<&OrgId> = change.consents.iter().map(|(org, _)| org).collect();
-        // The signature of a member counts towards the majority, too, so it is not asked for twice.
+        // Count the organisation's own required signature as given. If it is in the core, that signature counts towards
+        // the majority too, and must not be asked for twice.
         let own = !change.part.nodes.is_empty() && signers.insert(&change.part.org.id);
         if self.is_own(change) {
             return MissingSignatures { own, others: 0, of: Vec::new() };
@@ -379,7 +391,8 @@ impl Roster {
         (self.core.len() * usize::from(self.approval_percent) / 100 + 1).min(self.core.len())
     }
 
-    /// Whether all that has happened since an earlier roster is that new organisations have joined as plain members.
+    /// Returns whether the only changes since an earlier roster are that new organisations have joined as plain
+    /// members.
     pub(crate) fn only_adds_members_to(&self, earlier: &Roster) -> bool {
         let mut known = earlier.parts.iter().peekable();
         let is_kept_or_new = |(org, part): (&OrgId, &Arc<OrganisationNodes>)| match known.next_if(|it| it.0 == org) {
@@ -417,7 +430,8 @@ impl Roster {
         if !is_new_member {
             return self.derive();
         }
-        // A start replays every join, so one must not go over all organisations.
+        // Update the derived fields directly. A node replays every join when it starts, so a join must not cost a pass
+        // over all organisations.
         for member in change.part.nodes.iter().map(NodeEntry::member) {
             self.owners.insert(member.node, member.org.clone());
             self.members.insert(self.members.partition_point(|other| other.node < member.node), member);

@@ -1,8 +1,9 @@
-//! What a node checks in other organisations' blocks beyond their certificate.
+//! This module holds the checks that a node makes on other organisations' blocks, beyond their certificate.
 //!
-//! A certificate says that the replicas vouch for the blocks. That does not make a key a partner's: only the partner's
-//! [root](crate::keyring) does. And where one organisation orders alone, nobody else has checked the envelopes'
-//! signatures. So learners and the global ledger take certified blocks only if receipts of them would verify.
+//! A certificate says only that the replicas vouch for the blocks. It does not prove that a key in them is a partner's:
+//! only the partner's [root](crate::keyring) can do that. And where one organisation sequences alone, nobody else has
+//! checked the envelopes' signatures. Learners and the global ledger therefore accept certified blocks only if receipts
+//! made from them would verify.
 
 use crate::epochs::{Terms, admitted, decided, taken_over};
 use crate::findings::{Check, Finding, Findings, Subject};
@@ -20,9 +21,10 @@ use waybill_types::{
     NodeId, Outcome, PublicKey, Reconfiguration, Rules,
 };
 
-/// For this long an unknown key may only mean that our copy of the system ledger is behind.
+/// How long an unknown key is refused without raising an alert, since it may only mean that our copy of the system
+/// ledger is behind.
 const UNKNOWN_KEY_GRACE: Duration = Duration::from_secs(30);
-/// How many suspects wait to be looked into. A real fork keeps producing them.
+/// How many suspects may wait to be examined. Dropping further ones is safe, because a real fork keeps producing them.
 const SUSPECTS_MAX: usize = 64;
 
 /// Why certified blocks are refused.
@@ -31,7 +33,8 @@ pub enum Forgery {
     /// The key may be certified in a block of the system ledger that is not here yet.
     #[error("it names a key for node {} that the root of {} is not known to have certified", .0.node, .0.org)]
     UnknownKey(Member),
-    /// After a crash, a partition can know a node before our copy of the system ledger does again.
+    /// No key is known for a node that has signed something. That can be innocent: after a crash, a partition can know
+    /// a node before our copy of the system ledger has caught up.
     #[error("block {1} has something in the name of node {0}, for which no root is known to have certified a key")]
     UnknownSigner(NodeId, Height),
     /// An envelope or a pull request is not by the node that it names.
@@ -45,18 +48,19 @@ pub enum Forgery {
 /// A certificate that does not fit our copy of its ledger, with the headers that came with it. Not verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Suspect {
-    /// The certificate.
+    /// The certificate that does not fit.
     pub certificate: Certificate,
     /// Consecutive headers up to its height, if any.
     pub headers: Vec<Header>,
 }
 
-/// A node's keyring, and the checks that use it. Clones share it. The default checks nothing.
+/// A node's keyring, and the checks that use it. Clones share the keyring. The default value checks nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Scrutiny {
     shared: Arc<Shared>,
     findings: Findings,
-    /// The height of the system ledger up to which its keys count, and its rules there. `None` for all that is known.
+    /// The height of the system ledger up to which keys count, and the rules in force there. With `None`, every known
+    /// key counts.
     as_of: Option<(Height, Rules)>,
 }
 
@@ -86,7 +90,8 @@ impl Scrutiny {
         Scrutiny { as_of: Some((height, rules)), ..self.clone() }
     }
 
-    /// For the system ledger, whose own blocks certify the keys: only the roots of a takeover are checked.
+    /// Returns the checks for the system ledger. Its own blocks certify the keys, so only the roots that sign a
+    /// takeover are checked.
     pub fn of_roots(&self) -> Self {
         self.as_of(Height::MAX, Rules::FIRST)
     }
@@ -96,7 +101,7 @@ impl Scrutiny {
         self.shared.keyring.read_recursive()
     }
 
-    /// Takes in the changes among these leaves of the system ledger.
+    /// Learns the keys from the network changes among these leaves of the system ledger.
     pub(crate) fn learn<'a>(&self, leaves: impl IntoIterator<Item = &'a Leaf>) {
         for leaf in leaves.into_iter().filter(|leaf| leaf.outcome == Outcome::Recorded) {
             if let LedgerEntry::System(SystemChange::ChangeNetwork(change)) = &leaf.entry {
@@ -108,7 +113,8 @@ impl Scrutiny {
         }
     }
 
-    /// Replaces all that it knows of keys. A keyring takes changes only in their order, and an extract can gain earlier ones.
+    /// Replaces the keyring. That is needed because a keyring accepts changes only in order, and an extract can gain
+    /// changes that precede those it already has.
     pub(crate) fn begin_anew(&self, keyring: Keyring) {
         *self.shared.keyring.write() = keyring;
         self.shared.certified_at.write().clear();
@@ -119,12 +125,14 @@ impl Scrutiny {
         self.shared.keyring.write().learn_own(part);
     }
 
-    /// The checks begin with the network's rules, since all nodes must accept the same blocks.
+    /// Switches the checks on if the network's rules require them. They must begin with the rules, and not with a
+    /// node's release, since all nodes must accept the same blocks.
     pub(crate) fn follow(&self, rules: Rules) {
         self.shared.is_in_force.store(rules.keys_need_roots(), Ordering::Relaxed);
     }
 
-    /// Like [`verify_range`](crate::partition::verify_range) with takeovers, and then the checks of this module. Blocks that do not continue `tip` make their certificate a suspect.
+    /// Verifies blocks like [`verify_range`](crate::partition::verify_range), allowing for takeovers, and then applies
+    /// the checks of this module. If the blocks do not continue `tip`, their certificate is noted as a suspect.
     pub fn verify_range(
         &self,
         tip: &Tip,
@@ -170,7 +178,8 @@ impl Scrutiny {
         })
     }
 
-    /// Checks the keys of a ledger's replicas, or of others that it names.
+    /// Checks that roots have certified these nodes' keys. The nodes are a ledger's replicas, or other nodes that it
+    /// names.
     pub(crate) fn check_members(&self, ledger: LedgerId, members: &[Member]) -> Result<(), Forgery> {
         self.judge(ledger, |keyring| self.check_keys(keyring, members))
     }

@@ -1,7 +1,8 @@
-//! Verifies each signature once.
+//! This module caches valid signatures, so that a process verifies each one only once.
 //!
-//! A node meets the same signature several times: as a vote, in a certificate that it feeds to the global ledger, and again from
-//! Raft. Whether it is valid depends only on key, message and signature, so the whole process shares what it has found.
+//! A node meets the same signature several times: as a vote, in a certificate that it feeds to the global ledger, and
+//! again from Raft. Validity depends only on the key, the message and the signature, so the whole process can share one
+//! cache.
 
 use parking_lot::Mutex;
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -9,10 +10,12 @@ use waybill_types::digest::Hasher;
 use waybill_types::request::SignedPullRequest;
 use waybill_types::{Digest, PublicKey, Signature};
 
-/// Takes 1 MiB. That holds the last seconds of a node that does nothing but verify.
+/// The number of slots in the cache. They take 1 MiB, which covers the last few seconds of a node that does nothing but
+/// verify.
 const PLACES: usize = 1 << 15;
 
-/// The names of valid signatures. Each has one place, and replaces what was there.
+/// The digests of the key, message and signature of recent valid signatures. Each digest maps to one slot, and replaces
+/// whatever was there.
 static VALID: Mutex<[Digest; PLACES]> = Mutex::new([Digest::ZERO; PLACES]);
 
 /// Like [`PublicKey::verifies`].
@@ -33,8 +36,8 @@ pub fn verify_request(signed: &SignedPullRequest, key: &PublicKey) -> bool {
     verify(key, &signed.request.preimage(), &signed.signature)
 }
 
-/// Signs a message, and remembers that the signature is valid. Signing happens here so that no caller can have a signature
-/// remembered that was neither made nor verified.
+/// Signs a message, and adds the signature to the cache. Signing happens in this module so that no caller can put a
+/// signature into the cache that was neither made nor verified here.
 pub fn sign(pair: &Ed25519KeyPair, message: &[u8]) -> Signature {
     metrics::counter!("waybill_signatures_total").increment(1);
     let mut key = PublicKey([0; 32]);

@@ -1,8 +1,9 @@
-//! A ledger's Merkle tree in tiles of 256 hashes, laid out as in C2SP `tlog-tiles`, and inclusion proofs from them.
+//! This module stores a ledger's Merkle tree in tiles, and computes inclusion proofs from them.
 //!
-//! The tile at level L and index N holds the roots of the perfect subtrees of 256^L leaves, starting with number 256 *
-//! N. Level 0 holds the leaf hashes. Every node of the tree is either in a tile, or computed from at most 128 adjacent
-//! hashes of one. Full tiles never change; the last tile of each level grows until it is full.
+//! A tile has 256 hashes, laid out as in C2SP `tlog-tiles`. The tile at level L and index N holds the roots of the
+//! perfect subtrees of 256^L leaves, starting with number `256 * N`. Level 0 holds the leaf hashes. Every node of the
+//! tree is either in a tile, or computed from at most 128 adjacent hashes of one. Full tiles never change; the last
+//! tile of each level grows until it is full.
 
 use std::ops::Range;
 use waybill_types::Digest;
@@ -16,9 +17,9 @@ const TILE_HEIGHT: u32 = 8;
 /// A tile's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TileId {
-    /// Its hashes are of subtrees of 256^level leaves.
+    /// The tile's level. Each of its hashes covers a subtree of 256^level leaves.
     pub level: u8,
-    /// Its index within its level.
+    /// The tile's index within its level.
     pub index: u64,
 }
 
@@ -151,7 +152,7 @@ struct Level {
 }
 
 impl MemoryTiles {
-    /// Continues a tree of which `growing` are the [`growing_tiles`], with their hashes.
+    /// Continues a tree from its [`growing_tiles`], which `growing` gives with their hashes.
     pub fn new(growing: impl IntoIterator<Item = (TileId, Vec<Digest>)>) -> Self {
         let mut tiles = MemoryTiles::default();
         for (tile, hashes) in growing {

@@ -1,8 +1,8 @@
-//! The versions of a batch's payload: the original, and those from its sender's [`Rewrite`]s.
+//! Works out the versions of a batch's payload.
 //!
-//! The state machine records a rewrite without knowing every batch, so what a rewrite says about a batch is only a *claim*.
-//! A claim is valid if it comes from the batch's sender, matches the batch's offsets, and names the payload that was
-//! current until then.
+//! The first version is the original, and later ones come from the sender's [`Rewrite`]s. The state machine records a
+//! rewrite without knowing every batch, so what a rewrite says about a batch is only a *claim*. A claim is valid if it
+//! comes from the batch's sender, matches the batch's offsets, and names the payload that was current until then.
 
 use crate::batch_entry::BatchEntry;
 use crate::keys;

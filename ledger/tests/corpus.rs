@@ -1,4 +1,4 @@
-//! Replays the fuzzing corpus as an ordinary test.
+//! This test replays the fuzzing corpus as an ordinary test.
 
 #[path = "../../consensus/fuzz/replay.rs"]
 mod replay;

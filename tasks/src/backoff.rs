@@ -1,5 +1,6 @@
-//! Exponential backoff with jitter. Each pause is randomly shortened by up to half, so that clients hit by the same
-//! failure do not all retry at once.
+//! This module provides exponential backoff with jitter.
+//!
+//! Each pause is randomly shortened by up to half, so that clients hit by the same failure do not all retry at once.
 
 use ring::rand::{SecureRandom, SystemRandom};
 use std::time::Duration;
@@ -13,7 +14,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// From `first` up to `max`.
+    /// Creates a backoff whose pause starts at `first` and doubles up to `max`.
     pub fn new(first: Duration, max: Duration) -> Self {
         Backoff { first, max, next: first }
     }

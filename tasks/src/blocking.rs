@@ -1,4 +1,4 @@
-//! Waiting for the disk in the middle of a task.
+//! This module lets async tasks run blocking work, such as waiting for the disk.
 
 use crate::failure::{FAILURES, Failed, contain_now};
 use crate::set::Job;
@@ -7,9 +7,10 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle};
 use tracing::Span;
 
-/// Runs `work`, which may block. If this thread is an async worker, another thread takes over its other tasks meanwhile.
+/// Runs `work`, which may block. If this thread is an async worker, another thread takes over its other tasks until
+/// `work` returns.
 ///
-/// The calling task waits with it, so work that is known to be long is better started with [`spawn_blocking`].
+/// The calling task is blocked too, so work that is known to be long is better started with [`spawn_blocking`].
 pub fn off_worker(work: &mut dyn FnMut()) {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
@@ -31,7 +32,8 @@ pub fn spawn_blocking<T: Send + 'static>(name: &'static str, work: impl FnOnce()
     Job { task: start(name, Box::new(move || drop(done.send(work())))), result }
 }
 
-/// Runs `work` on a thread that may block. A panic in it continues in the calling task, whose kind decides what follows.
+/// Runs `work` on a thread that may block, and waits for its result. A panic is resumed in the calling task, and is
+/// handled like any other panic of that task.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let span = Span::current();
     match start_thread(move || span.in_scope(work)).await.map_err(JoinError::try_into_panic) {
@@ -42,7 +44,8 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     }
 }
 
-/// Waits for a future in a blocking job. That is the only way for a job to wait for a task: the simulator knows no other.
+/// Waits for a future from within a blocking job. A job must not wait for a task in any other way, because the
+/// simulator can schedule only this one.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     #[cfg(feature = "simulation")]
     if let Some(scheduler) = crate::simulation::scheduler() {

@@ -1,4 +1,4 @@
-//! Catching and reporting the failure of a task.
+//! This module catches a task's panic, and reports the failure in the log and the metrics.
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;

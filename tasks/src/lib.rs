@@ -1,26 +1,30 @@
-//! Starts, names, watches and stops background tasks. No other crate calls `tokio::spawn`.
+//! This crate starts, names, watches and stops background tasks.
+//!
+//! No other crate calls `tokio::spawn`. The way in which a task is started decides what happens when it fails:
 //!
 //! | started with | may end | if it panics, or ends although it may not | at a stop |
 //! |---|---|---|---|
 //! | [`Tasks::essential`] | no | the process exits with [`EXIT_CODE`] | cancelled |
-//! | [`Tasks::graceful`] | no | the same | awaited |
+//! | [`Tasks::graceful`] | no | the process exits | awaited |
 //! | [`Tasks::restarting`] | no | it starts again | cancelled |
-//! | [`Tasks::restarting_job`] | yes | the same | cancelled |
-//! | [`Tasks::job`] | yes | whoever waits for it gets an error | cancelled |
-//! | [`Tasks::graceful_job`] | yes | the same | awaited |
-//! | [`spawn_blocking`] | yes | the same | goes on |
+//! | [`Tasks::restarting_job`] | yes | it starts again | cancelled |
+//! | [`Tasks::job`] | yes | awaiting it returns an error | cancelled |
+//! | [`Tasks::graceful_job`] | yes | awaiting it returns an error | awaited |
+//! | [`spawn_blocking`] | yes | awaiting it returns an error | keeps running |
 //!
-//! Every failure is logged with the task's name, counted in `waybill_task_failures_total`, and shows in [`Tasks::failed`].
+//! Every failure is logged with the task's name, counted in `waybill_task_failures_total`, and shown by
+//! [`Tasks::failed`].
 //!
-//! A task whose input comes from other organisations should not be essential: what makes it panic here would end the
-//! nodes of all of them, again at each start.
+//! A task whose input comes from other organisations should not be essential. An input that makes it panic here would
+//! also end every other organisation's nodes, and would do so again at each start.
 //!
 //! # Invariants
-//! - **A cancelled task is dropped at any `await`.** Work that must not be cut there is graceful, and watches
-//!   [`Tasks::stopping`] itself.
-//! - **A task runs in the [`span`] of its set**, or else in that of its starter, as a blocking job does. So a
-//!   line of the log names its node, whichever task writes it.
-//! - **Futures and closures are boxed before they are spawned**, so the runtime's machinery is compiled once and not per task.
+//! - **A cancelled task is dropped at any `await`.** Work that must not be interrupted there is started as graceful,
+//!   and watches [`Tasks::stopping`] itself.
+//! - **A task runs in the [`span`] of its set.** If the set has none, it runs in the span of the code that started it,
+//!   as a blocking job does. Every log line therefore names its node, whichever task writes it.
+//! - **Futures and closures are boxed before they are spawned**, so the runtime's machinery is compiled once and not
+//!   per task.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

@@ -1,4 +1,4 @@
-//! The switches with which tests make a node misbehave, and its tasks panic.
+//! This module holds the switches with which tests make a node misbehave, or make its tasks panic.
 
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use tokio::sync::watch;
 
-/// Names the file that tells a process what to do.
+/// The environment variable that names the file which tells a process how to misbehave.
 pub const VARIABLE: &str = "WAYBILL_MISBEHAVE";
 
 /// The active misdeeds, each with its simulated machine, if any.
@@ -34,7 +34,8 @@ impl Misdeed {
         }
     }
 
-    /// Counts it as done, so that a test can tell one that was contained from one that never happened.
+    /// Counts the misdeed as committed, so that a test can tell a misdeed that was contained from one that never
+    /// happened.
     pub fn count(self) {
         metrics::counter!("waybill_misdeeds_total", "kind" => self.0).increment(1);
     }

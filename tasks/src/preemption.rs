@@ -1,7 +1,9 @@
-//! Lets the simulator, which has one thread, find races between tasks.
+//! This module lets the simulator find races between tasks, although it has only one thread.
 
-/// Marks a read of state that other tasks change. On a real machine they can do so at any moment, and this does nothing. The
-/// simulator may run them here, also while the caller holds a lock.
+/// Marks a place where the caller reads state that other tasks change.
+///
+/// On a real machine those tasks can run at any moment, and this function does nothing. The simulator may run them
+/// here, even while the caller holds a lock.
 #[inline]
 pub fn preemption_point() {
     #[cfg(feature = "simulation")]

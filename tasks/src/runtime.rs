@@ -1,4 +1,4 @@
-//! The runtime of a command.
+//! This module creates the async runtime on which a command runs.
 
 use std::io;
 use std::time::Duration;
@@ -14,7 +14,7 @@ impl Runtime {
         Self::build(Builder::new_current_thread())
     }
 
-    /// Has a worker for each processor.
+    /// Creates a runtime with a worker thread for each processor.
     pub fn multi_threaded() -> io::Result<Self> {
         Self::build(Builder::new_multi_thread())
     }

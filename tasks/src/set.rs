@@ -1,4 +1,4 @@
-//! Sets of tasks that stop together.
+//! This module defines `Tasks`, a set of tasks that stop together.
 
 use crate::backoff::Backoff;
 use crate::failure::{self, FAILURES, Failed, Failures, contain};
@@ -19,7 +19,8 @@ const RESTART_FIRST: Duration = Duration::from_millis(200);
 const RESTART_MAX: Duration = Duration::from_secs(30);
 /// How long a failure is reported. Longer than [`RESTART_MAX`], so a task that keeps failing stays listed.
 const RECOVERED_AFTER: Duration = Duration::from_secs(60);
-/// A task may see a channel close just before it sees its stop, or before the runtime drops it. That is no failure.
+/// How long to wait for the stop signal before a task that has ended counts as failed. A task may see a channel close
+/// just before it sees the stop, or before the runtime drops it, and that is not a failure.
 const STOP_GRACE: Duration = Duration::from_millis(500);
 
 /// A set of tasks that stop together. Clones are the same set; dropping them stops nothing.
@@ -28,7 +29,7 @@ pub struct Tasks(Arc<Set>);
 
 struct Set {
     stop: CancellationToken,
-    /// Our own, and those of all sets that contain this one.
+    /// This set's tracker, followed by the trackers of all sets that contain it.
     trackers: Vec<TaskTracker>,
     /// Shared by a set and all its groups.
     failures: Failures,
@@ -70,7 +71,8 @@ impl Tasks {
         self.start_essential(name, self.cancellable(Box::pin(task)));
     }
 
-    /// Like [`essential`](Self::essential), for a task that ends by itself after [`stopping`](Self::stopping).
+    /// Like [`essential`](Self::essential), for a task that is not cancelled, but returns of its own accord after
+    /// [`stopping`](Self::stopping).
     pub fn graceful(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.start_essential(name, Box::pin(task));
     }
@@ -194,7 +196,7 @@ impl Tasks {
         self.spawn(Box::pin(async move { contain(name, work).await.err().unwrap_or(Failed::Cancelled) }))
     }
 
-    /// Runs a task that should last until the stop. True if it did not.
+    /// Runs a task that should last until the set stops. Returns true if it panicked or ended before then.
     async fn fails(&self, name: &'static str, task: BoxFuture<'_, ()>) -> bool {
         if contain(name, task).await.is_ok() && timeout(STOP_GRACE, self.stopping()).await.is_err() {
             failure::report(name, "it ended before the node was told to stop");
@@ -213,7 +215,7 @@ impl Tasks {
         })
     }
 
-    /// The task's output says why a job has no result, should it have none.
+    /// Spawns a task in this set. If the task belongs to a job that ends without a result, its output gives the reason.
     fn spawn(&self, task: BoxFuture<'static, Failed>) -> JoinHandle<Failed> {
         let running: Vec<_> = self.0.trackers.iter().map(TaskTracker::token).collect();
         #[cfg(feature = "simulation")]
@@ -252,7 +254,7 @@ impl<T> Job<T> {
         self.task.abort();
     }
 
-    /// Lets somebody other than the one who awaits the job cancel it.
+    /// Returns a handle with which code that does not own the job can cancel it.
     pub fn abort_handle(&self) -> AbortHandle {
         self.task.abort_handle()
     }

@@ -1,4 +1,4 @@
-//! The seam at which the simulator stands in for threads.
+//! This module lets the simulator replace the threads that run tasks and blocking work.
 
 use futures_util::future::BoxFuture;
 use std::pin::{Pin, pin};
@@ -22,7 +22,7 @@ pub trait Scheduler: Sync {
     fn machine(&self) -> &'static str;
 }
 
-/// From now on, this process starts no thread for blocking work, and no runtime.
+/// Installs the simulator's scheduler. From then on, this process starts no runtime, and no thread for blocking work.
 pub fn install(scheduler: &'static dyn Scheduler) {
     SCHEDULER.get_or_init(|| scheduler);
 }

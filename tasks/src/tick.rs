@@ -1,7 +1,7 @@
-//! Aligned timers for periodic tasks.
+//! This module provides aligned timers for periodic tasks.
 //!
-//! Wake-ups dominate an idle node's CPU time. Periodic tasks therefore sleep until a multiple of their period on a shared clock,
-//! so that one wake-up serves them all.
+//! Wake-ups dominate an idle node's CPU time. Periodic tasks therefore sleep until a multiple of their period on a
+//! shared clock, so that one wake-up serves them all.
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! A connection that a port has accepted, while nobody knows who has made it.
+//! This module handles a connection that a port has accepted, until its TLS handshake is over.
+//!
+//! Until then the client is unknown, so the connection has a time limit and can be evicted.
 
 use crate::socket::TcpStream;
 use rustls::ServerConfig;
@@ -13,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::{StartHandshake, TlsStream};
 
-/// From a connection's arrival to the end of its handshake.
+/// The time limit from a connection's arrival to the end of its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
@@ -33,7 +35,7 @@ pub(crate) struct Place {
 }
 
 impl Arrival {
-    /// The connection loses its place when the sender of `evicted` is dropped.
+    /// Reads a new connection's ClientHello. The connection loses its place when the sender of `evicted` is dropped.
     pub(crate) async fn read(socket: TcpStream, address: SocketAddr, evicted: oneshot::Receiver<()>) -> Self {
         let mut place = Place { evicted, handshake_deadline: Instant::now() + HANDSHAKE_TIMEOUT };
         let reading = async {
@@ -54,7 +56,7 @@ impl Arrival {
         self.accept_over(config, |socket| socket).await
     }
 
-    /// The same, with a layer between TLS and the socket.
+    /// Like `accept`, but wraps the socket in `layer` before TLS runs over it.
     pub async fn accept_over<S: AsyncRead + AsyncWrite + Unpin>(
         self,
         config: Arc<ServerConfig>,

@@ -1,5 +1,7 @@
-//! Limits clients' file descriptors. They are shared with the stores, and a journal that cannot open its next segment
-//! stops the node, so clients must never take the last ones.
+//! This module limits how many file descriptors clients may use.
+//!
+//! Clients and the stores draw on the same descriptors, and a journal that cannot open its next segment stops the node.
+//! Clients must therefore never take the last ones.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::{Arc, LazyLock};
@@ -7,12 +9,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Descriptors reserved for a process's stores, node links, pulls and HTTP port.
 const RESERVED_MAX: u64 = 2_048;
-/// Of the descriptors beyond this many, half are reserved for the links and pulls of many partners, …
+/// Half of the descriptors beyond this number are reserved for the links and pulls of many partners.
 const PLENTY: u64 = 16_384;
-/// … up to this many.
+/// The maximum number of descriptors that are reserved for partners' links and pulls.
 const FOR_PARTNERS_MAX: u64 = 32_768;
 
-/// How many clients the nodes of this process can have together. The soft limit is raised to the hard one, as JVMs do.
+/// One permit for each client that the nodes of this process can have in total. The soft limit on open files is first
+/// raised to the hard limit, as JVMs do.
 static CLIENTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     let clients = usize::try_from(clients_max(raised_limit())).unwrap_or(usize::MAX);
     tracing::debug!(clients, "file descriptors available for clients");
@@ -24,12 +27,13 @@ pub fn client_descriptor() -> Option<OwnedSemaphorePermit> {
     CLIENTS.clone().try_acquire_owned().ok()
 }
 
-/// Under a small limit, the stores' reserve still comes first: three quarters of it.
+/// Returns how many of the process's descriptors clients may use. Even under a small limit the stores' reserve comes
+/// first, and then takes three quarters of the limit.
 fn clients_max(descriptors: u64) -> u64 {
     descriptors - (descriptors / 4 * 3).min(RESERVED_MAX) - for_partners(descriptors)
 }
 
-/// How many more connections than its default a connector can take, by this process's limit of open files.
+/// Returns how many connections a connector may accept beyond its default, given this process's limit on open files.
 pub fn further_partner_connections() -> usize {
     (for_partners(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)) / 2) as usize
 }

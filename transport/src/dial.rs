@@ -1,4 +1,4 @@
-//! A TCP connection to `host:port`, directly or through a proxy.
+//! This module opens a TCP connection to `host:port`, directly or through a proxy.
 
 use crate::error::DialError;
 use crate::proxy::Proxy;
@@ -66,7 +66,8 @@ async fn connect(address: &str, deadline: Instant) -> Result<TcpStream, DialErro
             Err(source) => source,
         };
         last = match (failure(address, source), last) {
-            // That a machine lacks IPv6 says less than what happened to an earlier address.
+            // Keep the earlier address's error. "Unreachable" may only mean that this machine lacks IPv6, which tells
+            // the operator less.
             (DialError::Unreachable { .. }, earlier @ (DialError::ClosedPort { .. } | DialError::NoAnswer { .. })) => {
                 earlier
             }

@@ -1,4 +1,6 @@
-//! Why there is no connection. Operators read these texts.
+//! This module defines the reasons why a connection cannot be made.
+//!
+//! Operators read these messages, so each one says what to check.
 
 use std::io;
 

@@ -1,4 +1,6 @@
-//! One listener for several services. The ALPN names (RFC 7301) in a connection's ClientHello say which one gets it.
+//! This module lets several services share one listener.
+//!
+//! The ALPN names (RFC 7301) in a connection's ClientHello decide which service gets it.
 
 use crate::arrival::Arrival;
 use crate::dial::Route;
@@ -25,7 +27,7 @@ pub struct Port(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    /// Until the start.
+    /// The listener, until `start` takes it.
     listener: Mutex<Option<TcpListener>>,
     listens: bool,
     route: Route,
@@ -35,11 +37,11 @@ struct Shared {
 /// Which connections a service takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Asks {
-    /// Those that offer this ALPN name.
+    /// The service takes connections that offer this ALPN name.
     For(&'static [u8]),
-    /// Those that offer none.
+    /// The service takes connections that offer no ALPN name.
     Nothing,
-    /// Those that no other service takes, and those that fail before their ClientHello.
+    /// The service takes connections that no other service takes, and those that fail before their ClientHello.
     Otherwise,
 }
 
@@ -64,14 +66,14 @@ impl<Listener: Into<TcpListener>> From<Listener> for Port {
 }
 
 impl Port {
-    /// Without a listener it is the port of a node that only dials: services may register, and get no connection.
+    /// Creates a port. A node that only dials has no listener: its services may still register, but get no connections.
     pub fn new(listener: Option<TcpListener>, route: Route) -> Self {
         let listens = listener.is_some();
         let services = Mutex::default();
         Port(Arc::new(Shared { listener: Mutex::new(listener), listens, route, services }))
     }
 
-    /// How the node dials another: one of its own organisation always directly.
+    /// Returns how this node dials another. A node of the same organisation is always dialled directly.
     pub fn route(&self, is_sibling: bool) -> Route {
         if is_sibling { Route::Direct } else { self.0.route }
     }
@@ -150,7 +152,7 @@ impl Port {
             names => names.into_iter().flatten().find_map(named).map(|(_, service)| service),
         };
         if let Some(service) = service.or_else(|| services.get(&Asks::Otherwise)) {
-            // The connection closes if its service has stopped, or takes none.
+            // If the service has stopped or its queue is full, the connection is dropped and thus closed.
             let _ = service.try_send(arrival);
         }
     }

@@ -1,4 +1,6 @@
-//! The HTTP proxy that the environment names, and tunnels through it (RFC 9110, section 9.3.6).
+//! This module finds the HTTP proxy that the environment names, and opens tunnels through it.
+//!
+//! The tunnels use the CONNECT method (RFC 9110, section 9.3.6).
 
 use crate::error::DialError;
 use base64::Engine;
@@ -26,7 +28,7 @@ impl Proxy {
     /// The proxy through which `address` is dialled, if any.
     pub fn for_address(address: &str, environment: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, DialError> {
         let Some(setting) = variable(&environment, "HTTPS_PROXY") else { return Ok(None) };
-        // This also keeps line ends out of the request.
+        // Parsing the address also keeps line breaks out of the CONNECT request.
         let target: Authority = address.parse().map_err(|_| DialError::UnknownName { address: address.into() })?;
         if is_loopback(target.host()) || is_exempt(&target, &variable(&environment, "NO_PROXY").unwrap_or_default()) {
             return Ok(None);
@@ -43,8 +45,8 @@ impl Proxy {
         Self::parse_without_scheme(rest, 80)
     }
 
-    /// All before the last `@` is taken for credentials. A URL parser would take a part of a password with `/` or `@` for the
-    /// host, which errors show.
+    /// Parses a proxy's setting after its scheme. Everything before the last `@` is taken as credentials. A URL parser
+    /// would mistake part of a password that contains `/` or `@` for the host, and errors would then show it.
     pub fn parse_without_scheme(rest: &str, default_port: u16) -> Result<Self, &'static str> {
         let (user, place) = rest.rsplit_once('@').map_or((None, rest), |(user, place)| (Some(user), place));
         let place: Authority = place.trim_end_matches('/').parse().map_err(|_| "names no host")?;

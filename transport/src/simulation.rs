@@ -1,4 +1,4 @@
-//! The seam at which the simulator stands in for the network.
+//! This module lets the simulator replace the network.
 
 use futures_util::future::BoxFuture;
 use std::io;

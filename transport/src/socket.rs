@@ -1,4 +1,6 @@
-//! TCP sockets. They are tokio's, except in the simulator.
+//! This module wraps TCP sockets, so that the simulator can replace them.
+//!
+//! Outside the simulator they are tokio's sockets.
 
 #[cfg(feature = "simulation")]
 use crate::simulation::{self, Acceptor, Connection};
@@ -37,7 +39,7 @@ enum Listener {
     Simulated(Box<dyn Acceptor>),
 }
 
-/// A connection.
+/// A TCP connection, which is either real or simulated.
 pub struct TcpStream(Stream);
 
 enum Stream {
@@ -106,13 +108,13 @@ impl TcpStream {
         self.set_option(|stream| stream.set_nodelay(nodelay))
     }
 
-    /// Has the connection fail when sent data stays unacknowledged for this long.
+    /// Makes the connection fail when sent data stays unacknowledged for this long.
     pub fn set_user_timeout(&self, timeout: Duration) -> io::Result<()> {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         self.set_option(|stream| Ok(sockopt::set_tcp_user_timeout(stream, timeout_ms)?))
     }
 
-    /// Has the peer probed once the connection has been idle for this long.
+    /// Enables keep-alive probes, which start once the connection has been idle for this long.
     pub fn set_keepalive(&self, idle: Duration) -> io::Result<()> {
         self.set_option(|stream| {
             Ok(sockopt::set_socket_keepalive(stream, true).and(sockopt::set_tcp_keepidle(stream, idle))?)

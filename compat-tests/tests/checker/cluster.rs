@@ -1,4 +1,4 @@
-//! A round's processes, and the servers of their stores.
+//! Starts and stops a round's node processes, and the servers behind their stores.
 
 use std::collections::BTreeMap;
 use std::fs;

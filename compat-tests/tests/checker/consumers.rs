@@ -1,4 +1,4 @@
-//! Consumer groups at globex, which are librdkafka. They note what they get, and when.
+//! Runs librdkafka consumer groups at globex, which record what they receive and when.
 
 use std::sync::Mutex;
 use std::time::Duration;

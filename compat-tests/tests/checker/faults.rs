@@ -1,4 +1,6 @@
-//! What each fault does. Its time passes whatever the nodes do, and it ends with all nodes ready.
+//! Inflicts the faults of a round's plan.
+//!
+//! A fault lasts for its planned time whatever the nodes do, and ends only when all nodes are ready again.
 
 use std::thread::{self, sleep};
 use std::time::Duration;

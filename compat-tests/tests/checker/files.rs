@@ -1,4 +1,6 @@
-//! Files under the same faults, through `waybill file`. Some of the commands are killed in the middle, and repeated or not.
+//! Sends and changes files through `waybill file` while the round's faults run.
+//!
+//! Some of the commands are killed halfway, and only some of those are repeated.
 
 use std::fs;
 use std::path::Path;

@@ -1,22 +1,24 @@
-//! One seeded workload under faults, in the manner of Jepsen, and a verdict on what is left: acknowledged means kept, and erased
-//! means gone.
+//! Runs a seeded workload under faults, in the manner of Jepsen.
+//!
+//! A verdict then checks that every acknowledged record is kept, and that every erased record is gone.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `plan` | what a seed decides: nodes, stores, topics and faults |
 //! | `cluster` | the processes and the servers of their stores |
-//! | `faults` | what each fault does to them |
+//! | `faults` | what each fault does to those processes |
 //! | `workload` | writers and erasures |
 //! | `workers` | a share group |
 //! | `consumers` | consumer groups |
 //! | `files` | writers for topics of files |
 //! | `reading` | a consumer that stays with one node |
-//! | `verdict` | the round as the verdict sees it |
-//! | `folders` | rounds of their own, for sources and sinks |
+//! | `verdict` | the verdict's access to the round's processes |
+//! | `folders` | separate rounds for sources and sinks |
 //!
 //! The topics and the verdict are in `waybill-checker`, which the simulator uses too.
 //!
-//! A seed repeats a round's plan, and not its timing. A plan has only faults after which the manual promises to keep every record.
+//! A seed reproduces a round's plan, but not its timing. A plan contains only faults under which the manual promises to
+//! keep every record.
 
 mod cluster;
 mod consumers;

@@ -1,4 +1,4 @@
-//! What a seed decides.
+//! Derives a round's nodes, stores, topics and faults from a seed.
 
 use std::time::Duration;
 

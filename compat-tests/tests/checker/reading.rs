@@ -1,4 +1,6 @@
-//! A consumer with `read_committed` that stays with one node. A real client would go to the partition's leader.
+//! Reads a partition with `read_committed` from one chosen node.
+//!
+//! A real client would not do, since it would go to the partition's leader.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A round's processes as the verdict of `waybill-checker` sees them.
+//! Gives the verdict of `waybill-checker` access to a round's processes.
 
 use std::fs;
 use std::thread;

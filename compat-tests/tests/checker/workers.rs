@@ -1,4 +1,4 @@
-//! A share group at globex that processes acme's transactions while they are written.
+//! Runs a share group at globex that processes acme's transactions while they are being written.
 
 use std::io;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! The writers, which are librdkafka, and the operators who erase records and delete topics.
+//! Runs a round's workload: librdkafka producers, and operators who erase records and delete topics.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! `waybill dev` as a command: its words, its exit codes, what it leaves behind.
+//! Tests `waybill dev` as a command: its messages, its exit codes, and the files that it leaves behind.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};

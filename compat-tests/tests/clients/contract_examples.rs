@@ -1,4 +1,4 @@
-//! Writing a contract, and the examples at work between two organisations.
+//! Tests writing a new contract, and runs the example contracts between two organisations.
 
 use std::fs;
 use std::sync::LazyLock;

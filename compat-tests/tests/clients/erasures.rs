@@ -1,4 +1,4 @@
-//! What a topic's owner erases is gone for everybody, and consumers go on behind it.
+//! Tests that records which a topic's owner erases are gone everywhere, and that consumers continue past them.
 
 use std::time::Duration;
 

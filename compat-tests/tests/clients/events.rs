@@ -1,4 +1,4 @@
-//! A stream, a webhook and a topic tell the same events, also across a kill.
+//! Tests that a stream, a webhook and a topic report the same events, even when the node is killed.
 
 use rdkafka::Message;
 use rdkafka::consumer::{CommitMode, Consumer};

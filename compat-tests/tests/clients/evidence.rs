@@ -1,4 +1,6 @@
-//! Receipts and the audit: one story, told by a file that needs no server and by a witness that holds no payload.
+//! Tests that receipts and the audit agree on a delivery.
+//!
+//! A receipt needs no server to be verified, and a witness that holds no payload reports the same history.
 
 use serde_json::Value;
 use std::fs;

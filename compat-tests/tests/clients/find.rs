@@ -1,4 +1,6 @@
-//! A clerk types an order number: `waybill find`, and `--key` in `receipt export` and `payload erase`.
+//! Tests searching for a record, as a clerk would for an order number.
+//!
+//! This covers `waybill find`, and `--key` in `receipt export` and `payload erase`.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Consumer groups of librdkafka: two members share, one leaves, commits are kept.
+//! Tests consumer groups with librdkafka: two members share a topic, one leaves, and commits are kept.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

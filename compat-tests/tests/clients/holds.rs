@@ -1,4 +1,4 @@
-//! On a lazy topic a partner pulls only what its consumers ask for, and the owner can hold it.
+//! Tests that a partner pulls only what its consumers ask for on a lazy topic, and that the owner can put it on hold.
 
 use rdkafka::error::KafkaError;
 use rdkafka::producer::Producer;

@@ -1,4 +1,4 @@
-//! Debian's kcat, unchanged: what acme writes, globex reads.
+//! Tests that globex reads what acme writes, with Debian's unmodified kcat at both ends.
 
 use waybill_compat_tests::kcat::{kcat, try_kcat};
 use waybill_compat_tests::network::Data;

@@ -1,4 +1,4 @@
-//! What a newcomer and their clients see of a healthy network.
+//! Tests what a new user and their clients see of a healthy network.
 
 mod certificates;
 mod command_line;

@@ -1,4 +1,4 @@
-//! The Rust client of librdkafka 2.12: idempotent producers, every shape of record, admin calls, offsets.
+//! Tests the Rust client of librdkafka 2.12: idempotent producers, every shape of record, admin calls and offsets.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `waybill receipt` and the verifier in Python agree: on the test vectors, and on what a running network exports.
+//! Tests that `waybill receipt` and the verifier in Python agree, on the test vectors and on a running network's
+//! exports.
 
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! What retention deletes of the batches that a real client writes.
+//! Tests how retention treats the batches that a real client writes.
 
 use waybill_compat_tests::librdkafka::{Record, alter_topic, produce, read_all, text, texts};
 use waybill_compat_tests::network::Data;

@@ -1,4 +1,4 @@
-//! A reader asks for a header with the organisation that has sent each record.
+//! Tests the header that tells a reader which organisation sent each record.
 
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, produce, read_all, text, topics};

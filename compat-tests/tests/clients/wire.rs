@@ -1,4 +1,6 @@
-//! Bytes that no client sends: a node answers as Kafka does or closes the connection, says so, and goes on.
+//! Sends bytes that no real client would send.
+//!
+//! The node must answer as Kafka does or close the connection, report the problem, and keep serving.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! One byte of a journal is changed behind the system's back: the process exits, and names the place.
+//! Tests that a node exits and names the place if one byte of its journal has been corrupted.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,6 @@
-//! Events of an organisation with two gateways and a connector beside the storage, while its nodes and its webhook fail.
+//! Tests an organisation's events while its nodes and its webhook fail.
+//!
+//! The organisation has two gateways and a separate connector.
 
 use serde_json::Value;
 use waybill_compat_tests::events::{Receiver, Stream, consume};

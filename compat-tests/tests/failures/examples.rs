@@ -1,4 +1,6 @@
-//! The example configurations start what they are for, with the machine's own addresses from the environment, and systemd hears of it.
+//! Tests that the example configuration files start a node and its connector.
+//!
+//! The machine's addresses come from the environment, and systemd must be notified of the start.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;

@@ -1,5 +1,6 @@
-//! An exchange that goes on whatever happens, and what must be true of it in the end: acme's idempotent producer numbers its
-//! records, and a consumer group of globex reads them.
+//! Runs an exchange that continues through any fault, and checks what must be true of it at the end.
+//!
+//! Acme's idempotent producer numbers its records, and a consumer group at globex reads them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

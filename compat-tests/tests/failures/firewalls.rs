@@ -1,4 +1,7 @@
-//! Nodes with one port, and nodes with none: behind a firewall and a proxy, three of one organisation, and two that cannot meet.
+//! Tests nodes that have one open port, or none.
+//!
+//! The cases are a node behind a firewall and a proxy, three such nodes in one organisation, and two organisations that
+//! cannot reach each other.
 
 use std::fs;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! What an operator sees when something is wrong: `/readyz`, the log, Kafka's ISR, and a real Prometheus with our rules and dashboard.
+//! Tests what an operator sees when something is wrong.
+//!
+//! This covers `/readyz`, the log, Kafka's ISR, and a real Prometheus with our rules and dashboard.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! An organisation works while all others are off, and they learn nothing of its private topics.
+//! Tests that an organisation works while all others are off, and that they learn nothing of its private topics.
 
 use std::fs;
 

@@ -1,4 +1,6 @@
-//! SIGKILL in the middle of production: every acknowledged record is there once, in order, after each restart.
+//! Tests SIGKILL in the middle of producing.
+//!
+//! After each restart, every acknowledged record must be there exactly once, and in order.
 
 use std::sync::atomic::AtomicBool;
 use std::thread;

@@ -1,4 +1,6 @@
-//! One of an organisation's three nodes becomes slow, recovers, and is killed. Work avoids it, and applications see no error.
+//! Tests that work avoids a slow node, without any error for applications.
+//!
+//! One of an organisation's three nodes becomes slow, recovers, and is then killed.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

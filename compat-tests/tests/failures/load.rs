@@ -1,4 +1,6 @@
-//! A load that can be verified: numbered records in turns over three partitions, from an idempotent producer.
+//! Produces a load that can be verified afterwards.
+//!
+//! An idempotent producer sends numbered records to three partitions in turn.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! What goes wrong in a machine: a disk that is full or read-only, a clock that is set wrong, a machine that is off for a while.
+//! Tests the faults of a single machine: a full or read-only disk, a wrong clock, and being switched off for a while.
 
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};

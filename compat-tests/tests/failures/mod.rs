@@ -1,4 +1,4 @@
-//! What a network survives: processes killed, nodes stopped, files deleted, bytes flipped.
+//! Tests that a network survives killed processes, stopped nodes, deleted files and flipped bytes.
 
 mod backups;
 mod corruption;

@@ -1,5 +1,7 @@
-//! What goes wrong between machines: organisations cut off, packets that arrive one way only, late or not at all. And primaries
-//! that die one after another.
+//! Tests the faults of the network between machines.
+//!
+//! Organisations are cut off, and packets travel only one way, arrive late or are lost. Primaries also die one after
+//! another.
 
 use std::collections::BTreeMap;
 use std::thread;

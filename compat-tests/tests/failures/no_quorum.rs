@@ -1,4 +1,4 @@
-//! A partition without a quorum does not hold up a real producer's other partitions.
+//! Tests that a partition without a quorum does not hold up a real producer's other partitions.
 
 use std::time::Duration;
 

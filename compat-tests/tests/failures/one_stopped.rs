@@ -1,4 +1,4 @@
-//! `waybill dev --without` leaves one of four organisations out, and the others go on.
+//! Tests that three organisations keep working when `waybill dev --without` leaves out the fourth.
 
 use waybill_compat_tests::librdkafka::{create_topic, produce_texts, read_all, texts};
 use waybill_compat_tests::network::Data;

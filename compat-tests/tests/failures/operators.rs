@@ -1,4 +1,4 @@
-//! An operator's first mistakes: each message says what is wrong, where, and what to do.
+//! Tests the messages for an operator's first mistakes. Each must say what is wrong, where, and what to do.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A topic changes between the network's ordering and its owner's while real clients use it.
+//! Tests switching a topic between the network's ordering and its owner's while real clients use it.
 
 use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::librdkafka::{alter_topic, create_topic, replicas, topic_setting};

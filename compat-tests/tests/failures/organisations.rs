@@ -1,4 +1,6 @@
-//! Four organisations that have made their own keys and signed their network, each node a process of its own.
+//! Tests four organisations that have generated their own keys and signed their network.
+//!
+//! Each node runs as a separate process.
 
 use std::fs;
 use std::sync::mpsc;

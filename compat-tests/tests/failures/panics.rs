@@ -1,4 +1,4 @@
-//! A panic in a node never goes unnoticed, and takes no more with it than it must.
+//! Tests that a panic in a node never goes unnoticed, and stops no more of the node than it must.
 
 use std::fs;
 

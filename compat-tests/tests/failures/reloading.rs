@@ -1,4 +1,4 @@
-//! SIGHUP has a node read its keys again.
+//! Tests that SIGHUP makes a node reload its keys.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! A partner submits an old change of the network again.
+//! Tests that a partner achieves nothing by submitting an old change of the network again.
 
 use std::fs;
 

@@ -1,5 +1,7 @@
-//! An organisation whose connector is a process beside the storage: killed while its gateway's clients send and its partner
-//! pulls, it has lost nothing that was acknowledged, and nothing comes twice.
+//! Tests an organisation whose connector is a separate process beside the storage.
+//!
+//! The connector is killed while the gateway's clients produce and a partner pulls. Nothing that was acknowledged may
+//! be lost, and nothing may arrive twice.
 
 use std::fs;
 use std::sync::atomic::AtomicBool;

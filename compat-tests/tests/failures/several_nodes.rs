@@ -1,5 +1,7 @@
-//! An organisation of three nodes: its producers and its consumer groups go on when any one of them is gone, and so does an
-//! organisation that has no replica of what it reads.
+//! Tests an organisation with three nodes.
+//!
+//! Its producers and consumer groups must continue when any one node is gone. So must an organisation that has no
+//! replica of the topic that it reads.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

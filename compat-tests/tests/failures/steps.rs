@@ -1,4 +1,4 @@
-//! Steps that several stories share.
+//! Provides the steps that several of the failure stories share.
 
 use std::process::Command;
 

@@ -1,5 +1,7 @@
-//! Globex may read acme's orders, and begins to copy all of them at night. Acme's operator is told, holds globex, looks at the evidence and
-//! revokes. Initech reads the same partition all the while.
+//! Tests the response to a partner that misuses its access.
+//!
+//! Globex may read acme's orders, and begins to copy all of them at night. Acme's operator gets an alert, puts globex
+//! on hold, looks at the evidence and revokes the grant. Initech reads the same partition throughout.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

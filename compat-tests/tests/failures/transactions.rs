@@ -1,6 +1,6 @@
-//! A real client's transactions stay atomic while its gateways are killed.
+//! Tests that a real client's transactions stay atomic while its gateways are killed.
 //!
-//! All readers here have librdkafka's default, `read_committed`.
+//! All readers here use librdkafka's default, `read_committed`.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;

@@ -1,4 +1,6 @@
-//! Organisations upgrade on different days: those that have not go on, and newer rules wait for them.
+//! Tests organisations that upgrade on different days.
+//!
+//! The organisations that have not upgraded must keep working, and newer rules must wait for them.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! A reader whose database has become read-only, as a managed one does when it is full.
+//! Tests a reader whose database has become read-only, as a managed database does when it is full.
 
 use std::fs;
 use waybill_compat_tests::alerts;

@@ -1,4 +1,4 @@
-//! Topics of files, through each way in and out.
+//! Tests topics of files, through every interface that sends or receives files.
 mod commands;
 mod failing_store;
 mod folders;

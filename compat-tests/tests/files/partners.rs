@@ -1,4 +1,6 @@
-//! Files between partners that write to one topic, are away, or have lost their access. Acme's connector is a process of its own.
+//! Tests files between partners that write to one topic, are offline, or have lost their access.
+//!
+//! Acme's connector is a separate process.
 
 use std::fs;
 

@@ -1,4 +1,6 @@
-//! Receipts that show what was sent. Four organisations all read, and acme's connector is a process of its own.
+//! Tests receipts that include the content that was sent.
+//!
+//! All four organisations are readers, and acme's connector is a separate process.
 
 use serde_json::{Value, json};
 use std::fs;

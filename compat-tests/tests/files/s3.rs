@@ -1,4 +1,6 @@
-//! The S3 endpoint and its access keys. What real clients do is in `compat-tests/s3`.
+//! Tests the S3 endpoint and its access keys.
+//!
+//! The programs that drive real S3 clients are in `compat-tests/s3`.
 
 use std::fs;
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! The SFTP server of `docs/guides/sftp.md`, with the configuration that is printed there, in front of a source.
+//! Tests the SFTP server of `docs/guides/sftp.md` in front of a source, with the configuration printed there.
 
 use std::fs;
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Changes that wait for an offline root, or for others in the core.
+//! Tests changes of the network that wait for an offline root, or for other organisations of the core.
 
 use std::fs;
 

@@ -1,4 +1,6 @@
-//! `waybill partner`: a partner takes no more of a node than its budget, and what it has taken can be freed.
+//! Tests the budgets of `waybill partner`.
+//!
+//! A partner must take no more of a node than its budget allows, and the operator can free what it has taken.
 
 use serde_json::{Value, json};
 use waybill_compat_tests::companies::Machine;

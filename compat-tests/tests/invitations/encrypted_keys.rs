@@ -1,4 +1,7 @@
-//! Keys whose secret `age` decrypts: from a plain directory through joins, approvals and a renewal to a restore, and at a connector.
+//! Tests keys that are encrypted under a secret that `age` decrypts.
+//!
+//! The tests go from an unencrypted directory through joins, approvals and a renewal to a restore, and also cover a
+//! separate connector.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
-//! An operator runs acme from a machine that has nothing of its node but the genesis and the root. A user without permissions
-//! tries the same, and the audit log has both.
+//! Tests running acme from a machine that has only its genesis and its root.
+//!
+//! A user without permissions tries the same commands as the operator, and the audit log must record both.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! An organisation's second and third node join by invitation too, and its root stays where it is.
+//! Tests that an organisation's second and third nodes join by invitation too, without its root being moved.
 
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{produce_texts, read_all, texts};

@@ -1,4 +1,4 @@
-//! A company's proxy that opens TLS, reads what passes, and encrypts it again.
+//! Tests joining through a company's proxy that decrypts TLS, reads the traffic, and encrypts it again.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;

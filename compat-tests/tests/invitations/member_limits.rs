@@ -1,4 +1,4 @@
-//! Globex, a member, asks more of acme, the core, than acme allows.
+//! Tests the limits of members: globex, a member, asks more of the core than acme, the core, allows.
 
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{

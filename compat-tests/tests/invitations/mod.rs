@@ -1,4 +1,4 @@
-//! From empty directories to an exchange, with `waybill init`, `invite`, `join`, `approve` and `status`.
+//! Tests the way from empty directories to an exchange, with `waybill init`, `invite`, `join`, `approve` and `status`.
 
 mod approvals;
 mod budgets;

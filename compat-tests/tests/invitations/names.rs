@@ -1,4 +1,6 @@
-//! Where writes go, and whose grants count, with the settings of `init` and `join`. Acme has founded the network.
+//! Tests which topic a write reaches, and whose grants count, with the settings of `init` and `join`.
+//!
+//! Acme has founded the network.
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::Producer;

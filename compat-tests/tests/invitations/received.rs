@@ -1,4 +1,4 @@
-//! A supplier's records and files outlive the supplier, on further nodes and in the backup.
+//! Tests that received records and files outlive their supplier, on additional nodes and in the backup.
 
 use std::fs;
 

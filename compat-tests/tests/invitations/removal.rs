@@ -1,4 +1,4 @@
-//! Acme removes globex, whose node runs on alone.
+//! Tests that globex's node keeps running alone after acme has removed globex from the network.
 
 use std::fs;
 

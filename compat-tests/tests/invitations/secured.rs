@@ -1,4 +1,6 @@
-//! `waybill secure`, and the nodes that join a secured organisation. `matrix::production` has the same under systemd.
+//! Tests `waybill secure`, and the nodes that join a secured organisation.
+//!
+//! `matrix::production` tests the same under systemd.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! Between two companies, a receipt rests on their two keys, and says who they are.
+//! Tests that a receipt between two companies rests on their two keys, and says who they are.
 
 use serde_json::{Value, json};
 use std::fs;

@@ -1,4 +1,4 @@
-//! Acme founds a network, and invites globex, which has no address.
+//! Tests a first exchange: acme founds a network and invites globex, which has no address.
 
 use std::fs;
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! Client certificates at a running node, whose operator changes the lists, the rules and the authorities.
+//! Tests client certificates at a running node, while its operator changes the lists, the rules and the authorities.
 
 use std::fs;
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! Real clients with the provider's tokens, and with certificates.
+//! Tests that real clients log in with the provider's tokens, and with certificates.
 
 use std::thread;
 

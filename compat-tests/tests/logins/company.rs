@@ -1,4 +1,4 @@
-//! Acme, with a certificate authority, an OpenID Connect provider, and a node that has every kind of listener.
+//! Sets up acme with a certificate authority, an OpenID Connect provider, and a node with every kind of listener.
 
 use std::fs;
 use std::path::PathBuf;

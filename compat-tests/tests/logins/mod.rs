@@ -1,4 +1,4 @@
-//! Logins with a company's own provider and certificates.
+//! Tests logins with a company's own identity provider and certificates.
 
 mod certificates;
 mod clients;

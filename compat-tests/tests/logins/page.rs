@@ -1,4 +1,4 @@
-//! The web page's sign-in through the provider, in a browser.
+//! Tests signing in to the web page through the provider, in a browser.
 
 use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::librdkafka::create_topic;

@@ -1,4 +1,6 @@
-//! A client by hand, for what real ones would not do: it keeps its connection, and sends whatever token it is given.
+//! Provides a hand-written client for what real clients would not do.
+//!
+//! It keeps its connection open, and sends whatever token it is given.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;

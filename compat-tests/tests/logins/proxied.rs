@@ -1,4 +1,7 @@
-//! A node whose provider, registry, webhook, bucket and time-stamping authority have names that only its proxy can resolve.
+//! Tests a node that reaches every outside service through its proxy.
+//!
+//! Only the proxy can resolve the names of the provider, the registry, the webhook, the bucket and the time-stamping
+//! authority.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};

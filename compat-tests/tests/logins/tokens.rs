@@ -1,4 +1,4 @@
-//! A real provider's tokens at one node: which are accepted, how long their sessions last, and whose keys count.
+//! Tests a real provider's tokens at one node: which are accepted, how long their sessions last, and whose keys count.
 
 use std::time::Instant;
 use std::{fs, thread};

@@ -1,4 +1,6 @@
-//! The commands of the README and of the getting-started pages. Each story has its own network, so their ports are free.
+//! Runs the commands of the README and of the getting-started pages.
+//!
+//! Each story has a network of its own, so the printed ports are free.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt, symlink};

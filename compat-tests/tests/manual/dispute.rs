@@ -1,4 +1,6 @@
-//! The guide to a dispute, a section at a time. The test does what the guide only tells of, and fills in what differs from run to run.
+//! Runs the guide to a dispute, one section at a time.
+//!
+//! The test performs the steps that the guide only describes, and fills in the values that differ from run to run.
 
 use std::path::PathBuf;
 use std::process::Command;

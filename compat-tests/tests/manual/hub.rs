@@ -1,4 +1,6 @@
-//! The guide to a buyer and its suppliers, a section at a time. The test edits the file, and gives each node ports of its own.
+//! Runs the guide to a buyer and its suppliers, one section at a time.
+//!
+//! The test makes the edits to the file, and gives each node its own ports.
 
 use std::collections::BTreeMap;
 use std::process::Command;

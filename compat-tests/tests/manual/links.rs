@@ -1,4 +1,4 @@
-//! Links between the pages.
+//! Checks the manual's links, its index and its length.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! The README and the manual: their commands work as printed, and their links lead somewhere.
+//! Tests that the commands in the README and the manual work as printed, and that their links resolve.
 
 mod commands;
 mod dispute;

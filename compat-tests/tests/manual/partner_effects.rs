@@ -1,4 +1,6 @@
-//! Whoever adds a ledger entry or a call between nodes must say what a partner can do with it.
+//! Checks that the manual says what a partner can do with each ledger entry and each call between nodes.
+//!
+//! A developer who adds an entry or a call must add its row.
 
 use super::read;
 

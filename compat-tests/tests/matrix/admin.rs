@@ -1,4 +1,4 @@
-//! The client's administrative calls: topics, configurations, offsets, groups.
+//! Tests each client's admin calls for topics, configurations, offsets and groups.
 
 use std::fs;
 

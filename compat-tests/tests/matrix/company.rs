@@ -1,4 +1,4 @@
-//! Two companies as the manual sets them up: with `init`, `invite` and `join`, and then with TLS and a user each.
+//! Sets up two companies as the manual does: with `init`, `invite` and `join`, and then with TLS and a user each.
 
 use std::fs;
 

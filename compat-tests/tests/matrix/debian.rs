@@ -1,6 +1,7 @@
-//! Clean Debian systems, made of Debian's packages: a root for images, and machines that run it under systemd.
+//! Builds clean Debian systems from Debian's packages.
 //!
-//! Whatever runs there has namespaces of its own: what it does to networks, mounts and processes is gone when it is.
+//! There is a root file system for images, and machines that run it under systemd. Everything there runs in its own
+//! namespaces, so its changes to networks, mounts and processes disappear when it ends.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
-//! `docker/`: the image is built, and the four organisations of `compose.yaml` exchange records.
+//! Builds the image in `docker/`, and exchanges records among the four organisations of `compose.yaml`.
 //!
-//! No base image is downloaded: Debian's is made of Debian's packages, and the binary is the one under test. The daemon is
-//! the story's own, in namespaces of its own.
+//! No base image is downloaded. Debian's is built from Debian's packages, and the binary is the one under test. The
+//! story runs its own daemon, in separate namespaces.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Where a client comes in to an organisation, and what it shows there.
+//! Describes where a client connects to an organisation, and which credentials it presents.
 
 use serde_json::{Value, json};
 

@@ -1,6 +1,7 @@
-//! Real data: every flight that left New York City in 2013, from one organisation to the other, while a node is killed.
+//! Sends real data from one organisation to another while a node is killed.
 //!
-//! Each organisation's node is a process of its own here, so that one of them can be killed alone.
+//! The data is every flight that left New York City in 2013. Each organisation's node is a separate process here, so
+//! that one of them can be killed alone.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;

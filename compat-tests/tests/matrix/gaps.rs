@@ -1,4 +1,4 @@
-//! Consumers pass what compaction and erasure have taken out of a partition.
+//! Tests that consumers read past the gaps that compaction and erasure leave in a partition.
 
 use waybill_compat_tests::client::Client;
 use waybill_compat_tests::kcat::{kcat, read_all};

@@ -1,4 +1,4 @@
-//! A consumer group of the client's own: it reads, is joined, shares, and takes over.
+//! Tests each client's consumer group: one member reads, a second joins and shares the work, and one takes over.
 
 use std::collections::BTreeSet;
 use std::{fs, thread};

@@ -1,7 +1,8 @@
-//! Debian's kcat in the matrix. Its language is the command line, so its programs are these: one call per record, one to
-//! read them all.
+//! Runs the matrix's stories with Debian's kcat.
 //!
-//! What it cannot express: timestamps of its own, keys and headers with bytes that no argument can hold.
+//! kcat is driven from the command line, so this module takes the place of a client program: it makes one call per
+//! record, and one call to read them all. kcat cannot set its own timestamps, or send keys and headers with bytes that
+//! an argument cannot hold.
 
 use crate::matrix::gaps::kcat_passes_gaps;
 use crate::matrix::shared::Partners;

@@ -1,4 +1,4 @@
-//! Records of 10 MB, where the topic allows them.
+//! Tests records of 10 MB on a topic that allows them.
 
 use waybill_compat_tests::client::Client;
 use waybill_compat_tests::records::Record;

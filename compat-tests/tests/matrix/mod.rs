@@ -1,6 +1,7 @@
-//! The client matrix: every mainstream Kafka client, unchanged, from one organisation to the other.
+//! Tests every mainstream Kafka client, unmodified, from one organisation to another.
 //!
-//! Each story runs on `waybill dev`, and in the module `joined` between two companies from `init` and `join`.
+//! Each story of this client matrix runs on `waybill dev`. In the module `joined` it also runs between two companies
+//! that were set up with `init` and `join`.
 
 mod admin;
 mod company;

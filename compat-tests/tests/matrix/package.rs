@@ -1,4 +1,4 @@
-//! `docker/package`: the Debian package and the archive, on a machine without a checkout.
+//! Tests the Debian package and the archive from `docker/package`, on a machine without a checkout.
 
 use std::fs;
 use std::path::{Path, PathBuf};

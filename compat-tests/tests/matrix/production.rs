@@ -1,4 +1,6 @@
-//! The guide to production, from the package, on a machine that runs systemd. Its nodes have one address each.
+//! Runs the guide to production from the package, on a machine with systemd.
+//!
+//! Each node has an address of its own.
 
 use std::fs;
 

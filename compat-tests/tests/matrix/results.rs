@@ -1,4 +1,4 @@
-//! What became of the stories that ran, for the document of results.
+//! Records the outcome of each story that ran, for the document of results.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

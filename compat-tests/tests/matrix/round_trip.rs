@@ -1,4 +1,4 @@
-//! Produced at one organisation, consumed at the other, byte for byte, with every codec.
+//! Tests that records produced at one organisation are consumed at another byte for byte, with every codec.
 
 use std::collections::BTreeMap;
 

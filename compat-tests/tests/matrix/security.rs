@@ -1,4 +1,6 @@
-//! The client logs in with each mechanism that it has, over TLS and without, and is turned away with a wrong password.
+//! Tests that each client logs in with every mechanism that it supports, with and without TLS.
+//!
+//! A wrong password must be refused.
 
 use serde_json::json;
 use waybill_compat_tests::client::Client;

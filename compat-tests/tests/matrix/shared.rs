@@ -1,4 +1,6 @@
-//! The networks that the matrix runs on. All stories that run at a time share one of each kind, and have topics of their own.
+//! Provides the networks that the matrix runs on.
+//!
+//! Stories that run at the same time share one network of each kind, and each story has its own topics.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};

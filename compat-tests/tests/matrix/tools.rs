@@ -1,7 +1,7 @@
-//! The command-line tools of Apache Kafka, unchanged: what operators type, and what they see.
+//! Tests Apache Kafka's unmodified command-line tools, as operators use them.
 //!
-//! Each story asserts on what a tool really prints, and that it complains of nothing that it would not complain of
-//! before Kafka itself. Stories share a network and have topics and groups of their own.
+//! Each story asserts on what a tool really prints, and that the tool makes no complaint that it would not also make
+//! against Kafka itself. The stories share a network, and each has its own topics and groups.
 
 mod alone;
 mod apicurio;

@@ -1,4 +1,7 @@
-//! Acme and initech each have a registry, with the same ids and subjects. Globex reads both with Confluent's deserialisers, over HTTPS.
+//! Tests Confluent's deserialisers with two partners whose schema ids collide.
+//!
+//! Acme and initech each have a registry with the same ids and subjects. Globex reads from both partners, and gets the
+//! schemas over HTTPS.
 
 use std::fs;
 

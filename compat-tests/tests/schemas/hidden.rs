@@ -1,4 +1,4 @@
-//! Schemas in a network that hides its members.
+//! Tests schemas in a network that hides its members.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Schemas travel with records: from Apicurio at the sender to the registry API of the reader's gateway.
+//! Tests that schemas travel with records, from Apicurio at the sender to the registry API of the reader's gateway.
 
 mod deserialisers;
 mod hidden;

@@ -1,4 +1,6 @@
-//! What is disclosed to whom, through the life of a topic at three nodes. The registry API is asked by hand.
+//! Tests which schemas are disclosed to whom, throughout the life of a topic at three nodes.
+//!
+//! The test calls the registry API directly, without a deserialiser.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The receipt archive in a folder and in a bucket, as a clerk finds it.
+//! Tests the receipt archive in a folder and in a bucket, as a clerk would use it.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! A time-stamping authority: `openssl ts -reply` behind HTTP.
+//! Provides a time-stamping authority, which is `openssl ts -reply` behind an HTTP server.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! Monthly statements, and the receipt archive.
+//! Tests monthly statements and the receipt archive.
 
 mod archive;
 mod authority;

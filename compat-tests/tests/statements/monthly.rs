@@ -1,4 +1,4 @@
-//! Acme, globex and initech all write to one topic. Globex draws up statements with acme.
+//! Tests globex's monthly statements with acme, on a topic that acme, globex and initech all write to.
 
 use std::collections::BTreeSet;
 use std::{fs, thread};

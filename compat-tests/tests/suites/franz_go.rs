@@ -1,7 +1,8 @@
-//! franz-go's own tests of share groups, unchanged, from the module that its program of the client matrix pins.
+//! Runs franz-go's own tests of share groups, unmodified.
 //!
-//! They run against one node. On a busy machine, the four of `waybill dev` answer so slowly that `TestShareGroupETL`'s
-//! members lose their locks again and again, and then get their records one at a time.
+//! They come from the module version that the client matrix pins, and run against one node. On a busy machine, the four
+//! nodes of `waybill dev` answer so slowly that the members in `TestShareGroupETL` keep losing their locks, and then
+//! get their records one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

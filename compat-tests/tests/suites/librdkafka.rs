@@ -1,11 +1,11 @@
-//! librdkafka's own test suite, from the sources that the crate `rdkafka-sys` ships.
+//! Runs librdkafka's own test suite, from the sources that the crate `rdkafka-sys` ships.
 //!
-//! Its tests are numbered; 93 numbers have tests that need a broker, take no part of the network away and are no known
-//! issues of librdkafka's. `compat-tests/librdkafka/tests.txt` lists those tests. Each number runs in its own process,
-//! which is what its authors do to look at one; a number passes when its process ends well and its report says PASSED for
-//! each of its tests. What is skipped has not passed.
+//! The suite's tests are numbered. 93 numbers have tests that need a broker, do not disrupt the network, and are not
+//! known issues of librdkafka. `compat-tests/librdkafka/tests.txt` lists those tests. Each number runs in its own
+//! process, as librdkafka's authors run a single one. A number passes when its process exits successfully and its
+//! report says PASSED for each of its tests. A skipped test has not passed.
 //!
-//! The suite's quick mode (`-Q`) is never used: it makes tests return at once and still print PASSED.
+//! The suite's quick mode (`-Q`) is never used, because it makes tests return at once and still print PASSED.
 
 mod build;
 mod logins;

@@ -1,7 +1,7 @@
-//! The test suites of Kafka's own clients, run against Waybill. Each has a list of what passes, which only grows, and says
-//! of everything else why it does not.
+//! Runs the test suites of Kafka's client libraries against Waybill.
 //!
-//! Only franz-go's takes a turn: the others' tests wait most of the time.
+//! Each suite has a list of the tests that pass, which may only grow, and gives a reason for every other test. Only
+//! franz-go's suite waits for a turn with `turn::take`, since the other suites' tests are idle most of the time.
 
 pub mod franz_go;
 mod librdkafka;

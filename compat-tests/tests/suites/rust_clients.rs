@@ -1,10 +1,11 @@
-//! The integration tests of the two Rust clients, from the packages that the programs of the client matrix pin.
+//! Runs the integration tests of the two Rust clients, from the packages that the client matrix pins.
 //!
-//! They are built as they are: the package's sources are copied below `target/compat/`, with the package's own lock file
-//! as far as today's compiler accepts it. Each test runs in a process of its own, so that one that hangs or dies is one
-//! test and no more; it has passed if that process says that one test was run and passed.
+//! The tests are built unmodified. Each package's sources are copied below `target/compat/`, with the package's own
+//! lock file as far as the current compiler accepts it. Each test runs in a process of its own, so that a hang or a
+//! crash affects only that test. It has passed if the process reports that one test was run and passed.
 //!
-//! Some of these tests return at once, and pass, where their environment lacks something: here it lacks nothing.
+//! Some of these tests pass without doing anything if their environment lacks something, so this module provides
+//! everything that they need.
 
 mod build;
 mod single_node;

@@ -1,4 +1,4 @@
-//! The sources of packages that cargo has fetched, which suites are built from.
+//! Finds and copies the sources of packages that cargo has fetched, so that suites can be built from them.
 
 use std::env;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Payloads with their keys, on their way out of a node and into its successor.
+//! This module exports payloads with their keys for a backup, and imports them into a successor's stores.
 
 use crate::deliver::Delivery;
 use crate::inbox;
@@ -14,16 +14,16 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::receipt::Opening;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, codec_struct};
 
-/// A batch, with all that is needed to serve it. Its key is not encrypted, so it goes only into a
-/// [`RootLock`](super::RootLock).
+/// A batch with everything that is needed to serve it. Its data key is in the clear, so it must be written out only
+/// through a [`RootLock`](super::RootLock).
 #[derive(Clone, derive_more::Debug)]
 #[debug("Exported({first}..={last})")]
 pub struct Exported {
     /// The offset of its first record.
     pub first: Offset,
-    /// That of its last.
+    /// The offset of the batch's last record.
     pub last: Offset,
-    /// Which of its payloads this is.
+    /// The commitment of this payload. A rewritten batch has had several payloads.
     pub commitment: Commitment,
     salt: Salt,
     payload: Bytes,
@@ -37,7 +37,8 @@ impl Exported {
         self.payload.len()
     }
 
-    /// Its content, as a receipt shows it. `None` if its key does not open it.
+    /// Returns the batch's content in the form that a receipt shows. Returns `None` if the batch is sealed and its key
+    /// does not open it.
     pub async fn opening(self) -> Option<Opening> {
         let batch = match self.key {
             Some(key) => cipher::open(key, vec![self.payload]).await.ok()??,
@@ -62,7 +63,7 @@ pub(crate) async fn export(
         let key = sealing.and_then(|_| keys.next()).transpose()?.flatten();
         exported.push(match payload {
             Err(OutboxError::StoreUnavailable(error)) => return Err(error),
-            // The scrub cannot mend what has gone into a backup.
+            // Hash the payload again if only a checksum has covered it, because the scrub cannot repair a backup.
             Ok(payload) if key.is_some() == sealing.is_some() && payload.is_intact().await => {
                 Some(Exported { first, last, commitment, salt: payload.salt(), payload: payload.to_bytes(), key })
             }
@@ -93,13 +94,15 @@ impl Importer {
         Ok(Importer { org: identity.org.clone(), outbox, inbox, keys, secret })
     }
 
-    /// Resolves when a sender's batch is durable, with its key under this node's own secret.
+    /// Stores a batch of `sender`, and resolves when it is durable. Its data key is stored encrypted under this node's
+    /// own secret.
     pub async fn keep(&self, ledger: LedgerId, sender: &OrgId, batch: Exported) -> Result<(), StoreError> {
         let Exported { first, last, commitment, salt, payload, key } = batch;
         let label = Some(Label { ledger, origin: Origin::Ordered { first, last } });
         let (store, filed) = self.place(sender, commitment);
         store.suspect(filed).await?;
-        // The key first, so that a payload that is here needs nothing more when an interrupted restore goes on.
+        // Store the key first. A restore that resumes after an interruption then knows that every stored payload has
+        // its key.
         if let Some(key) = key {
             let record = self.secret.protect(Slot::new(sender, commitment), key);
             let failed = || StoreError::Unavailable("the system's random number generator failed".into());
@@ -108,8 +111,8 @@ impl Importer {
         store.keep(Record { commitment: filed, parts: vec![payload], salt, label }).await
     }
 
-    /// Whether the stores have each of these batches undamaged, and with its key. Each comes with its sender. Either all are ours or
-    /// none is.
+    /// Returns, for each batch, whether the stores have it undamaged and with its key. Each batch is paired with its
+    /// sender. Only one store is read, so either all the batches must be ours, or all must be partners'.
     pub async fn has_intact(&self, batches: &[(OrgId, Exported)]) -> Result<Vec<bool>, StoreError> {
         let unless_damaged = |reading| match reading {
             Err(StoreError::Corrupt(_)) => Ok(None),
@@ -132,8 +135,8 @@ impl Importer {
         Ok(intact)
     }
 
-    /// Whether the stores have each of these payloads of a batch, with its key if the batch is sealed. A bucket or a database may have
-    /// payloads whose keys were lost with the disk.
+    /// Returns, for each payload, whether the stores have it, together with its key if the batch is sealed. A bucket or
+    /// a database may have payloads whose keys were lost with the disk.
     pub async fn has(&self, payloads: &[(&BatchEntry, Commitment)]) -> Result<Vec<bool>, StoreError> {
         let find = async |store: &dyn Store, key: fn(&OrgId, Commitment) -> Commitment| {
             let keys = payloads.iter().map(|(batch, payload)| key(&batch.sender, *payload)).collect();
@@ -149,7 +152,7 @@ impl Importer {
         Ok(payloads.iter().enumerate().map(has).collect())
     }
 
-    /// The store of a sender's payload, and its key there.
+    /// Returns the store that a payload of `sender` belongs in, and the payload's key in that store.
     fn place(&self, sender: &OrgId, payload: Commitment) -> (&dyn Store, Commitment) {
         if *sender == self.org { (&*self.outbox, payload) } else { (&*self.inbox, inbox::key(sender, payload)) }
     }

@@ -1,7 +1,7 @@
-//! Encryption to an organisation's root, whose public key is all that a node has of it.
+//! This module encrypts backups to an organisation's root, of which a node has only the public key.
 //!
-//! A root is an Ed25519 key, which is mapped to the X25519 key with the same secret scalar (RFC 7748, section 4.1). So a root
-//! that was made before there were backups needs no second key, and stays offline.
+//! A root is an Ed25519 key, which is mapped to the X25519 key with the same secret scalar (RFC 7748, section 4.1). An
+//! existing root therefore needs no second key for backups, and can stay offline.
 //!
 //! A message is `encapsulated key[32] | a fresh key under HPKE[48] | the content under that key`.
 
@@ -24,7 +24,7 @@ const HEAD_BYTES: usize = ENCAPSULATED_BYTES + 48;
 pub struct RootLock(<X25519 as Kem>::PublicKey);
 
 impl RootLock {
-    /// `None` if the key is no point of the curve.
+    /// Converts a root's public key. Returns `None` if the key is not a point on the curve.
     pub fn new(root: &PublicKey) -> Option<Self> {
         let point = CompressedEdwardsY(root.0).decompress()?.to_montgomery();
         <X25519 as Kem>::PublicKey::from_bytes(point.as_bytes()).ok().map(RootLock)

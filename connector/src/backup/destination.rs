@@ -1,4 +1,4 @@
-//! The folder or bucket that holds a backup, as named files that are replaced atomically.
+//! A backup's destination is a folder or a bucket of named files, each of which is replaced atomically.
 
 use crate::store::object::BucketAddress;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::spawn_blocking;
 
-/// Where a backup is. Names have `/` between directories.
+/// The folder or bucket that holds a backup. File names use `/` to separate directories.
 #[derive(Clone, Debug, derive_more::Display)]
 #[display("{address}")]
 pub struct Destination {
@@ -40,14 +40,14 @@ pub enum DestinationError {
     Failed {
         /// The file or directory, with the destination's address.
         path: String,
-        /// What was to be done to it.
+        /// The operation that failed, such as "read" or "written".
         action: &'static str,
         /// The medium's error.
         reason: io::Error,
     },
 }
 
-/// What to tell the user about such an address.
+/// The advice for a user whose address looks like a bucket's but lacks the two slashes.
 pub const MISTYPED_BUCKET: &str =
     "it needs two slashes, as in s3://bucket/prefix. A folder of that name needs ./ before it";
 
@@ -59,7 +59,8 @@ pub fn is_mistyped_bucket(address: &str) -> bool {
 }
 
 impl Destination {
-    /// Parses a path, or a bucket's address as `payload.store` has it. Touches neither.
+    /// Parses a path, or a bucket's address in the format of `payload.store`. It does not access the folder or the
+    /// bucket.
     pub fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, DestinationError> {
         let medium = match address.split_once("://") {
             _ if address.is_empty() => return Err(DestinationError::Unnamed),
@@ -74,7 +75,7 @@ impl Destination {
         Ok(Destination { address: address.trim_end_matches('/').to_owned(), medium })
     }
 
-    /// `None` if there is no such file.
+    /// Reads a file. Returns `None` if there is no such file.
     pub async fn read(&self, name: &str) -> Result<Option<Bytes>, DestinationError> {
         let read = match &self.medium {
             Medium::Folder(dir) => on_disk(dir.join(name), |path| unless_absent(fs::read(path).map(Bytes::from))).await,
@@ -86,7 +87,8 @@ impl Destination {
         read.map_err(|reason| self.failed(name, "read", reason))
     }
 
-    /// Resolves when the file is durable. After a failure it is as before, or whole.
+    /// Writes a file, and resolves when it is durable. After a failure the file is either unchanged or completely
+    /// written.
     pub async fn write(&self, name: &str, bytes: Bytes) -> Result<(), DestinationError> {
         let written = match &self.medium {
             Medium::Folder(dir) => {

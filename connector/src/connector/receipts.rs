@@ -1,4 +1,5 @@
-//! Checks partners' receipts against our salts, and finds the signed requests behind our own evidence.
+//! This module checks partners' receipts against our salts, and finds the signed pull requests that our own evidence
+//! refers to.
 
 use crate::deliver::Delivery;
 use crate::evidence::receive_digest;
@@ -10,7 +11,7 @@ use tokio::time::Instant;
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_types::{Codec, Commitment, Digest, OrgId};
 
-/// What a sender needs to stand by its deliveries.
+/// The stores that a sender consults to prove its deliveries and to check the receipts for them.
 #[derive(Debug)]
 pub(super) struct Receipts {
     delivery: Arc<Delivery>,
@@ -47,7 +48,7 @@ impl Receipts {
         (matches || batches.iter().all(|permit| permit.entry().former().is_empty())).then_some(matches)
     }
 
-    /// The signed request behind a `Retrieve` that has only its digest.
+    /// Looks up the signed pull request for a `Retrieve` that records only the request's digest.
     pub async fn pull_request(&self, request: &Digest) -> Result<Option<SignedPullRequest>, StoreError> {
         let reading = self.requests.read(vec![Commitment(*request)]).await.pop();
         let Some(kept) = reading.transpose()?.flatten() else { return Ok(None) };

@@ -1,9 +1,8 @@
-//! Stores the payloads of rewritten batches. The caller decides which records to drop, and whether a partner's rewrite
-//! is valid.
+//! This module stores the payloads of rewritten batches.
 //!
-//! Our rewrites pass through the [intake](crate::intake) like new batches. Their label is each node's note of its copy:
-//! it names the [proposal](crate::proposals), so a copy that the ledger never comes to use is found and destroyed,
-//! whichever node has crashed.
+//! The caller decides which records to drop, and whether a partner's rewrite is valid. Our rewrites pass through the
+//! [intake](crate::intake) like new batches. On each node the copy's label names the [proposal](crate::proposals), so a
+//! copy that the ledger never uses is found and destroyed, whichever node has crashed.
 
 use crate::deliver::Delivery;
 use crate::intake::{Intake, Takers};
@@ -26,7 +25,7 @@ use waybill_types::{Commitment, Height, LedgerId};
 /// New payloads for batches of one ledger.
 #[derive(Debug)]
 pub struct NewPayloads {
-    /// The newest erasure whose records they lack.
+    /// The height of the newest erasure whose records have been removed from these payloads.
     pub erased_through: Height,
     /// The batches in ascending order, each with the parts of its new payload.
     pub batches: Vec<(Arc<BatchEntry>, Vec<Bytes>)>,
@@ -38,7 +37,7 @@ pub struct NewPayloads {
 /// Our copy of a partner's batch, and the payload that is to replace it.
 #[derive(Debug)]
 pub struct Replacement {
-    /// The copy.
+    /// Our copy, from before the rewrite.
     pub former: Verified,
     /// The payload that the ledger names now.
     pub current: Verified,
@@ -75,9 +74,9 @@ impl Rewrites {
         let mut keeping = Vec::new();
         for (entry, parts) in new.batches {
             let batch = BatchRef::from(&*entry);
-            // It may have been erased whole since it was read.
+            // The whole batch may have been erased since it was read.
             let (write, Fate::Kept) = storage.begin_write(&batch, batch.commitment) else { continue };
-            // Under a new key, so that the old one can be destroyed with the removed records.
+            // Seal under a new key, so that the old key can be destroyed together with the removed records.
             let (payload, key, stored) = storage.outbox.commit(parts, batch.sealing.is_some()).await?;
             batches.push(Rewritten {
                 first: entry.base_offset,
@@ -88,7 +87,7 @@ impl Rewrites {
             });
             keeping.push(self.keep(&proposal, takers.as_ref(), batch, payload, key, write));
         }
-        // Concurrently, so that they share syncs and requests.
+        // Store the payloads concurrently, so that they share syncs and requests.
         let outcomes = join_all(keeping).await;
         let mut rewrite = Rewrite { erased_through: new.erased_through, batches: Vec::new() };
         let mut failed = Vec::new();
@@ -127,7 +126,8 @@ impl Rewrites {
         self.pending.lock().get(&ledger).map(|pending| pending.rewrite.clone())
     }
 
-    /// Our other nodes destroy their copies of the `unused` payloads when they learn that the proposal is decided.
+    /// Ends the pending rewrite, and destroys its failed and `unused` payloads here. Our other nodes destroy their
+    /// copies when they learn that the proposal is decided.
     pub async fn end(&self, ledger: LedgerId, mut unused: Vec<Commitment>) -> Result<(), StoreError> {
         unused.extend(self.pending.lock().get(&ledger).iter().flat_map(|pending| &pending.failed));
         let storage = &self.delivery.storage;

@@ -1,4 +1,4 @@
-//! Opens the stores of a connector.
+//! This module opens a connector's stores, and hands them on to a successor node.
 
 use crate::backup::Importer;
 use crate::options::Options;
@@ -18,19 +18,19 @@ use waybill_types::{NetworkId, NodeId};
 /// Cache size for the stores' indexes. It can be small, because the newest positions are in memory anyway.
 const INDEX_CACHE_BYTES: u64 = 8 << 20;
 const PROGRESS_DIR: &str = "removed";
-/// Names the node that has made the stores, if that is a predecessor.
+/// The file that names the node that created the stores. It exists only if that node was a predecessor of this one.
 const FIRST_OWNER_FILE: &str = "stores-of";
 
 /// The stores of a connector.
 #[derive(Clone, Debug)]
 pub struct Stores {
-    /// What this organisation sent.
+    /// The payloads that this organisation has sent.
     pub outbox: Arc<dyn Store>,
-    /// What it received.
+    /// The payloads that this organisation has received.
     pub inbox: Arc<dyn Store>,
     /// The keys of sealed batches: always on the local disk, wherever payloads are.
     pub keys: Arc<dyn Store>,
-    /// The signed pull requests that it served.
+    /// The signed pull requests that this connector has served.
     pub requests: Arc<dyn Store>,
     /// How far removal, rewriting and checks have got on each ledger.
     pub progress: Progress,
@@ -49,7 +49,7 @@ impl Stores {
         Self::open(dir, node, &Options { store: options.store.of_network(network), ..options.clone() }, tasks).await
     }
 
-    /// Fails unless their bucket or database, if they have one, can be used now. Nothing in `dir` is changed.
+    /// Checks that the stores' bucket or database, if they have one, can be used now. Nothing in `dir` is changed.
     pub async fn check(
         dir: &Path,
         node: NodeId,
@@ -61,7 +61,8 @@ impl Stores {
         options.store.of_network(network).check("outbox", node, tasks).await
     }
 
-    /// Hands the stores in `dir` to whichever node runs there next. In a bucket or database they stay under the number that they have.
+    /// Hands the stores in `dir` to whichever node runs there next. In a bucket or a database they stay under the
+    /// number of the node that created them.
     pub fn leave_to_successor(dir: &Path, node: NodeId, options: &Options) -> io::Result<()> {
         if let Choice::Bucket(_) = options.store {
             ["outbox", "inbox"].iter().try_for_each(|name| inherited::set_aside(&dir.join(name)))?;
@@ -70,17 +71,18 @@ impl Stores {
         Self::forget_progress(dir)
     }
 
-    /// Has the next connector in `dir` walk all ledgers again, since some have gone back.
+    /// Resets the cursors in `dir`, so that the next start scans every ledger. A restore may have rewound some ledgers.
     pub fn forget_progress(dir: &Path) -> io::Result<()> {
         files::remove_dir(&dir.join(PROGRESS_DIR))
     }
 
-    /// Fills them from a backup. The error is a message about the node's sealing secret.
+    /// Returns an importer that fills these stores from a backup. The error is a message about the node's sealing
+    /// secret.
     pub fn importer(&self, identity: &Identity) -> Result<Importer, String> {
         Importer::new(identity, self.outbox.clone(), self.inbox.clone(), self.keys.clone())
     }
 
-    /// For stores that no connector has taken: resolves when all that they have accepted is durable.
+    /// Closes stores that were not passed to a connector. Resolves when every write that they have accepted is durable.
     pub async fn close(&self) {
         for store in [&self.outbox, &self.inbox, &self.keys, &self.requests] {
             store.close().await;

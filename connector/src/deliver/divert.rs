@@ -1,5 +1,6 @@
-//! Pulls from another node of the sender, where the one that holds a batch is slow or away. Each of an organisation's nodes keeps a copy of
-//! what the organisation sends.
+//! This module diverts a pull to another node of the sender when the batch's holder is slow or unreachable.
+//!
+//! That works because each of an organisation's nodes keeps a copy of the batches that the organisation sends.
 
 use super::Delivery;
 use crate::model::{BatchRef, PullError};
@@ -10,12 +11,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_types::NodeId;
 
-/// How often a pull that is under way looks for a better source: the holder may turn out to be away only later.
+/// How often a pull in progress looks for a better source. The holder may turn out to be unreachable only after the
+/// pull has begun.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Delivery {
-    /// As [`Puller::pull`](crate::pull::Puller::pull). What another node does not deliver in half of the remaining time is pulled from the
-    /// holder, and only the holder's failures are handed over.
+    /// Works like [`Puller::pull`](crate::pull::Puller::pull), but switches to another node of the sender if that is a
+    /// better source. Any batch that the other node does not deliver in half of the remaining time is pulled from the
+    /// holder after all. Only the holder's failures are passed to `hand_over`.
     pub(crate) async fn pull_from_best(
         &self,
         wanted: &[BatchRef],
@@ -51,8 +54,9 @@ impl Delivery {
         self.puller.pull(&rest, deadline, |index, pulled| hand_over(missing[index], pulled)).await;
     }
 
-    /// Of the sender's nodes only the holder has such batches. It may delete an original once one of our nodes has signed for it,
-    /// so our other nodes are asked for what it no longer has.
+    /// Pulls batches in place, which no node of the sender has except the holder. The holder may delete an original
+    /// once one of our nodes has signed for it, so our other nodes are asked for any batch that the holder no longer
+    /// has.
     async fn pull_in_place(
         &self,
         wanted: &[BatchRef],
@@ -70,7 +74,8 @@ impl Delivery {
         gone.into_iter().for_each(|(index, error)| hand_over(index, Err(error)));
     }
 
-    /// The sender of a dropped file serves its manifest at most, so our other nodes are asked first.
+    /// Pulls batches of dropped files. Our other nodes are asked first, because the sender serves at most the manifest
+    /// of such a file.
     async fn pull_dropped(
         &self,
         wanted: &[BatchRef],
@@ -85,7 +90,8 @@ impl Delivery {
         }
     }
 
-    /// Asks our other nodes for the batches at these places of `wanted`. Returns the places of those that none has delivered.
+    /// Asks our other nodes for the batches of `wanted` whose indices are in `left`. Returns the indices of the batches
+    /// that no node has delivered.
     async fn pull_from_siblings(
         &self,
         wanted: &[BatchRef],
@@ -106,7 +112,8 @@ impl Delivery {
         left
     }
 
-    /// Waits until there is one. A gateway asks only its own connector.
+    /// Waits until another node of the sender is a better source than the holder. Never resolves for our own batches,
+    /// because a gateway asks only its own connector for those.
     async fn better_source(&self, wanted: &[BatchRef]) -> NodeId {
         let may_divert = wanted.iter().all(|batch| batch.sender != self.org);
         let Some(newest) = wanted.last().filter(|_| may_divert) else { return std::future::pending().await };

@@ -1,4 +1,4 @@
-//! Deduplicates pulls: concurrent requests for a batch share one fetch, called a flight.
+//! This module deduplicates pulls: concurrent requests for a batch share one fetch, which is called a flight.
 
 use crate::model::{DeliverError, Verified};
 use dashmap::DashMap;
@@ -15,7 +15,7 @@ type Key = (LedgerId, Offset, usize);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flights(Arc<DashMap<Key, watch::Receiver<Option<Outcome>>>>);
 
-/// Held by the task that fetches. Dropping it ends the flight, so a later request starts a new one.
+/// The handle of the task that does the fetch. Dropping it ends the flight, so a later request starts a new one.
 #[derive(Debug)]
 pub(crate) struct FlightGuard {
     flights: Flights,
@@ -23,7 +23,7 @@ pub(crate) struct FlightGuard {
     outcome: watch::Sender<Option<Outcome>>,
 }
 
-/// Held by each caller that waits for the flight.
+/// The handle with which a caller waits for a flight's outcome.
 #[derive(Debug)]
 pub(crate) struct Waiting(watch::Receiver<Option<Outcome>>);
 
@@ -56,7 +56,7 @@ impl Drop for FlightGuard {
 }
 
 impl Waiting {
-    /// Like `outcome`, but waits for the end of the flight: a payload that has come is then stored.
+    /// Like `outcome`, but waits until the flight has ended. By then the attempt to store a pulled payload is over.
     pub async fn end(mut self) -> Outcome {
         while self.0.changed().await.is_ok() {}
         self.0.borrow().clone().unwrap_or(Err(DeliverError::ShuttingDown))

@@ -1,8 +1,10 @@
-//! Fetches data keys: a partner's from the connector that holds the batch, or from our other nodes once we have signed for it, and our
-//! own lost ones from nodes that have copies.
+//! This module fetches the data keys of sealed batches.
 //!
-//! One task runs per connector and ledger while there are keys to fetch. Keys queued during a request go into the next
-//! one.
+//! A partner's key comes from the connector that holds the batch, or from our other nodes once we have signed for the
+//! batch. A lost key of our own comes from the nodes that have copies.
+//!
+//! One task runs per connector and ledger while there are keys to fetch. Keys that are queued during a request go into
+//! the next request.
 
 use super::Delivery;
 use super::Seal;
@@ -27,12 +29,13 @@ use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset};
 
 const TASK: &str = "key-fetch";
-/// Keys that wait in one queue. Further ones are fetched when a consumer asks again.
+/// The most keys that may wait in one queue. Further keys are fetched when a consumer asks again.
 const QUEUED_MAX: usize = 16 * KEYS_MAX;
 /// How often we poll our own ledgers for a receipt or our published key. Also the first pause before a retry.
 const POLL: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A `Receive` can get lost in a crash, and then no key would ever come. After this time it is submitted again.
+/// How long to wait for our `Receive` before it is submitted again. It can be lost in a crash, and the key would then
+/// never be released.
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long receivers may fail to answer before a key of our own is reported as lost.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,7 +64,7 @@ impl KeyQueues {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// Not yet seen by the task.
+    /// The jobs that the task has not picked up yet.
     new: Vec<Job>,
     flights: HashMap<(Offset, Commitment), Flight>,
 }
@@ -80,7 +83,7 @@ struct Job {
     since: Instant,
     awaits_receipt: bool,
     in_keyring: bool,
-    /// Whether another of our nodes has supplied the key. That is no delivery.
+    /// Whether another of our nodes supplied the key. That does not count as a delivery, so it is not signed for.
     is_copied: bool,
 }
 
@@ -112,8 +115,8 @@ impl Fetching {
 }
 
 impl Delivery {
-    /// Starts to fetch a key, unless that is under way. With `key-on-pull`, the batch is signed for once both are
-    /// durable.
+    /// Starts to fetch a key, unless it is being fetched already. With `key-on-pull`, the batch is signed for once both
+    /// its payload and its key are durable.
     pub(crate) fn fetch_key(self: &Arc<Self>, seal: Seal, possession: Option<Possession>) -> Fetching {
         let node = seal.batch.connector;
         let ledger = seal.batch.ledger;
@@ -149,12 +152,12 @@ struct Fetcher {
     delivery: Arc<Delivery>,
     node: NodeId,
     ledger: LedgerId,
-    /// In the order of their offsets.
+    /// The jobs in progress, sorted by offset.
     jobs: Vec<Job>,
 }
 
 impl Fetcher {
-    /// After a panic the queue goes with its task, so that the next key that is wanted starts a new one.
+    /// Works off the queue. After a panic the queue is removed, so that the next request for a key starts a new task.
     async fn run(mut self) {
         if contain(TASK, self.drive()).await.is_err() {
             self.delivery.key_queues.queues.lock().remove(&(self.node, self.ledger));
@@ -184,13 +187,13 @@ impl Fetcher {
                 sleep(if has_asked { backoff.pause() } else { POLL }).await;
             } else {
                 backoff.reset();
-                // All at once, so that they share a sync.
+                // Finish the jobs concurrently, so that they share a sync.
                 join_all(done.into_iter().map(|job| self.finish(job))).await;
             }
         }
     }
 
-    /// Returns `None`, and removes the queue, when there is no more work.
+    /// Takes the newly queued jobs. When there is no more work, it removes the queue and returns `None`.
     fn take_new(&self) -> Option<Vec<Job>> {
         let mut queues = self.delivery.key_queues.queues.lock();
         let new = std::mem::take(&mut queues.get_mut(&(self.node, self.ledger))?.new);
@@ -214,7 +217,8 @@ impl Fetcher {
         self.jobs.sort_by_key(Job::id);
     }
 
-    /// Stops at the first missing receipt: receipts mostly arrive in order, and lookups are not free.
+    /// Releases the jobs whose receipts have reached the ledger. It stops at the first missing receipt, because
+    /// receipts mostly arrive in order and each lookup has a cost.
     fn look_for_receipts(&mut self) {
         let Delivery { ledgers, org, .. } = &*self.delivery;
         for job in self.jobs.iter_mut().filter(|job| job.awaits_receipt) {
@@ -240,8 +244,8 @@ impl Fetcher {
         ledgers.report(join(org, &overdue, &**ledgers).into_iter().map(|entry| (self.ledger, entry)).collect()).await;
     }
 
-    /// A store that fails now delays the receipt: the batch is looked at again when it is next pulled ahead or asked
-    /// for.
+    /// Returns the proof that a job's payload is stored. A failure of the store only delays the receipt, because the
+    /// batch is looked at again when it is next prefetched or asked for.
     async fn find_stored(&self, job: &Job) -> Option<Possession> {
         let Seal { batch, commitment, salt, .. } = &job.seal;
         self.delivery.storage.find_stored(&batch.sender, *commitment, *salt).await.unwrap_or_else(|error| {
@@ -258,7 +262,7 @@ impl Fetcher {
         let Some(sibling) = siblings.first() else { return };
         let mut are_received =
             delivery.are_received(&Vec::from_iter(jobs.iter().map(|job| &job.seal.batch))).into_iter();
-        // A job for one of our own nodes asks it anyway.
+        // If this queue's node is one of our own, `ask_for_next` asks it anyway.
         jobs.retain(|_| are_received.next() == Some(true) && !delivery.is_sibling(self.node));
         if jobs.is_empty() {
             return;
@@ -273,7 +277,7 @@ impl Fetcher {
         self.jobs.iter_mut().for_each(|job| job.is_copied |= job.is_done() && asked.contains(&job.id()));
     }
 
-    /// False if there is nothing to ask for yet.
+    /// Asks for the next keys that may be requested. Returns false if there is nothing to ask for yet.
     async fn ask_for_next(&self) -> bool {
         if self.jobs.iter().all(Job::is_done) {
             return false;
@@ -318,7 +322,7 @@ impl Fetcher {
         true
     }
 
-    /// Asks for keys of our own batches: our other nodes, then the receivers.
+    /// Asks for the lost keys of our own batches, first at our other nodes and then at the receivers.
     async fn restore(&self, recipient: &Recipient, mut jobs: Vec<&Job>) {
         let siblings = self.delivery.siblings(&jobs[0].seal.batch);
         let with_siblings = self.ask_each(siblings.into_iter().rev(), recipient, &mut jobs).await;
@@ -331,7 +335,8 @@ impl Fetcher {
         }
     }
 
-    /// Resolves and takes out the jobs whose keys one of these nodes has. Returns those that one of them may yet supply.
+    /// Asks these nodes in turn, and resolves and removes each job whose key one of them has. Returns the ids of the
+    /// jobs whose keys one of the nodes may still supply later.
     async fn ask_each(
         &self,
         nodes: impl Iterator<Item = NodeId>,
@@ -352,7 +357,8 @@ impl Fetcher {
                         job.resolve(Ok(key));
                     }
                     KeyReply::NoKey(NoKey::NotYet) => _ = may_come.insert(job.id()),
-                    // Our replica is behind the sibling's. A partner could send this reply to hide a loss.
+                    // Our replica is behind the sibling's. Only a sibling is believed, because a partner could send
+                    // this reply to hide a loss.
                     KeyReply::NoKey(NoKey::Replaced) if self.delivery.is_sibling(node) && self.is_current(job) => {
                         job.resolve(Err(PullError::Rewritten { node }.into()));
                     }
@@ -364,7 +370,8 @@ impl Fetcher {
         may_come
     }
 
-    /// One reply for each job. Every key in them matches the hash in its payload.
+    /// Asks one node for keys, and returns one reply for each job. Every returned key matches the key hash in its
+    /// payload.
     async fn ask(&self, node: NodeId, recipient: &Recipient, jobs: &[&Job]) -> Vec<KeyReply> {
         let request = KeyRequest { recipient: recipient.public, payloads: jobs.iter().map(|job| job.id()).collect() };
         let all = |reason| vec![KeyReply::NoKey(reason); jobs.len()];
@@ -400,7 +407,8 @@ impl Fetcher {
             tracing::debug!(%error, ledger = %self.ledger, offset = batch.first, "a key will have to be fetched again");
             false
         });
-        // Remove the flight before checking the inbox, so that a payload that becomes durable later starts a new one.
+        // Remove the flight before checking the inbox, so that a payload that becomes durable later starts a new
+        // flight.
         let flight = (delivery.key_queues.queues.lock().get_mut(&(self.node, self.ledger)))
             .and_then(|queue| queue.flights.remove(&job.id()));
         if !is_kept || job.is_copied || batch.sealing != Some(Sealing::KeyOnPull) || batch.sender == delivery.org {
@@ -429,7 +437,8 @@ impl Fetcher {
             Some(Err(DeliverError::Pull(PullError::Rewritten { .. }))) if commitment != batch.commitment => {
                 storage.dispose(&[Removal { sender: batch.sender.clone(), commitment }], &[], Disposal::Remove).await?;
             }
-            // A key goes with its payload. If that has been rewritten or removed since the job began, nothing is lost.
+            // A key is removed together with its payload. If the payload has been rewritten or removed since the job
+            // began, a missing key is not a loss.
             Some(Err(error)) if error.is_key_lost() && self.is_current(job) => {
                 if error == DeliverError::KeyLost && delivery.key_loss(batch).await != KeyLoss::Final {
                     tracing::debug!(ledger = %self.ledger, offset = batch.first, "no node has the key of a rewrite");

@@ -1,8 +1,8 @@
-//! Hands a pulled payload to its waiters, stores it, and signs for it, in that order.
+//! This module hands a pulled payload to its waiters, stores it, and signs for it, in that order.
 //!
-//! Consumers do not wait for the disk. So whether the ledger still wants the payload is decided before they get it, and
-//! an erasure or a deletion that comes later waits until it is stored. Otherwise they could get a record that is never
-//! signed for.
+//! Consumers do not wait for the disk. The check that the ledger still wants the payload therefore comes before they
+//! get it, and a later erasure or deletion waits until the payload is stored. Otherwise consumers could get a record
+//! that is never signed for.
 
 use super::flights::FlightGuard;
 use super::{Cause, Delivery, Seal};
@@ -23,16 +23,16 @@ use waybill_types::conditions::Sealing;
 
 /// While their receipts are deferred, small batches are stored at this interval, so that they share a sync.
 pub const STORE_EVERY: Duration = Duration::from_millis(200);
-/// A larger batch takes longer to write than to sync.
+/// The size up to which a batch may wait to share a sync. A larger batch takes longer to write than to sync.
 const SMALL_BATCH_BYTES: u32 = 16 << 10;
-/// A write that takes longer raises an alert, and goes on.
+/// The time after which a write that has not finished raises an alert. The write is not cancelled.
 const STORE_HANGS_AFTER: Duration = Duration::from_secs(15);
 
 impl Delivery {
-    /// Gives a pulled payload to its waiters, and has it stored if its sender's budget allows.
+    /// Gives a pulled payload to its waiters, and starts to store it if its sender's budget allows.
     pub(super) fn land(self: &Arc<Self>, batch: BatchRef, pulled: Pulled, flight: FlightGuard, cause: Cause) {
         let (write, fate) = self.storage.begin_write(&batch, pulled.payload.commitment());
-        // A dropped file comes from another of our nodes, which keeps it for a sink.
+        // A dropped file needs no receipt, because it comes from another of our nodes, which keeps it for a sink.
         let needs_receipt = self.evidence.is_signed_here() && batch.sender != self.org && !batch.is_dropped;
         if fate != Fate::Kept {
             let outcome = if needs_receipt { Err(DeliverError::Overtaken) } else { Ok(pulled.payload) };
@@ -51,12 +51,12 @@ impl Delivery {
         }
     }
 
-    /// Stores a pulled payload, which waiters already have. The flight ends only once it is in the inbox, so that it is
-    /// not pulled twice. The hold is released last, so that a backlog of receipts stops further pulls.
+    /// Stores a pulled payload that its waiters already have. The flight ends only once the payload is in the inbox, so
+    /// that it is not pulled twice. `pulled.hold` is released last, so that a backlog of receipts stops further pulls.
     async fn keep(self: Arc<Self>, write: Write, batch: BatchRef, pulled: Pulled, flight: FlightGuard, cause: Cause) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
-        // A payload that comes after a pause would hardly find another to share a sync with, and a crash would lose it
-        // meanwhile.
+        // A payload that arrives after a pause is stored at once. It is unlikely to find another payload to share a
+        // sync with, and a crash during the wait would lose it.
         let follows_another =
             self.landed_at.lock().replace(Instant::now()).is_some_and(|at| at.elapsed() < STORE_EVERY);
         let may_wait = cause == Cause::Asked && batch.size_bytes <= SMALL_BATCH_BYTES && follows_another;
@@ -87,29 +87,31 @@ impl Delivery {
         drop(pulled.hold);
     }
 
-    /// `None` if there is nothing to sign for.
+    /// Stores a pulled payload in the inbox. Returns `None` if there is nothing to sign for.
     async fn store(
         &self,
         write: Write,
         batch: &BatchRef,
         payload: &Verified,
     ) -> Result<Option<Possession>, StoreError> {
-        // Otherwise a sender could get our earlier copy removed without a check, by delivering it again.
+        // Do not sign for a rewritten batch's payload that is already stored. Otherwise a sender could get our earlier
+        // copy removed without a check, by delivering the payload again.
         if !batch.former.is_empty() && self.storage.has(&batch.sender, payload.commitment()).await? {
             return Ok(None);
         }
         self.storage.store_pulled(write, batch, payload).await.map(Some)
     }
 
-    /// Raises `not-stored`. It logs only at the debug level, since a failing store fails every batch and only alerts
-    /// are merged. The batch is pulled again later, unless its topic is lazy.
+    /// Raises the alert `not-stored`. It logs only at the debug level, because a failing store fails every batch, and
+    /// alerts are merged while log lines are not. The batch is pulled again later, unless its topic is lazy.
     pub(super) fn report_unstored(&self, batch: &BatchRef, reason: impl Display) {
         tracing::debug!(%reason, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
         let finding = Finding::failed(Check::NotStored, Subject::Node(self.node)).on(batch.ledger);
         self.ledgers.findings().raise(finding.with("offset", batch.first).with("reason", reason));
     }
 
-    /// Our own batches need no receipt. With `key-on-pull`, the receipt waits until the key is stored too.
+    /// Signs for a payload, and starts to fetch its key if it is sealed. Our own batches need no receipt. With
+    /// `key-on-pull`, the receipt waits until the key is stored too.
     pub(super) async fn acknowledge(self: &Arc<Self>, batch: &BatchRef, payload: &Verified, possession: Possession) {
         if batch.sealing.is_some() {
             self.fetch_key(Seal::new(&batch.sender, batch, payload), Some(possession));

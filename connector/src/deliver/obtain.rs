@@ -1,4 +1,4 @@
-//! Makes batches durable here, with their keys, although no consumer has asked for them.
+//! This module makes batches durable here, with their keys, without waiting for a consumer to ask for them.
 
 use super::{Cause, Delivery, KeyLoss, Seal};
 use crate::model::{BatchRef, DeliverError, Verified};
@@ -14,7 +14,7 @@ pub enum Lack {
     Unavailable,
     /// A partner does not serve its batch.
     Refused,
-    /// None of our nodes has this batch of ours. A partner that has signed for it does not answer.
+    /// None of our nodes has this batch of ours, and a partner that has signed for it does not answer.
     AtPartners,
     /// Nobody has the current payload of this batch of ours, or its key, but this node has an earlier one.
     Outdated,
@@ -23,7 +23,8 @@ pub enum Lack {
 }
 
 impl Delivery {
-    /// Takes batches of one ledger and one sender. Those that are here are read, and so verified. A partner's are signed for.
+    /// Makes batches of one ledger and one sender durable here, with their keys. Batches that are already here are
+    /// read, which verifies them. A partner's batches are signed for.
     pub async fn obtain(self: &Arc<Self>, batches: Vec<BatchRef>) -> Vec<Result<(), Lack>> {
         let deadline = Instant::now() + self.pull_deadline;
         let seal =
@@ -36,7 +37,8 @@ impl Delivery {
             join_all(flights.map(|(batch, flight)| async move { Ok(seal(batch, flight.end().await?)) })).await
         };
         for (batch, seal) in batches.iter().zip(&mut obtained) {
-            // Asking for the key would sign for a batch that had no room.
+            // Skip the key of a batch that did not fit into the budget, because asking for the key would sign for the
+            // batch.
             if seal.is_ok() && batch.sealing.is_some() && self.storage.unstored(batch).is_some() {
                 *seal = Ok(None);
             }

@@ -1,4 +1,4 @@
-//! Reads the copies that our own nodes have, for evidence. No partner is asked, and nothing is signed for.
+//! This module reads our own nodes' copies of batches, for use as evidence. It asks no partner, and signs for nothing.
 
 use super::{Delivery, Seal};
 use crate::model::{BatchRef, DeliverError, PullError, Verified};
@@ -9,22 +9,24 @@ use tokio::time::Instant;
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_types::NodeId;
 
-/// A batch, opened if it is sealed. `None` if none of our nodes that answer has it with its key.
+/// Our copy of a batch, opened if it is sealed. It is `None` if none of our nodes that answered has the batch with its
+/// key.
 pub type OwnCopy = Result<Option<Verified>, DeliverError>;
 
 impl Delivery {
-    /// From this node's stores, or else from our other connectors. The batches are of one ledger, in ascending order.
+    /// Reads each batch from this node's stores or, failing that, from our other connectors. The batches must be of one
+    /// ledger, in ascending order.
     pub async fn own_copies(self: &Arc<Self>, permits: &[ReadPermit], deadline: Instant) -> Vec<OwnCopy> {
         let batches: Vec<_> = permits.iter().map(|permit| self.batch_ref(permit)).collect();
         let stored = self.copies(&batches).await.into_iter().map(|copy| copy.map_err(DeliverError::InboxUnavailable));
         let mut copies = self.open_all_here(&batches, stored.collect()).await;
-        // Also what is deleted: our other nodes may keep it for a receipt archive.
+        // Ask for deleted batches too, because our other nodes may keep them for a receipt archive.
         let mut missing: Vec<_> = (0..batches.len()).filter(|place| !matches!(copies[*place], Ok(Some(_)))).collect();
         for node in batches.first().map(|batch| self.siblings(batch)).unwrap_or_default() {
             let asked: Vec<_> = missing.iter().map(|place| permits[*place].clone()).collect();
             for (place, copy) in missing.iter().zip(self.own_copies_at(node, &asked, deadline).await) {
                 match copy {
-                    // A node that is down is late, and so is one that does not know the batch.
+                    // `Late` means that the node is down or does not know the batch.
                     Ok(None) | Err(DeliverError::Late { .. }) => {}
                     Err(_) if !self.ledgers.is_reachable(node) => {}
                     Ok(Some(_)) | Err(_) => copies[*place] = copy,
@@ -35,13 +37,13 @@ impl Delivery {
         copies
     }
 
-    /// The earliest of the replaced payloads that this node still has of partners' batches.
+    /// Returns, for each of a partner's batches, the earliest replaced payload that this node still has.
     pub async fn replaced_copies_here(&self, permits: &[ReadPermit]) -> Vec<OwnCopy> {
         let batches: Vec<_> = permits.iter().map(|permit| self.batch_ref(permit)).collect();
         self.open_all_here(&batches, self.former_payloads(&batches, |_| true).await).await
     }
 
-    /// From one of our connectors. The error says that it has not answered.
+    /// Reads the batches from one of our other connectors. An error means that the connector has not answered.
     pub async fn own_copies_at(
         self: &Arc<Self>,
         node: NodeId,
@@ -75,7 +77,7 @@ impl Delivery {
         self.unseal(permits, payloads, at_node, deadline).await.into_iter().map(copy).collect()
     }
 
-    /// Opens what the stores have of these batches, unless it is withheld.
+    /// Opens the stored copies of these batches. A batch that is withheld after a restore yields an error.
     async fn open_all_here(&self, batches: &[BatchRef], stored: Vec<OwnCopy>) -> Vec<OwnCopy> {
         let mut copies = Vec::with_capacity(batches.len());
         for (batch, copy) in batches.iter().zip(stored) {

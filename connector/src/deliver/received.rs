@@ -1,5 +1,6 @@
-//! Gets partners' batches that our organisation has signed for from our other nodes. That needs no sender and no grant, and is no
-//! delivery, so nothing is signed for again.
+//! This module gets partners' batches from our other nodes, once our organisation has signed for them.
+//!
+//! Such a copy needs neither the sender nor a grant. It does not count as a delivery, so nothing is signed for again.
 
 use super::flights::FlightGuard;
 use super::{Delivery, Lack, Seal};
@@ -12,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_types::NodeId;
 
-/// How long a copy waits for its keys. Fetching them goes on afterwards.
+/// How long a copy waits for its keys. The keys are still fetched in the background after that.
 const KEYS_WITHIN: Duration = Duration::from_secs(3);
 
 /// A partner's batch that this node lacks.
@@ -20,12 +21,14 @@ pub(super) struct Absent {
     pub batch: BatchRef,
     pub flight: FlightGuard,
     is_received: bool,
-    /// What counts in place of a failure at the sender: an earlier payload from one of our nodes, or that one has not answered.
+    /// The outcome to report if the sender fails too: an earlier payload from one of our nodes, or the error that one
+    /// of our nodes has not answered.
     fallback: Option<Result<Verified, DeliverError>>,
 }
 
 impl Delivery {
-    /// Asks our other nodes for those of one ledger's batches that we have signed for. Returns the rest, in the same order.
+    /// Asks our other nodes for the requested batches that we have signed for. All must be of one ledger. Returns the
+    /// batches that are still missing, in their original order.
     pub(super) async fn take_from_siblings(self: &Arc<Self>, request: Vec<(BatchRef, FlightGuard)>) -> Vec<Absent> {
         let are_received = self.are_received(&Vec::from_iter(request.iter().map(|(batch, _)| batch)));
         let absent = |((batch, flight), is_received)| Absent { batch, flight, is_received, fallback: None };
@@ -42,7 +45,8 @@ impl Delivery {
                         self.tasks.job("inbox-write", self.clone().keep_in_flight(one, pulled));
                         continue;
                     }
-                    // It is not stored: nothing would replace it, since this node may have looked at the rewrite already.
+                    // An earlier payload is not stored. This node may have checked the rewrite already, and then
+                    // nothing would ever replace the payload.
                     Ok(earlier) => one.fallback = Some(Ok(earlier.payload)),
                     Err(Lack::Unavailable) if one.fallback.is_none() => {
                         let reason = "it may have a copy, and does not answer".into();
@@ -60,7 +64,7 @@ impl Delivery {
             match &one.fallback {
                 Some(Ok(earlier)) if is_sender_away => one.flight.resolve(Ok(earlier.clone())),
                 None if is_sender_away => {
-                    // The pull may take long to fail.
+                    // Note the miss now, because the pull may take a long time to fail.
                     self.note_missed(&one.batch);
                     left.push(one);
                 }
@@ -90,7 +94,7 @@ impl Delivery {
         batches.iter().map(is_received).collect()
     }
 
-    /// Fails for a partner's batch while those are withheld after a restore.
+    /// Fails for a partner's batch while received batches are withheld after a restore.
     pub(crate) fn check_not_withheld(&self, batch: &BatchRef) -> Result<(), DeliverError> {
         if batch.sender == self.org || !self.ledgers.withholds_received(batch.ledger) {
             return Ok(());
@@ -109,7 +113,7 @@ impl Delivery {
         let mut seals = Vec::with_capacity(batches.len());
         for request in self.puller.requests(batches.iter().collect(), |batch| batch.size_bytes, false) {
             let answers = self.ask_sibling(sibling, request.iter().copied()).await;
-            // Concurrently, so that they share syncs.
+            // Store the copies concurrently, so that they share syncs.
             let kept = request.into_iter().zip(answers).map(|(batch, answer)| async move {
                 let pulled = answer?;
                 if pulled.payload.commitment() != batch.commitment && !takes_earlier {
@@ -129,7 +133,8 @@ impl Delivery {
         seals.into_iter().map(with_key).collect()
     }
 
-    /// One answer for each batch. [`Lack::Lost`] says that the node has no copy.
+    /// Pulls from another of our nodes, and returns one answer for each batch. [`Lack::Lost`] means that the node has
+    /// no copy.
     async fn ask_sibling(
         &self,
         node: NodeId,
@@ -144,7 +149,8 @@ impl Delivery {
         self.pull_while_it_delivers(node, &asked).await.into_iter().map(outcome).collect()
     }
 
-    /// The flight ends once the payload is in the inbox, so that it is not copied twice.
+    /// Stores a copy from another of our nodes. The flight ends only once the payload is in the inbox, so that it is
+    /// not copied twice.
     async fn keep_in_flight(self: Arc<Self>, one: Absent, pulled: Pulled) {
         if let Err(error) = self.keep_copy(&one.batch, &pulled.payload).await {
             tracing::debug!(%error, ledger = %one.batch.ledger, offset = one.batch.first, "failed to store a copy");
@@ -152,7 +158,7 @@ impl Delivery {
     }
 
     async fn keep_copy(&self, batch: &BatchRef, payload: &Verified) -> Result<(), StoreError> {
-        // Only its key may have been missing.
+        // The payload may be here already, if only its key was missing.
         if !self.storage.has(&batch.sender, payload.commitment()).await? {
             self.storage.keep_copy(batch, payload).await?;
             counter!("waybill_connector_copied_payloads_total").increment(1);

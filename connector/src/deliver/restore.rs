@@ -1,5 +1,7 @@
-//! Gets our own organisation's payloads that this node lacks: from our other nodes, or else from the partners that received them.
-//! A batch in place is only read through its holder. It is neither stored nor missed.
+//! This module restores our own organisation's payloads that this node lacks.
+//!
+//! It asks our other nodes first, and then the partners that received the payloads. A batch in place is only read
+//! through its holder: it is not stored here, and is not reported as missed.
 
 use super::Delivery;
 use super::flights::{FlightGuard, Waiting};
@@ -13,17 +15,19 @@ use tokio::time::{Instant, sleep};
 use waybill_storage::hint::Hint;
 use waybill_types::{Commitment, LedgerId, NodeId};
 
-/// How long a node may deliver nothing before the next is asked, and how much longer for each byte of the largest payload.
+/// How long a node may deliver nothing before the next node is asked. `PATIENCE_PER_BYTE` is added for each byte of the
+/// largest payload.
 const PATIENCE: Duration = Duration::from_secs(2);
 const PATIENCE_PER_BYTE: Duration = Duration::from_micros(1);
-/// Missed batches that are remembered. The scrub finds the others.
+/// The most missed batches that are remembered. The scrub finds any others.
 const MISSED_MAX: usize = 4096;
 
 /// A payload to restore.
 #[derive(Debug)]
 struct Wanted {
     batch: BatchRef,
-    /// The local error, unless a node that may have the payload has not answered. One of our own then counts before a partner's.
+    /// The error to report if no source supplies the payload. It is the local error, unless a node that may have the
+    /// payload has not answered. The silence of one of our own nodes takes precedence over a partner's.
     error: DeliverError,
     /// Connectors that may have a copy and were not asked yet, the likeliest last.
     sources: Vec<NodeId>,
@@ -51,7 +55,7 @@ impl Delivery {
         waiting
     }
 
-    /// Our other connectors, the one that the ledger names last.
+    /// Returns our other connectors, with the batch's holder last.
     pub(super) fn siblings(&self, batch: &BatchRef) -> Vec<NodeId> {
         let mut siblings = self.puller.context.directory.connectors_of(&self.org);
         siblings.retain(|node| *node != self.node);
@@ -70,12 +74,12 @@ impl Delivery {
         partners.flat_map(|org| self.puller.context.directory.connectors_of(org)).collect()
     }
 
-    /// Whether one of those does not respond.
+    /// Whether any connector of a partner that has signed for the batch is unreachable.
     pub(super) fn has_absent_receiver(&self, batch: &BatchRef) -> bool {
         !self.receivers(batch).into_iter().all(|node| self.ledgers.is_reachable(node))
     }
 
-    /// Whether an error leaves open that one of our other nodes has the payload.
+    /// Whether one of our other nodes may still have the payload, despite this error.
     pub(crate) fn awaits_sibling(&self, error: &DeliverError) -> bool {
         match error {
             DeliverError::Pull(PullError::PeerUnavailable { node, .. }) => self.is_sibling(*node),
@@ -83,10 +87,10 @@ impl Delivery {
         }
     }
 
-    /// Batches of one ledger.
+    /// Restores batches of one ledger, first from our other nodes and then from their receivers.
     async fn restore_all(self: Arc<Self>, wanted: Vec<Wanted>) {
         let mut wanted = self.ask_sources(wanted).await;
-        // A store that is down has lost nothing, and is no reason to trouble partners.
+        // If our store is merely unavailable, it has lost nothing, so partners are not asked.
         let is_down = |one: &Wanted| matches!(one.error, DeliverError::Outbox(OutboxError::StoreUnavailable(_)));
         for one in wanted.iter_mut().filter(|one| !is_down(one) && !one.batch.in_place) {
             one.sources = self.receivers(&one.batch);
@@ -99,7 +103,8 @@ impl Delivery {
         }
     }
 
-    /// Has the node look for a batch that it should have, and report it if it is lost.
+    /// Records that a batch which should be here is missing, so that the node looks for it, and reports it if it is
+    /// lost.
     pub(super) fn note_missed(&self, batch: &BatchRef) {
         let mut missed = self.missed.lock();
         if missed.len() < MISSED_MAX {
@@ -107,7 +112,7 @@ impl Delivery {
         }
     }
 
-    /// Returns the payloads that none of their sources has supplied.
+    /// Asks each payload's sources in turn. Returns the payloads that no source has supplied.
     async fn ask_sources(&self, mut wanted: Vec<Wanted>) -> Vec<Wanted> {
         let mut not_found = Vec::new();
         while !wanted.is_empty() {
@@ -132,12 +137,13 @@ impl Delivery {
     async fn restore_from(&self, node: NodeId, wanted: Vec<Wanted>) -> Vec<Wanted> {
         let asked: Vec<_> = wanted.iter().map(|one| BatchRef { connector: node, ..one.batch.clone() }).collect();
         let answers = self.pull_while_it_delivers(node, &asked).await;
-        // Concurrently, so that they share syncs.
+        // Store the payloads concurrently, so that they share syncs.
         let taken = wanted.into_iter().zip(answers).map(|(one, answer)| self.take(node, one, answer));
         futures_util::future::join_all(taken).await.into_iter().flatten().collect()
     }
 
-    /// `None` for a batch about which the node has said nothing.
+    /// Pulls batches from a node, and gives up when the node stalls or becomes unreachable. A batch for which the node
+    /// has given no answer yields `None`.
     pub(super) async fn pull_while_it_delivers(
         &self,
         node: NodeId,
@@ -162,12 +168,12 @@ impl Delivery {
         answers
     }
 
-    /// Stores what a node has answered. Returns the payload if it is still wanted.
+    /// Stores the payload that a node has answered with. Returns `one` if the search for it must go on.
     async fn take(&self, node: NodeId, mut one: Wanted, answer: Option<Result<Pulled, PullError>>) -> Option<Wanted> {
         let BatchRef { ledger, first: offset, .. } = one.batch;
         let Pulled { payload, hold: _hold } = match answer {
             Some(Ok(pulled)) => pulled,
-            // A batch that is gone there will be so here in a moment.
+            // `Gone` is not treated as a loss, because a batch that is deleted there will soon be deleted here too.
             Some(Err(PullError::PeerLost { reason, .. })) if reason != Refusal::Gone.code() => return Some(one),
             Some(Err(PullError::PeerRefused { .. } | PullError::PeerMisbehaved { .. })) => return Some(one),
             unanswered => {
@@ -178,7 +184,8 @@ impl Delivery {
                 return Some(one);
             }
         };
-        // The node may not have replaced its copy of a rewritten batch. That is better than none, but the search goes on.
+        // The node may not have replaced its copy of a rewritten batch. An earlier payload is better than none, so it
+        // is stored, but the search goes on.
         let is_current = payload.commitment() == one.batch.commitment;
         let is_here = async || self.storage.has(&self.org, payload.commitment()).await;
         if !is_current && is_here().await.or_log("an earlier payload is not stored") != Some(false) {
@@ -190,12 +197,14 @@ impl Delivery {
         if !is_current {
             return Some(one);
         }
-        // Copying from our other nodes is routine, unless ours was damaged or this node had stored the batch itself.
+        // Copying from our other nodes is routine. It counts as a restore only if our copy was damaged or this node is
+        // the batch's holder.
         if one.batch.holder == self.node || matches!(one.error, DeliverError::Outbox(OutboxError::Corrupt { .. })) {
             counter!("waybill_connector_restored_payloads_total").increment(1);
             tracing::debug!(%node, %ledger, offset, "restored one of our payloads");
         }
-        // Only now: until it is stored, another reader would find it missing and restore it again.
+        // Resolve the flight only now. Until the payload is stored, another reader would find it missing and restore it
+        // again.
         one.flight.resolve(Ok(payload));
         None
     }

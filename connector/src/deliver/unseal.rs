@@ -1,4 +1,4 @@
-//! Opens sealed payloads, with keys from the keyring or from other nodes.
+//! This module opens sealed payloads, with keys from the keyring or from other nodes.
 
 use super::Delivery;
 use crate::model::{BatchRef, DeliverError, PullError, Verified};
@@ -15,7 +15,7 @@ use waybill_types::{Commitment, Digest, LedgerId, NodeId, OrgId, Salt};
 #[derive(Clone, Debug)]
 pub(crate) struct Seal {
     pub(super) batch: BatchRef,
-    /// Which of the batch's payloads.
+    /// The commitment of this payload. A rewritten batch has had several payloads.
     pub(super) commitment: Commitment,
     pub(super) slot: Slot,
     pub(super) key_hash: Option<Digest>,
@@ -23,7 +23,8 @@ pub(crate) struct Seal {
 }
 
 impl Seal {
-    /// `sender` is the ledger's. In a gateway with a separate connector, `batch` names that connector instead.
+    /// Describes the seal of a payload. `sender` must be the sender that the ledger names, because in a gateway with a
+    /// separate connector `batch` names that connector instead.
     pub fn new(sender: &OrgId, batch: &BatchRef, payload: &Verified) -> Self {
         let commitment = payload.commitment();
         let key_hash = cipher::key_hash(payload.parts());
@@ -65,7 +66,8 @@ impl Delivery {
         payloads
     }
 
-    /// The keys, from the keyring or from other nodes. Fetching continues after the deadline.
+    /// Gets the key for each seal, from the keyring or from other nodes. Fetching continues in the background after the
+    /// deadline.
     pub(crate) async fn keys(
         self: &Arc<Self>,
         seals: &[Seal],

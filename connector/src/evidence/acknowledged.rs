@@ -1,17 +1,17 @@
-//! Offsets acknowledged since this process started, so that a batch that is both prefetched and requested is
-//! acknowledged only once.
+//! This module remembers the offsets that this process has acknowledged, so that a batch that is both prefetched and
+//! requested is acknowledged only once.
 //!
-//! This is forgotten when the ledger's configuration changes, so a receipt that was given up while we had no access is
-//! made again once the access is back.
+//! A ledger's offsets are forgotten when its configuration changes. A receipt that was given up while we had no access
+//! is therefore made again once access is restored.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use waybill_types::{LedgerId, Offset};
 
-/// Ranges remembered per ledger. Adjacent ranges are merged, and the oldest are forgotten first.
+/// The most ranges that are remembered per ledger. Adjacent ranges are merged, and the oldest are forgotten first.
 const RANGES_PER_LEDGER_MAX: usize = 1024;
 
-/// Ledgers remembered. Forgetting one costs at most a duplicate `Receive`, which is harmless.
+/// The most ledgers that are remembered. Forgetting a ledger costs at most a duplicate `Receive`, which is harmless.
 const LEDGERS_MAX: usize = 16_384;
 
 /// Sets of offsets, by ledger, as ranges. Each has the version of the configuration under which it was acknowledged.

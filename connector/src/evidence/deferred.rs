@@ -1,6 +1,6 @@
-//! Reports of served batches that wait until their ledger's evidence is due.
+//! This module holds back the reports of served batches until their ledger's evidence is due.
 //!
-//! They are also noted on disk, since nothing else would tell of them after a crash.
+//! The reports are also noted on disk, because nothing else would show after a crash that the batches were served.
 
 use super::Event;
 use crate::model::NodeLedgers;
@@ -13,26 +13,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::{LedgerId, Offset};
 
-/// Beyond so many, a ledger's further events are reported at once. A partner can pull the same batches again and again.
+/// The most events that are deferred for one ledger. Further events are reported at once. The limit is needed because a
+/// partner can pull the same batches again and again.
 const EVENTS_PER_LEDGER_MAX: usize = 4096;
 
-/// A ledger's note: the offsets that were served, each with their request.
+/// A ledger's note on disk: the ranges of offsets that were served, each with its pull request.
 type Served = Vec<((Offset, Offset), SignedPullRequest)>;
 
-/// A ledger whose events are due, with what must be kept until they are reported.
+/// A ledger whose events are due, with a guard that must be held until they are reported.
 pub(super) type Due = (LedgerId, Box<dyn Send>);
 
 pub(super) struct Deferred {
     notes: Notes,
     events: BTreeMap<LedgerId, Vec<Event>>,
-    /// One for each of those ledgers.
+    /// One future for each ledger in `events`, which resolves when that ledger's events are due.
     waits: FuturesUnordered<BoxFuture<'static, Due>>,
     /// The ledgers whose notes are out of date.
     unnoted: BTreeSet<LedgerId>,
 }
 
 impl Deferred {
-    /// What an earlier run has noted is due at once.
+    /// Loads the events that an earlier run has noted. They are due at once.
     pub fn open(notes: Notes) -> Self {
         let mut deferred =
             Deferred { notes, events: BTreeMap::new(), waits: FuturesUnordered::new(), unnoted: BTreeSet::new() };
@@ -48,7 +49,7 @@ impl Deferred {
         deferred
     }
 
-    /// Keeps an event, or returns it if it is due.
+    /// Defers an event, or returns it if it must be reported now.
     pub fn offer(&mut self, event: Event, ledgers: &dyn NodeLedgers) -> Option<Event> {
         let Event::Retrieved { first, request, .. } = &event else { return Some(event) };
         let ledger = request.request.ledger;
@@ -102,7 +103,8 @@ impl Deferred {
     }
 }
 
-/// Adds served batches to those that the same receiver got just before them, if the later request covers all.
+/// Extends `earlier` by the batches of `later`, if they went to the same receiver, follow on directly, and the later
+/// request covers the whole range. Returns whether it has done so.
 fn extend(earlier: &mut Event, later: &Event) -> bool {
     let (Event::Retrieved { first, last, request }, Event::Retrieved { first: next, last: end, request: newer }) =
         (earlier, later)

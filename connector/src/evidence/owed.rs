@@ -1,17 +1,17 @@
-//! The signatures that we owe: ledger entries for batches that are stored here, until their ledgers have them.
+//! This module keeps the signatures that we owe for stored batches, until their ledgers have them.
 //!
-//! They are noted on disk, because the batch may be erased or deleted and the grant revoked before a node is back from
-//! a crash. A note has finished entries, and so only offsets and hashes: neither content nor salts, which must go with
-//! an erased payload.
+//! The signatures are noted on disk, because the batch may be erased or deleted, and the grant revoked, before a node
+//! is back from a crash. A note contains finished ledger entries, and so only offsets and hashes. It has neither
+//! content nor salts, which must be destroyed with an erased payload.
 
 use crate::store::{Notes, StoreError};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::{Codec, LedgerEntry, LedgerId};
 
-/// Names the entries that were made together. Numbers ascend.
+/// Identifies a row, which is a list of entries that were made together. Later rows have higher numbers.
 pub(super) type RowId = (LedgerId, u64);
 
-/// The rows in memory, and which of them the notes lack.
+/// The owed entries in memory, as rows, and which of the rows have not been written to disk yet.
 pub(super) struct Owed {
     notes: Notes,
     rows: BTreeMap<RowId, Vec<LedgerEntry>>,
@@ -22,7 +22,7 @@ pub(super) struct Owed {
 }
 
 impl Owed {
-    /// Begins with what earlier runs have noted. Calls `on_loss` if some of that is damaged.
+    /// Loads the rows that earlier runs have noted. Calls `on_loss` if some of the notes are damaged.
     pub fn open(notes: Notes, on_loss: impl FnOnce()) -> Result<Self, StoreError> {
         let noted = notes.all::<(u64, Vec<LedgerEntry>)>()?;
         if noted.has_losses {
@@ -35,8 +35,8 @@ impl Owed {
         Ok(owed)
     }
 
-    /// For notes that cannot be read. Its numbers are far from those of any earlier run, whose rows so stay for the
-    /// next start.
+    /// Starts with no rows, for use when the notes cannot be read. New rows get numbers far above those of any earlier
+    /// run, so the unread rows are not overwritten and remain for the next start.
     pub fn beside_unreadable(notes: Notes, now_ms: u64) -> Self {
         Owed { next_number: now_ms << 20, ..Owed::empty(notes) }
     }
@@ -45,7 +45,7 @@ impl Owed {
         Owed { notes, rows: BTreeMap::new(), counts: BTreeMap::new(), unnoted: BTreeSet::new(), next_number: 0 }
     }
 
-    /// Names a row that has no entries yet.
+    /// Allocates the id of a new row, which has no entries yet.
     pub fn new_row(&mut self, ledger: LedgerId) -> RowId {
         self.next_number += 1;
         (ledger, self.next_number - 1)
@@ -59,7 +59,8 @@ impl Owed {
         self.unnoted.insert(row);
     }
 
-    /// Forgets a row. Its note need not go durably, since a ledger that gets an entry twice takes no harm.
+    /// Forgets a row, and returns its entries. The removal of its note need not be durable, because an entry that is
+    /// submitted twice does no harm.
     pub fn remove(&mut self, row: RowId) -> Vec<LedgerEntry> {
         let entries = self.rows.remove(&row).unwrap_or_default();
         let left = self.count(row.0) - entries.len();
@@ -84,12 +85,13 @@ impl Owed {
         self.counts.get(&ledger).copied().unwrap_or(0)
     }
 
-    /// The ledgers that are owed any.
+    /// Returns the ledgers that are owed at least one entry.
     pub fn ledgers(&self) -> Vec<LedgerId> {
         self.counts.keys().copied().collect()
     }
 
-    /// Writes the rows that have changed. Returns the notes if there were any: they are durable once they are flushed.
+    /// Writes the rows that have changed. If there were any, it returns the notes, which the caller must flush to make
+    /// the rows durable.
     pub fn write(&mut self) -> Result<Option<Notes>, StoreError> {
         let has_changed = !self.unnoted.is_empty();
         while let Some(row) = self.unnoted.first().copied() {

@@ -1,4 +1,4 @@
-//! What we sign for one payload, and the ledger entries for many.
+//! This module describes what we sign for one payload, and merges many such receipts into ledger entries.
 
 use super::receive_digest;
 use crate::model::{BatchRef, NodeLedgers};
@@ -20,7 +20,7 @@ pub(crate) struct Receipt {
 }
 
 impl Receipt {
-    /// For one of a batch's payloads.
+    /// Creates the receipt for the payload of `batch` that `possession` proves to be stored.
     pub fn new(batch: &BatchRef, possession: Possession) -> Self {
         let commitment = possession.commitment();
         let revision = batch.payloads().position(|payload| payload == commitment).unwrap_or(batch.revision());
@@ -28,12 +28,13 @@ impl Receipt {
         Receipt { ledger: batch.ledger, batch: received, revision: revision as u32, is_recheck: false, possession }
     }
 
-    /// For a batch's newest rewrite, which has passed its check.
+    /// Creates the receipt for a batch's newest rewrite, which has passed its check.
     pub fn for_rewrite(batch: &BatchRef, possession: Possession) -> Self {
         Receipt { is_recheck: true, revision: batch.revision() as u32, ..Receipt::new(batch, possession) }
     }
 
-    /// Whether one `Receive` can have both. A `ReceiveAgain` has a single batch.
+    /// Whether one `Receive` can cover both this receipt and `next`. Rechecks are never merged, because a
+    /// `ReceiveAgain` covers a single batch.
     fn is_followed_by(&self, next: &Receipt) -> bool {
         (self.ledger, &self.batch.sender, self.revision) == (next.ledger, &next.batch.sender, next.revision)
             && !self.is_recheck
@@ -42,7 +43,7 @@ impl Receipt {
     }
 }
 
-/// Merges receipts of one ledger into as few entries as can have them. They must be in the order of their offsets.
+/// Merges receipts of one ledger into as few entries as possible. The receipts must be sorted by offset.
 pub(crate) fn join(receiver: &OrgId, receipts: &[Receipt], ledgers: &dyn NodeLedgers) -> Vec<LedgerEntry> {
     let runs = receipts.chunk_by(Receipt::is_followed_by).flat_map(|run| run.chunks(BatchesRoot::COUNT_MAX));
     let entry = |run: &[Receipt]| {

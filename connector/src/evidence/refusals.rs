@@ -1,14 +1,14 @@
-//! Deduplicates refusals, so that retries do not each add an entry to the ledger.
+//! This module deduplicates refusals, so that a partner's retries do not each add an entry to the ledger.
 
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_types::{LedgerId, OrgId};
 
-/// The same refusal is reported again after this long.
+/// The time after which an identical refusal is reported again.
 const REPEATED_AFTER: Duration = Duration::from_secs(60);
 
-/// Refusals remembered. Above this limit all are forgotten, and so may be reported again.
+/// The most refusals that are remembered. At this limit all are forgotten, and so may be reported again.
 const REMEMBERED_MAX: usize = 4096;
 
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! Collects receipts, and submits them until their ledger has them or never can.
+//! The signer collects receipts, and submits them until their ledger has them or can never accept them.
 //!
 //! ```text
 //! receipt -> group, until it is due -> attempt -> done
@@ -7,8 +7,8 @@
 //!            noted on disk               pause
 //! ```
 //!
-//! A ledger has one attempt at a time, so one that is stuck holds up no other. Nothing here holds up a pull or an
-//! erasure.
+//! Each ledger has at most one attempt in progress, independently of the others, so a stuck ledger delays no other
+//! ledger. The signer never holds up a pull or an erasure.
 
 use super::acknowledged::Acknowledged;
 use super::owed::{Owed, RowId};
@@ -36,14 +36,15 @@ const ENTRIES_PER_ATTEMPT: usize = 1024;
 /// The most entries that one ledger is owed, about 10 MB. An owner could otherwise fill our memory, by sequencing
 /// batches and no receipts.
 const ENTRIES_PER_LEDGER_MAX: usize = 65_536;
-/// The least time between two notes, each of which costs syncs.
+/// The shortest time between two writes of the notes, because each write costs syncs.
 const NOTE_EVERY: Duration = Duration::from_millis(25);
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How long a shutdown waits for the last attempts. What they leave is noted for the next start.
+/// How long a shutdown waits for the last attempts. Receipts that are still owed after that are noted for the next
+/// start.
 const LAST_ATTEMPTS_WITHIN: Duration = Duration::from_millis(500);
 
-/// Keeps somebody waiting for a ledger's evidence until it is dropped.
+/// A guard that keeps another task waiting for a ledger's evidence until it is dropped.
 type Guard = Box<dyn Send>;
 
 /// A message to the signer.
@@ -53,7 +54,7 @@ pub(crate) enum ToSigner {
     Owe(Receipt),
     /// A ledger's receipts are due now.
     Hurry(LedgerId, #[debug(skip)] Guard),
-    /// This is to be dropped once all earlier receipts are noted on disk.
+    /// Asks the signer to drop this sender once all earlier receipts are noted on disk.
     Note(oneshot::Sender<()>),
 }
 
@@ -62,9 +63,9 @@ pub(crate) struct Signer {
     pub receiver: OrgId,
     pub ledgers: Arc<dyn NodeLedgers>,
     pub notes: Notes,
-    /// How long receipts collect that are not deferred.
+    /// How long receipts that are not deferred are collected before they are submitted.
     pub linger: Duration,
-    /// This many receipts are submitted without lingering any longer.
+    /// The number of collected receipts at which they are submitted without waiting for `linger` to pass.
     pub batch_limit: usize,
 }
 
@@ -72,7 +73,7 @@ pub(crate) struct Signer {
 struct Group {
     row: RowId,
     receipts: Vec<Receipt>,
-    /// Whether the row lacks some of them.
+    /// Whether receipts were added since the group's row was last updated.
     has_grown: bool,
 }
 
@@ -80,7 +81,7 @@ struct Group {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
     AfterLinger,
-    /// With the rest of its ledger's deferred evidence.
+    /// The group is due with the rest of its ledger's deferred evidence.
     Deferred,
 }
 
@@ -91,10 +92,10 @@ struct Submitting {
     guards: Vec<Guard>,
 }
 
-/// What the task has waited for.
+/// An event that wakes the signer's task.
 enum Wake {
     DeferralEnded(LedgerId, Guard),
-    /// An attempt at these rows has ended, and says whether they are done.
+    /// An attempt to submit these rows has ended. The flag says whether they are done, or must be submitted again.
     Attempted(LedgerId, Vec<RowId>, bool),
     PauseEnded(LedgerId),
     Flushed,
@@ -110,7 +111,8 @@ struct Signing<'a> {
     owed: Owed,
     submitting: BTreeMap<LedgerId, Submitting>,
     waits: FuturesUnordered<BoxFuture<'a, Wake>>,
-    /// Whether rows should be written as soon as no flush is under way, and who waits for that.
+    /// Whether rows should be written as soon as no flush is under way. `note_waiters` has the callers that wait for
+    /// that write.
     is_note_due: bool,
     note_waiters: Vec<oneshot::Sender<()>>,
     is_flushing: bool,
@@ -119,10 +121,11 @@ struct Signing<'a> {
 }
 
 impl Signer {
-    /// Runs until `closing` resolves, then notes what is owed and makes a last attempt at it.
+    /// Runs until `closing` resolves. It then makes a last attempt to submit the owed receipts, and notes on disk those
+    /// that remain.
     pub async fn drive(self, mut queue: mpsc::Receiver<ToSigner>, closing: impl Future<Output = ()>) {
         let mut closing = pin!(closing);
-        // Partners cause this work, so a panic does not end the process. It begins again from the notes.
+        // Partners cause this work, so a panic must not end the process. The signer restarts from its notes on disk.
         while contain("evidence", Signing::new(&self).run(&mut queue, closing.as_mut())).await.is_err() {}
     }
 }
@@ -210,11 +213,12 @@ impl<'a> Signing<'a> {
         group.receipts.push(receipt);
         group.has_grown = true;
         if due == Due::Deferred {
-            // The receipt's payload has already waited for others with which to share a sync.
+            // Note the receipt at once, because its payload has already waited to share a sync with others.
             self.is_note_due = true;
             return;
         }
-        // After a pause a receipt is noted at once. In a stream of them, all are noted when they have lingered.
+        // The first receipt after a pause is noted at once. In a steady stream, receipts are noted together when they
+        // have lingered.
         self.is_note_due |= self.linger_until.is_none() && self.noted_at.elapsed() >= self.signer.linger;
         self.lingering += 1;
         self.linger_until.get_or_insert_with(|| Instant::now() + self.signer.linger);
@@ -254,7 +258,8 @@ impl<'a> Signing<'a> {
         }
     }
 
-    /// Leaves a group's row to the next attempt.
+    /// Closes a group, so that the next attempt takes its row. If the ledger is owed too many entries, the oldest rows
+    /// are given up with an alert.
     fn end_group(&mut self, ledger: LedgerId, due: Due) {
         let Some(mut group) = self.groups.remove(&(ledger, due)) else { return };
         self.is_note_due |= group.has_grown;
@@ -275,7 +280,8 @@ impl<'a> Signing<'a> {
         self.owed.of(ledger).filter(move |(row, _)| !growing.contains(&Some(*row)))
     }
 
-    /// Begins an attempt, unless one is under way or pausing. The next one then takes the new rows.
+    /// Begins an attempt, unless one is in progress or waiting to be retried. In that case the next attempt takes the
+    /// new rows.
     fn submit(&mut self, ledger: LedgerId, guard: Option<Guard>) {
         let is_idle = !self.submitting.contains_key(&ledger);
         let new = || Submitting { pauses: Backoff::new(PAUSE_MIN, PAUSE_MAX), guards: Vec::new() };
@@ -320,7 +326,8 @@ impl<'a> Signing<'a> {
         let ledgers = &self.signer.ledgers;
         Box::pin(async move {
             let flushed = match written {
-                // The blocks too: after a revocation nobody supplies them again, and the receipt archive needs them.
+                // Sync the blocks too. After a revocation no node supplies them again, and the receipt archive needs
+                // them.
                 Ok(Some(notes)) => tokio::join!(notes.flush(), ledgers.sync_blocks()).0,
                 unwritten => unwritten.map(drop),
             };

@@ -1,4 +1,4 @@
-//! Events become ledger entries: merged, in order and without duplicates.
+//! These tests check that events become ledger entries that are merged, in order and without duplicates.
 
 use super::*;
 use crate::model::{BatchCopy, Fate};

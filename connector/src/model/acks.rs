@@ -1,4 +1,4 @@
-//! How a producer's batch is to be kept.
+//! These types say how a producer's batch must be stored before it is acknowledged.
 
 use super::originals::InPlace;
 use waybill_types::LedgerId;
@@ -6,13 +6,14 @@ use waybill_types::LedgerId;
 /// Where a batch goes, and what must be true before it is acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keeping {
-    /// The partition.
+    /// The ledger of the partition that the batch is produced to.
     pub ledger: LedgerId,
-    /// Whether it is encrypted first.
+    /// Whether the batch is encrypted before it is stored.
     pub is_sealed: bool,
-    /// On how many nodes it must be.
+    /// The producer's `acks`, which decides how many nodes must have the batch.
     pub acks: Acks,
-    /// If set, its original counts as its durable store, and no other node gets a copy.
+    /// Where the batch's bytes can be read again, if it stays in place. The original then counts as the durable store,
+    /// and no other node gets a copy.
     pub in_place: Option<Box<InPlace>>,
 }
 
@@ -26,8 +27,8 @@ pub enum Acks {
 }
 
 impl Acks {
-    /// How many of an organisation's nodes that store payloads must have a batch. Of two, one is enough: otherwise either could stop
-    /// all writes.
+    /// Returns how many nodes must have a batch, in an organisation with `nodes` nodes that store payloads. With two
+    /// nodes one is enough, because the failure of either would otherwise stop all writes.
     pub fn nodes_needed(self, nodes: usize) -> usize {
         match self {
             Acks::All(min) if nodes > 2 => (nodes / 2 + 1).max(if usize::from(min) <= nodes { min.into() } else { 0 }),

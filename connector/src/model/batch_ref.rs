@@ -1,4 +1,5 @@
-//! The ledger's description of one batch: enough to find its payload, verify it and know which node to ask for it.
+//! A `BatchRef` has what the ledger says about one batch: enough to find its payload, verify it and choose the node to
+//! ask for it.
 
 use super::label::{Label, Origin};
 use super::node::BatchCopy;
@@ -20,7 +21,7 @@ pub(crate) struct BatchRef {
     pub last: Offset,
     /// Who sent it.
     pub sender: OrgId,
-    /// The node that stored the payload first, or its heir.
+    /// The node that stored the payload first, or the node that has taken over its payloads.
     pub holder: NodeId,
     /// The node to ask for it.
     pub connector: NodeId,
@@ -36,7 +37,8 @@ pub(crate) struct BatchRef {
     pub is_dropped: bool,
     /// Whether it is permitted only as [our own copy](ReadPermit::is_for_own_copy), so that no partner may be asked for it.
     pub is_own_copy: bool,
-    /// The payloads that its sender has replaced, oldest first. A connector that has not replaced its copy yet serves one of these.
+    /// The payloads that the sender has replaced by rewrites, oldest first. A connector that has not replaced its copy
+    /// yet serves one of these.
     pub former: Vec<Version>,
 }
 

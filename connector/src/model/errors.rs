@@ -1,4 +1,4 @@
-//! Why storing, pulling or delivering a payload failed.
+//! These errors say why storing, pulling or delivering a payload failed.
 
 use waybill_types::{Commitment, NodeId};
 
@@ -50,13 +50,13 @@ pub enum OutboxError {
     /// It is damaged in the store, and is never served. Other payloads are not affected.
     #[error("the payload of {commitment} is damaged in the outbox")]
     Corrupt {
-        /// Which payload.
+        /// The commitment of the damaged payload.
         commitment: Commitment,
     },
     /// This connector never stored it, or retention removed it.
     #[error("the outbox has no payload of {commitment}")]
     Missing {
-        /// Which payload.
+        /// The commitment of the missing payload.
         commitment: Commitment,
     },
     /// The store is unavailable.

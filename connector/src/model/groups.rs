@@ -1,4 +1,4 @@
-//! Splits lists of batches into groups that fit into one read or one request.
+//! This module splits lists of batches into groups that fit into one read or one request.
 
 /// Payload bytes that are read at once.
 const READ_BYTES_LIMIT: usize = 1 << 20;
@@ -36,7 +36,7 @@ pub(crate) fn cut<T>(
     pieces
 }
 
-/// Takes items until they reach `bytes_target`, which the last one may exceed. For what is waiting in a queue.
+/// Takes items from a queue until their size reaches `bytes_target`. The last item may take the group past the target.
 pub(crate) fn gather<T>(items: impl Iterator<Item = T>, size_bytes: fn(&T) -> usize, bytes_target: usize) -> Vec<T> {
     let mut items = items;
     let mut group = Vec::new();

@@ -1,4 +1,4 @@
-//! What is stored with each payload, so that its fate can be decided when no entry of a ledger names it.
+//! Each payload is stored with a label, so that its fate can be decided even when no ledger entry names it.
 
 use bytes::{Buf, BufMut};
 use waybill_types::{Commitment, Digest, Height, LedgerId, NodeId, Offset, TopicId};
@@ -6,27 +6,28 @@ use waybill_types::{Commitment, Digest, Height, LedgerId, NodeId, Offset, TopicI
 /// Which ledger a payload belongs to, and how it came to be stored. Labels sort as their encodings do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Label {
-    /// The partition.
+    /// The ledger of the partition that the payload belongs to.
     pub ledger: LedgerId,
-    /// How far the batch had come.
+    /// Whether the batch was already on the ledger when the payload was stored.
     pub origin: Origin,
 }
 
-/// How far a batch had come when its payload was stored.
+/// Whether a batch was already sequenced, or only proposed, when its payload was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Origin {
     /// It was on the ledger: the payload was pulled or restored, or is a rewrite from before rules 0.5.
     Ordered {
         /// The batch's first offset.
         first: Offset,
-        /// Its last offset.
+        /// The batch's last offset.
         last: Offset,
     },
     /// A node of ours was about to submit it, as a new batch or as a rewrite. It may never have reached the ledger.
     Proposed {
         /// The only node that can submit it.
         node: NodeId,
-        /// That node's last executed block at the time. The batch is in a later one, if in any.
+        /// The height of that node's last executed block at the time. If the batch was sequenced at all, it is in a
+        /// later block.
         after: Height,
         /// The lowest offset that the batch can have: where the log ended then, or where a rewritten batch begins.
         from: Offset,
@@ -36,9 +37,9 @@ pub enum Origin {
 /// A payload's key in its store, with its label. Stores list payloads in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Labelled {
-    /// The label.
+    /// The label that is stored with the payload.
     pub label: Label,
-    /// The key.
+    /// The key under which the store has the payload.
     pub key: Commitment,
 }
 

@@ -1,4 +1,5 @@
-//! What a connector gets from its node: its identity, its tasks, and access to the ledgers.
+//! A connector gets its identity, its tasks and its access to the ledgers from its node, through the types in this
+//! module.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -13,29 +14,30 @@ use waybill_types::{Commitment, Height, LedgerEntry, LedgerId, NetworkId, NodeId
 /// This connector's identity and its view of the network.
 #[derive(Clone, Debug)]
 pub struct NetworkContext {
-    /// Its node's keys.
+    /// The identity of the connector's node, with its keys.
     pub identity: Arc<Identity>,
     /// The network's nodes.
     pub directory: Arc<Directory>,
-    /// The network.
+    /// The id of the network that the node belongs to.
     pub network: NetworkId,
-    /// Where the connector's tasks run. Stop these only after its `shutdown`: an earlier stop loses nothing that was
-    /// acknowledged and no evidence, but writes to a bucket or a database that are under way fail.
+    /// The tasks within which the connector runs. Stop them only after the connector's `shutdown`. An earlier stop
+    /// loses no acknowledged batch and no evidence, but it fails the writes to a bucket or a database that are under
+    /// way.
     pub tasks: Tasks,
 }
 
 /// A copy of a batch that a connector has obtained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchCopy {
-    /// The partition.
+    /// The ledger of the batch's partition.
     pub ledger: LedgerId,
     /// The batch's first offset.
     pub first: Offset,
-    /// Its last offset.
+    /// The batch's last offset.
     pub last: Offset,
     /// How often the batch had been rewritten when the copy was asked for.
     pub revision: usize,
-    /// Which of the batch's payloads it is.
+    /// The commitment of the copied payload. A rewritten batch has had several payloads.
     pub commitment: Commitment,
 }
 
@@ -62,8 +64,9 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
     fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> BoxFuture<'_, ()>;
 
-    /// Submits our signatures for batches of one ledger. Resolves to true when each is on the ledger, or never can be
-    /// and has raised an alert. After false, the same entries are submitted again. Calls for one ledger do not overlap.
+    /// Submits our signatures for batches of one ledger. Resolves to true when each signature is on the ledger, or can
+    /// never be accepted and has raised an alert. If it resolves to false, the connector submits the same entries
+    /// again. Calls for one ledger do not overlap.
     fn submit_receipts(&self, ledger: LedgerId, entries: Vec<LedgerEntry>) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             self.report(entries.into_iter().map(|entry| (ledger, entry)).collect()).await;
@@ -76,8 +79,8 @@ pub trait NodeLedgers: Send + Sync + 'static {
         Box::pin(async {})
     }
 
-    /// `None` if evidence about this offset is due now. Otherwise it resolves when that is so, to what must be kept until the
-    /// evidence is reported.
+    /// Returns `None` if evidence about this offset is due now. Otherwise it returns a future that resolves when the
+    /// evidence is due, to a guard that the caller must hold until the evidence is reported.
     fn defer(&self, _ledger: LedgerId, _offset: Offset) -> Option<BoxFuture<'static, Box<dyn Send>>> {
         None
     }
@@ -90,12 +93,14 @@ pub trait NodeLedgers: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Whether partners' batches of a ledger must not be handed out yet: they may be from a backup, and erased since. Must not block.
+    /// Whether partners' batches of a ledger must not be handed out yet, because they may come from a backup and have
+    /// been erased since. Must not block.
     fn withholds_received(&self, _ledger: LedgerId) -> bool {
         false
     }
 
-    /// Another node of the sender from which the batch at this offset comes sooner than from `holder`.
+    /// Returns another node of the sender that would deliver the batch at this offset sooner than `holder`, if there is
+    /// one.
     fn better_source(&self, _ledger: LedgerId, _offset: Offset, _holder: NodeId) -> Option<NodeId> {
         None
     }
@@ -105,17 +110,18 @@ pub trait NodeLedgers: Send + Sync + 'static {
         true
     }
 
-    /// Whether the round trip to a node is so long that it, and not the work, decides how long a pull takes.
+    /// Whether the round trip to a node is so long that it dominates the time that a pull takes.
     fn is_far(&self, _node: NodeId) -> bool {
         false
     }
 
-    /// The other nodes of our organisation that store payloads. None until all its nodes run a release that takes copies.
+    /// Returns the other nodes of our organisation that store payloads. The list is empty until all our nodes run a
+    /// release that accepts copies.
     fn copy_takers(&self) -> Vec<NodeId> {
         Vec::new()
     }
 
-    /// Whether a node is known to run a release up to 0.2, which takes batches without labels only.
+    /// Whether a node is known to run release 0.2 or earlier, which accepts only batches without labels.
     fn lacks_labels(&self, _node: NodeId) -> bool {
         false
     }
@@ -145,8 +151,8 @@ pub trait NodeLedgers: Send + Sync + 'static {
         false
     }
 
-    /// The offsets of the `Receive` with which an organisation has signed for the batch at this offset. `None` if it is false, and so
-    /// would be in no receipt.
+    /// Returns the offsets covered by the `Receive` with which an organisation has signed for the batch at this offset.
+    /// Returns `None` if there is no such entry, or if the entry is false and so would appear in no receipt.
     fn truly_received(&self, _ledger: LedgerId, offset: Offset, _receiver: &OrgId) -> Option<RangeInclusive<Offset>> {
         Some(offset..=offset)
     }
@@ -156,8 +162,8 @@ pub trait NodeLedgers: Send + Sync + 'static {
         None
     }
 
-    /// Whether this node and another exchange a ledger's keys without a published one, as those of one organisation do. So its
-    /// sealed topics need no system ledger.
+    /// Whether this node and `node` may exchange a ledger's data keys without a published sealing key. The nodes of one
+    /// organisation may, so that its sealed topics do not depend on the system ledger.
     fn trusts_unpublished_key(&self, _ledger: LedgerId, _node: NodeId) -> bool {
         false
     }
@@ -182,7 +188,7 @@ pub trait NodeLedgers: Send + Sync + 'static {
         Findings::default()
     }
 
-    /// What the ledger says of a copy now.
+    /// Returns whether the ledger, as it is now, still wants this copy to be stored.
     fn fate(&self, copy: BatchCopy) -> Fate;
 }
 

@@ -1,7 +1,7 @@
-//! Unverified and verified payloads.
+//! This module separates unverified payloads from verified ones by their types.
 //!
 //! [`Payload`] carries the commitment computed from its bytes as they arrived. [`Payload::verify`] compares that with
-//! the ledger's, and is the only way to get a [`Verified`] from bytes that this node has not stored itself.
+//! the ledger's commitment, and is the only way to get a [`Verified`] from bytes that this node has not stored itself.
 
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
@@ -72,7 +72,8 @@ pub struct Verified {
     parts: Arc<[Bytes]>,
     salt: Salt,
     commitment: Commitment,
-    /// Separate from `parts`, so that plaintext is never stored or served. It comes with its data key.
+    /// The decrypted batch and its data key. They are kept apart from `parts`, so that plaintext is never stored or
+    /// served.
     plaintext: Option<Arc<(Bytes, [u8; 32])>>,
     is_hashed: bool,
     /// Whether its buffer is known to hold nothing else.
@@ -85,22 +86,23 @@ impl Verified {
         Verified { parts: Arc::new([batch]), salt, commitment, plaintext: None, is_hashed: false, is_compact: false }
     }
 
-    /// False if it is only [vouched](Self::vouched) for.
+    /// Whether the bytes were hashed. It is false if the store has only [vouched](Self::vouched) for them.
     pub(crate) fn is_hashed(&self) -> bool {
         self.is_hashed
     }
 
-    /// Whether it really matches its commitment.
+    /// Whether the bytes match their commitment. A payload that was only vouched for is hashed now.
     pub(crate) async fn is_intact(&self) -> bool {
         self.is_hashed || Payload::hash(self.parts.to_vec(), self.salt).await.makes(&self.commitment)
     }
 
-    /// The decrypted batch, if it is sealed. All other methods are then about the ciphertext.
+    /// Returns the decrypted batch, if the batch is sealed. The other accessors then describe the ciphertext.
     pub fn plaintext(&self) -> Option<&Bytes> {
         self.plaintext.as_deref().map(|(plaintext, _)| plaintext)
     }
 
-    /// What proves the batch to anybody, for a receipt with content.
+    /// Returns the batch with its salt and key, from which anybody can check the commitment. A receipt with content
+    /// includes this.
     pub fn opening(&self) -> Opening {
         let (batch, key) = self.plaintext.as_deref().cloned().unzip();
         Opening { salt: self.salt, key, batch: batch.unwrap_or_else(|| self.to_bytes()) }
@@ -147,7 +149,8 @@ impl Verified {
         self.commitment
     }
 
-    /// Knowing the salt proves delivery, so it is sent only to receivers, and only after the last byte.
+    /// Returns the commitment's salt. Knowing the salt proves delivery, so it is sent only to receivers, and only after
+    /// the last byte.
     pub fn salt(&self) -> Salt {
         self.salt
     }

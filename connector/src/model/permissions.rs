@@ -1,5 +1,7 @@
-//! What the connector asks its own node: whether it may serve a batch, and to order batches that gateways handed over.
-//! No other node's answer is trusted.
+//! The connector asks its own node whether it may serve a batch, and to sequence the batches that gateways have handed
+//! over.
+//!
+//! It trusts no other node's answer.
 
 use std::sync::Arc;
 use waybill_ledger::partition::BatchEntry;
@@ -16,13 +18,14 @@ pub trait Permissions: Send + Sync + 'static {
     /// Whether `org` may have the batch whose first record has this offset, by the node's own copy of the ledger.
     fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal>;
 
-    /// Whether `org` may go on receiving a batch that it was allowed. Asked again before every write.
+    /// Whether `org` may go on receiving a batch for which it was authorised. The connector asks again before every
+    /// write to the socket.
     fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
         self.authorise(org, ledger, offset).is_ok()
     }
 
-    /// For an open pull: up to `limit` entries from this offset on, as soon as the ledger has one. `None` if `org` may not read now, or
-    /// the ledger's rules know no open pulls.
+    /// Waits until the ledger has an entry at or after `from`, and returns up to `limit` entries for an open pull.
+    /// Returns `None` if `org` may not read now, or if the ledger's rules do not allow open pulls.
     fn await_entries<'a>(
         &'a self,
         _org: &'a OrgId,
@@ -33,8 +36,8 @@ pub trait Permissions: Send + Sync + 'static {
         Box::pin(async { None })
     }
 
-    /// The block of a ledger's newest erasure. A response that began before it is aborted, as it may carry erased
-    /// records.
+    /// Returns the height of the block with the ledger's newest erasure. A response that began before that erasure is
+    /// aborted, because it may carry erased records.
     fn newest_erasure(&self, _ledger: LedgerId) -> Height {
         0
     }

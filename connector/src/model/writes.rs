@@ -1,4 +1,5 @@
-//! Lets a destruction wait for the writes that began before it, without holding up later ones.
+//! This module lets the destruction of payloads wait for the writes that began before it, without holding up later
+//! writes.
 
 use parking_lot::Mutex;
 use tokio::sync::watch;

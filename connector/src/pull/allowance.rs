@@ -1,4 +1,4 @@
-//! Limits on pulled bytes: in flight per partner, in flight in total, and per second.
+//! This module limits pulled bytes: in flight per partner, in flight in total, and per second.
 
 use super::PullError;
 use parking_lot::Mutex;
@@ -49,7 +49,7 @@ impl Hold {
         Ok(Hold { _of_peer: of_peer, _of_all: Some(of_all) })
     }
 
-    /// Room for a payload that has come already, if there is some now.
+    /// Takes room for a payload that has already arrived. Returns `None`, without waiting, if there is no room.
     pub fn try_take(of_peer: &ByteBudget, bytes: u32) -> Option<Self> {
         Some(Hold { _of_peer: of_peer.bytes.clone().try_acquire_many_owned(bytes).ok()?, _of_all: None })
     }

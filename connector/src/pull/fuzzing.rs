@@ -1,4 +1,4 @@
-//! Fuzzes the responses to a pull.
+//! These targets fuzz the responses to a pull.
 
 use super::unpack::Unpacker;
 use super::{Setback, resumed, setback_of};

@@ -1,4 +1,5 @@
-//! Hands batches over to another connector of our organisation, and asks it to order them.
+//! This module hands batches over to another connector of our organisation, and asks that connector's node to sequence
+//! them.
 
 use super::pieces::Pieces;
 use super::pool::Connection;
@@ -20,12 +21,12 @@ use waybill_types::{Codec, LedgerId, NodeId};
 
 /// Pieces below this size are coalesced, so that many small batches take one write.
 const COPY_BELOW_BYTES: usize = 16 << 10;
-/// Timeout for an order request. The connector responds sooner, with whatever its node knows by then.
+/// The timeout for a request to sequence batches. The connector responds sooner, with whatever its node knows by then.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Puller {
-    /// Resolves with each batch's outcome at `node`. If a response is lost and the request repeated, they are stored twice, which only
-    /// costs space.
+    /// Sends batches to `node`, and resolves with the outcome of storing each. If a response is lost and the request is
+    /// repeated, the batches are stored twice, which only costs space.
     pub(super) async fn hand_over(
         &self,
         node: NodeId,
@@ -88,16 +89,17 @@ impl Puller {
     }
 }
 
-/// Why the outcome of an order request is unknown.
+/// Why a request to sequence batches has no outcome.
 pub(crate) enum NotOrdered {
-    /// None was submitted.
+    /// None of the entries was submitted.
     Unsent(PullError),
-    /// There was no response, so they may have been submitted.
+    /// There was no valid response, so the entries may have been submitted.
     Unanswered(PullError),
 }
 
 impl Puller {
-    /// Asks `node` to order ledger entries for batches that it stores. Does not retry. Resolves when they are submitted.
+    /// Asks `node` to submit the ledger entries of batches that it stores, so that they are sequenced. Resolves when
+    /// they are submitted, and does not retry.
     pub async fn order(&self, node: NodeId, ledger: LedgerId, sends: &[SendEntry]) -> Result<Submitted, NotOrdered> {
         let pool = self.pools.of(node, &self.options);
         let mut bytes = Vec::new();

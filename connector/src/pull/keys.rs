@@ -1,4 +1,4 @@
-//! Asks another connector for the keys of sealed batches.
+//! This module asks another connector for the keys of sealed batches.
 
 use super::pieces::Pieces;
 use super::{PullError, Puller, Setback, broken_off, setback_of};
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use waybill_types::{Codec, LedgerId, NodeId};
 
 impl Puller {
-    /// Does not retry. The keys in the response are still wrapped.
+    /// Sends one request for keys, without retrying. The keys in the response are still wrapped.
     pub async fn ask_for_keys(&self, node: NodeId, ledger: LedgerId, keys: &KeyRequest) -> Result<Bytes, PullError> {
         let pool = self.pools.of(node, &self.options);
         let wait_limit = self.options.silence_timeout;

@@ -1,7 +1,8 @@
-//! Keeps pulls open for the batches that consumers wait for, so that a payload arrives together with its block and not a round trip later.
+//! This module keeps pulls open for the batches that consumers are waiting for.
 //!
-//! What arrives is only set aside. It is verified, stored and signed for when somebody asks for it with a permit, as if it had been
-//! pulled then. Whatever goes wrong ends the connection for a while, and ordinary pulls do the work.
+//! A payload then arrives together with its block, and not a round trip later. On arrival it is only set aside. It is
+//! verified, stored and signed for when a caller asks for it with a permit, as if it had been pulled at that moment.
+//! Any failure closes the connection for a while, and ordinary pulls take over.
 
 use super::allowance::{ByteBudget, Hold};
 use super::{PullError, Pulled, Puller, broken_off, pool};
@@ -25,21 +26,24 @@ use tokio::time::{Instant, interval, sleep, timeout, timeout_at};
 use waybill_tasks::Backoff;
 use waybill_types::{LedgerId, NodeId, Offset};
 
-/// A request is good for ten seconds. The rest is for clocks that differ.
+/// The age at which an open request is renewed. A request is valid for ten seconds, and the margin allows for clock
+/// skew.
 const RENEW_AFTER: Duration = Duration::from_secs(3);
-/// How often pulls are looked at, to renew or withdraw them.
+/// How often the open pulls are checked, to renew or withdraw them.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long after its block a payload may come. Then the connection counts as broken.
+/// How long after its block a payload may arrive before the connection counts as broken.
 const LATE_AFTER: Duration = Duration::from_secs(1);
-/// What one connector's payloads may take until they are stored, and how long they wait for somebody to ask.
+/// The most bytes that one connector's payloads may occupy until they are stored. `ASIDE_FOR` is how long a payload
+/// waits for a caller to ask for it.
 const ASIDE_BYTES: usize = 16 << 20;
 const ASIDE_FOR: Duration = Duration::from_secs(5);
-/// What a payload counts at least, so that tiny ones cannot make the list endless.
+/// The minimum size that a payload is counted as, so that tiny payloads cannot make the list grow without bound.
 const PAYLOAD_BYTES_MIN: u32 = 1024;
 /// The pauses after a connection has failed.
 const PAUSE_FIRST: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Looks whose orders the connection has not taken yet.
+/// The most groups of orders that may wait for the connection to take them. Each check of the pulls adds at most one
+/// group.
 const ORDERS_QUEUED: usize = 64;
 
 /// Keeps a pull open until it is dropped, and for a while longer.
@@ -52,9 +56,9 @@ pub(super) struct OpenPulls {
     node: NodeId,
     state: Mutex<State>,
     room: ByteBudget,
-    /// Tells the connection's task that there is a new pull, or a late payload.
+    /// Wakes the connection's task when there is a new pull, or when a payload is late.
     look: Notify,
-    /// Tells those who wait for payloads that the state has changed.
+    /// Tells the callers that are waiting for payloads that the state has changed.
     changed: watch::Sender<()>,
 }
 
@@ -72,9 +76,9 @@ struct Pull {
     awaited_at: Instant,
     linger: Duration,
     signed_at: Option<Instant>,
-    /// Where its requests begin.
+    /// The first offset that the pull's signed requests name.
     first: Offset,
-    /// Batches from here on may still come.
+    /// The offset from which batches may still arrive.
     next: Offset,
 }
 
@@ -138,7 +142,7 @@ impl OpenPulls {
         }
     }
 
-    /// Keeps a connection whenever a pull is wanted.
+    /// Keeps a connection open for as long as any pull is wanted, and reconnects after a failure.
     async fn drive(&self, puller: &Puller, ledgers: &dyn NodeLedgers) {
         let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
         loop {
@@ -189,7 +193,7 @@ impl OpenPulls {
                 _ = looks.tick() => {}
                 () = self.look.notified() => {}
             }
-            // After a change the peer may no longer be who it was.
+            // After a change of the directory, the peer's identity may no longer be valid.
             if puller.context.directory.version() != known_as_of {
                 return Ok(());
             }
@@ -221,7 +225,7 @@ impl OpenPulls {
         let misbehaved = |error| PullError::PeerMisbehaved { node: self.node, reason: format!("{error}") };
         while let Some(Frame { ledger, offset, batch }) = Frame::cut(buffer).map_err(misbehaved)? {
             let mut state = self.state.lock();
-            // It may have been on its way when the pull was withdrawn.
+            // The frame may have been in transit when the pull was withdrawn.
             let Some(pull) = state.pulls.get_mut(&ledger) else { continue };
             pull.next = offset.saturating_add(batch.is_some().into());
             if let Some((payload, size_bytes)) = batch {
@@ -234,7 +238,8 @@ impl OpenPulls {
         Ok(())
     }
 
-    /// Opens, renews and withdraws what is due. `None` if the connection is no longer needed.
+    /// Returns the encoded orders that open, renew and withdraw the pulls that are due. Returns `None` if the
+    /// connection is no longer needed.
     fn due_orders(&self, puller: &Puller, ledgers: &dyn NodeLedgers) -> Result<Option<Vec<u8>>, PullError> {
         let mut orders = Vec::new();
         let mut due = Vec::new();

@@ -1,4 +1,4 @@
-//! A request body made of consecutive pieces, sent without concatenating them.
+//! `Pieces` is a request body that sends consecutive buffers without concatenating them.
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};

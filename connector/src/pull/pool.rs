@@ -1,4 +1,6 @@
-//! Connections to other connectors: mutual TLS, HTTP/1.1, reused while they are fresh.
+//! This module pools connections to other connectors.
+//!
+//! The connections use HTTP/1.1 over mutual TLS, and are reused unless they have been idle for too long.
 
 use super::allowance::ByteBudget;
 use super::pieces::Pieces;
@@ -23,7 +25,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Across a firewall, all connections but one are closed after they have idled for this long, or up to twice that.
 const SURPLUS_IDLE_MAX: Duration = Duration::from_secs(2);
 
-/// One connector of another node: its limits and its idle connections.
+/// The limits and idle connections for one other node's connector.
 #[derive(Debug)]
 pub(super) struct PeerPool {
     pub node: NodeId,
@@ -31,7 +33,7 @@ pub(super) struct PeerPool {
     /// Separate from `requests`, so that keys do not wait behind large payloads.
     pub key_requests: Semaphore,
     pub bytes: ByteBudget,
-    /// The newest is last.
+    /// The idle connections, each with the time since which it has been idle. The newest is last.
     idle: Arc<Mutex<Vec<(Connection, Instant)>>>,
     /// Held by the job that closes surplus connections.
     trimming: Arc<Semaphore>,
@@ -43,7 +45,7 @@ pub(super) struct Connection {
     sender: SendRequest<Pieces>,
     /// The version of the directory against which the peer was authenticated.
     version: u64,
-    /// Where to close surplus connections, if this one crosses a firewall.
+    /// The tasks in which to close surplus connections. It is set only if this connection crosses a firewall.
     trimmed_by: Option<Tasks>,
 }
 
@@ -124,7 +126,7 @@ async fn trim(idle: Arc<Mutex<Vec<(Connection, Instant)>>>, turn: OwnedSemaphore
         let surplus = idle.iter().rev().skip(1).filter(|(_, since)| since.elapsed() >= SURPLUS_IDLE_MAX).count();
         idle.drain(..surplus);
         if idle.len() <= 1 {
-            // Under the lock, so that the next surplus starts a new job.
+            // Release the permit under the lock, so that the next surplus connection starts a new job.
             return drop(turn);
         }
     }

@@ -1,5 +1,7 @@
-//! Opens TLS connections to other connectors. One that we cannot dial is asked to *dial back*: it opens the connection and is
-//! the client of TLS, and we remain the client of HTTP.
+//! This module opens TLS connections to other connectors.
+//!
+//! A connector that we cannot dial is asked to *dial back*. It then opens the connection and is the TLS client, while
+//! we remain the HTTP client.
 
 use super::{PullError, Puller, broken_off};
 use crate::model::NetworkContext;
@@ -20,7 +22,7 @@ use waybill_types::address::to_dial;
 /// Asks a node to dial back. Resolves when it has agreed to, or with the reason why it will not.
 pub type AskToDialBack = Box<dyn Fn(NodeId) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-/// What a puller has of its node's port.
+/// The node's peer port, and the means to get connections that are dialled back to it.
 #[derive(derive_more::Debug)]
 #[debug("{port:?}")]
 pub(super) struct Reach {
@@ -29,11 +31,12 @@ pub(super) struct Reach {
     waiting: Arc<Waiting>,
 }
 
-/// Who waits for a connection from each node, oldest first. The limits on requests bound them.
+/// The pulls that are waiting for each node to dial back, oldest first. The limits on requests bound their number.
 type Waiting = Mutex<HashMap<NodeId, VecDeque<oneshot::Sender<TlsStream<TcpStream>>>>>;
 
 impl Puller {
-    /// Dials by the route of `port`, and takes the connections that nodes dial back to it. The first call counts.
+    /// Makes the puller dial by the route of `port`, and accept the connections that nodes dial back to it. Only the
+    /// first call takes effect.
     pub fn use_port(&self, port: &Port, ask: AskToDialBack) {
         let context = self.context.clone();
         let waiting = Arc::<Waiting>::default();
@@ -70,7 +73,7 @@ impl Puller {
         reached.map_err(|reason| broken_off(node, reason))
     }
 
-    /// A connection to a node that has asked us to dial back, with a layer between TLS and the socket.
+    /// Connects to a node that has asked us to dial back. `layer` wraps the socket underneath TLS.
     pub async fn dial_back<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         node: NodeId,
@@ -81,7 +84,8 @@ impl Puller {
         self.dial(node, address, DIAL_BACK_ALPN, layer).await
     }
 
-    /// Whether connections between the two go through a firewall's proxy or NAT, which should not carry many idle ones.
+    /// Whether connections between this node and `node` go through a firewall's proxy or NAT, which should not have to
+    /// carry many idle connections.
     pub(super) fn crosses_firewall(&self, node: NodeId) -> bool {
         let NetworkContext { identity, directory, .. } = &self.context;
         let is_sibling = self.is_sibling(node);
@@ -138,7 +142,8 @@ impl Puller {
     }
 }
 
-/// Gives a connection to the pull that has waited longest for its node. One that nobody has asked for is closed.
+/// Accepts a dialled-back connection, and gives it to the pull that has waited longest for that node. A connection that
+/// no pull is waiting for is closed.
 async fn take(arrival: Arrival, context: &NetworkContext, waiting: &Waiting) -> Result<(), String> {
     let tls = context.directory.server_config(&context.identity).map_err(|error| error.to_string())?;
     let mut config = ServerConfig::clone(&tls.config);

@@ -1,5 +1,7 @@
-//! Carries batches to another node of our organisation: from a gateway to its connector, or from a connector to those that keep
-//! copies. Batches that queue during one request share the next.
+//! The replicator carries batches to another node of our organisation.
+//!
+//! A gateway uses it to reach its separate connector, and a connector uses it to reach the nodes that keep copies.
+//! Batches that are queued during one request share the next request.
 
 use super::Puller;
 use super::allowance::ByteBudget;
@@ -18,15 +20,16 @@ use waybill_types::NodeId;
 const REQUESTS_AT_ONCE: usize = 4;
 /// A request of this size does not wait for more batches.
 const WORTHWHILE_BYTES: usize = 512 << 10;
-/// How long a smaller one waits for those under way. Each costs a sync at the other node.
+/// How long a smaller request waits for the requests under way to finish. Each request costs a sync at the other node.
 const OVERLAP_AFTER: Duration = Duration::from_millis(3);
-/// How long [spare](Urgency::Spare) copies collect. A producer waits so much longer if one is needed after all.
+/// How long [spare](Urgency::Spare) copies are collected. If such a copy is needed after all, its producer waits this
+/// much longer.
 const SPARE_AFTER: Duration = Duration::from_millis(25);
 /// Target size of a request. Its last batch may exceed it.
 const REQUEST_BYTES: usize = 4 << 20;
-/// Bytes that are queued or under way. Further senders block.
+/// The most bytes that may be queued or under way. Further senders block.
 const QUEUE_BYTES: usize = 64 << 20;
-/// What a batch counts at least, so that tiny ones cannot make the queue endless.
+/// The minimum size that a batch is counted as, so that tiny batches cannot make the queue grow without bound.
 const PARCEL_BYTES_MIN: usize = 4096;
 /// The minimum time for which a request is tried.
 const LAST_TRY: Duration = Duration::from_secs(1);
@@ -35,7 +38,7 @@ const LAST_TRY: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Urgency {
     Awaited,
-    /// Enough other nodes get it at once.
+    /// No producer is expected to wait for this copy, because enough other nodes get the batch at once.
     Spare,
 }
 
@@ -59,7 +62,7 @@ struct Waiting {
 }
 
 impl Replicator {
-    /// `route` is asked before each request.
+    /// Starts the queue to `node`. `route` is called before each request, to choose its path.
     pub fn start(puller: Arc<Puller>, node: NodeId, route: impl Fn() -> Route + Send + 'static) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         let latency = Arc::default();
@@ -67,13 +70,13 @@ impl Replicator {
         Replicator { queue, room: ByteBudget::new(QUEUE_BYTES), latency }
     }
 
-    /// How long requests take, as a moving average. One that fails counts as slow.
+    /// Returns how long requests take, as a moving average. A failed request counts as slow.
     pub fn latency(&self) -> Duration {
         *self.latency.lock()
     }
 
-    /// Resolves when the batch is durable there, and retries for a while if the node is unavailable. Once the batch is queued it goes
-    /// on if this is dropped.
+    /// Resolves when the batch is durable at the other node, and retries for a while if that node is unavailable. Once
+    /// the batch is queued, dropping this future does not cancel the transfer.
     pub async fn carry(&self, parcel: Parcel, urgency: Urgency) -> Result<(), KeepError> {
         let _room = self.room.take(parcel.payload.size_bytes().max(PARCEL_BYTES_MIN) as u64).await;
         let (kept, answer) = oneshot::channel();
@@ -129,7 +132,7 @@ async fn drive(
     }
 }
 
-/// Takes batches until their request is due. `is_alone` resolves when no other is under way.
+/// Takes batches from the queue until their request is due. `is_alone` resolves when no other request is under way.
 async fn collect(first: Waiting, queue: &mut mpsc::UnboundedReceiver<Waiting>, is_alone: impl Future) -> Vec<Waiting> {
     let since = first.since;
     let mut is_alone = pin!(is_alone);

@@ -1,5 +1,6 @@
-//! Incrementally parses payloads out of a response body. It does no I/O, so tests can split the stream in every
-//! possible way.
+//! This module parses payloads incrementally out of a response body.
+//!
+//! It does no I/O, so tests can split the stream in every possible way.
 
 use crate::model::{BatchRef, Incoming, Payload};
 use crate::wire::{FRAME_HEAD_BYTES, SALT_BYTES};

@@ -1,6 +1,7 @@
 //! A sealed payload is `key hash[32] | AES-256-GCM of the canonical batch | tag[16]`.
 //!
-//! GCM does not commit to its key. The hash does, so a sender cannot give two readers keys that open one payload differently.
+//! GCM does not commit to its key, so the payload includes the key's hash. A sender therefore cannot give two readers
+//! different keys that open one payload to different contents.
 
 use crate::model::{HASH_ELSEWHERE_BYTES, KeepError};
 use crate::store::StoreError;
@@ -54,8 +55,9 @@ pub(crate) async fn seal(parts: Vec<Bytes>) -> Result<(DataKey, Bytes), KeepErro
     Ok((key, seal_under(key, parts).await?))
 }
 
-/// Under a key that has been used, the result must stay in this process unless it equals the first. Two different ciphertexts
-/// would give away how their plaintexts differ, and GCM's authentication key.
+/// Seals a batch under the given key. If the key has been used before, the result must not leave this process unless it
+/// equals the first ciphertext. Two different ciphertexts would reveal how their plaintexts differ, and GCM's
+/// authentication key.
 pub(crate) async fn seal_under(key: DataKey, parts: Vec<Bytes>) -> Result<Bytes, StoreError> {
     let size_bytes = parts.iter().map(Bytes::len).sum();
     let sealing = run(size_bytes, move || {
@@ -68,7 +70,7 @@ pub(crate) async fn seal_under(key: DataKey, parts: Vec<Bytes>) -> Result<Bytes,
     sealed.ok_or(StoreError::TooLarge { size_bytes })
 }
 
-/// The batch in a sealed payload; none if it was not sealed under this key.
+/// Decrypts a sealed payload. Returns `None` if it was not sealed under this key.
 pub(crate) async fn open(key: DataKey, parts: Vec<Bytes>) -> Result<Option<Bytes>, Failed> {
     if key_hash(&parts) != Some(key.hash()) {
         return Ok(None);
@@ -76,7 +78,7 @@ pub(crate) async fn open(key: DataKey, parts: Vec<Bytes>) -> Result<Option<Bytes
     run(parts.iter().map(Bytes::len).sum(), move || key.decrypt(parts.concat(), HASH_BYTES)).await
 }
 
-/// None if the payload is too short.
+/// Returns the key hash at the start of a sealed payload, or `None` if the payload is too short.
 pub(crate) fn key_hash(parts: &[Bytes]) -> Option<Digest> {
     let head: Vec<u8> = parts.iter().flatten().copied().take(HASH_BYTES).collect();
     head.try_into().ok().map(Digest)

@@ -1,4 +1,6 @@
-//! The data keys of all sealed payloads that a node has, sent or received, encrypted under its secret.
+//! The keyring stores the data keys of all sealed payloads that a node has sent or received.
+//!
+//! The keys are encrypted under the node's sealing secret.
 
 use super::cipher::DataKey;
 use super::messages::Recipient;
@@ -38,7 +40,7 @@ impl Slot {
         Slot(Commitment(hasher.finish()))
     }
 
-    /// Its key in the store.
+    /// Returns the key under which the store keeps this slot's data key.
     pub fn key(self) -> Commitment {
         self.0
     }
@@ -83,7 +85,7 @@ impl Keyring {
         Ok(())
     }
 
-    /// A key that cannot be decrypted counts as missing, so that it is fetched again.
+    /// Reads the keys in these slots. A key that cannot be decrypted counts as missing, so that it is fetched again.
     pub async fn read(&self, slots: Vec<Slot>) -> Vec<Result<Option<DataKey>, StoreError>> {
         let cached = |slot: &Slot| self.cache.lock().get(slot).copied();
         let mut keys: Vec<_> = slots.iter().map(cached).map(Ok).collect();
@@ -125,7 +127,8 @@ impl Keyring {
         Some(self.secret().ok()?.recipient())
     }
 
-    /// Our key pair, once the system ledger has its public half. Until then, calls submit the public key.
+    /// Returns our key pair once its public key is on the system ledger. Until then it returns `None`, and submits the
+    /// public key at intervals.
     pub async fn published(&self) -> Option<&Recipient> {
         let recipient = self.recipient()?;
         if self.ledgers.sealing_key(self.node) == Some(recipient.public) {

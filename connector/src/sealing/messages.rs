@@ -1,4 +1,6 @@
-//! Requests for data keys, and their answers. All keys of an answer are wrapped together: one key agreement, however many batches.
+//! This module defines the requests for data keys, and their answers.
+//!
+//! All keys in an answer are wrapped together, so an answer costs one key agreement however many batches it covers.
 
 use super::cipher::DataKey;
 use bytes::Bytes;
@@ -40,8 +42,8 @@ pub(crate) enum NoKey {
     NotYet,
     /// The caller may not have the batch from this node, or it is deleted.
     Refused,
-    /// The batch was rewritten, and the key was removed with the earlier payload. A node of the same organisation is also told this
-    /// of a deleted batch.
+    /// The batch was rewritten, and the key was removed with the earlier payload. A node of the same organisation also
+    /// gets this reply for a deleted batch.
     Replaced,
     Lost,
 }

@@ -1,7 +1,7 @@
-//! The node's sealing secret. It is stored with the node's other keys, so the data disk alone is not enough to decrypt
-//! anything.
+//! The node's sealing secret encrypts data keys at rest.
 //!
-//! It is independent of the signing key, which is replaced now and then and must never be restored from a backup.
+//! It is stored with the node's other keys, so the data disk alone is not enough to decrypt anything. It is independent
+//! of the signing key, which is replaced from time to time and must never be restored from a backup.
 
 use super::cipher::{DataKey, random};
 use super::keyring::Slot;
@@ -20,7 +20,7 @@ const NO_RANDOMNESS: &str = "the system's random number generator failed";
 #[derive(Debug)]
 pub(crate) struct Secret {
     current: hmac::Key,
-    /// From files named `sealing-*.key`. They only decrypt.
+    /// Earlier secrets, from files named `sealing-*.key`. They are used only to decrypt.
     earlier: Vec<hmac::Key>,
     recipient: OnceLock<Recipient>,
 }
@@ -43,13 +43,13 @@ impl Secret {
         Ok(Secret { current: read(&file)?, earlier, recipient: OnceLock::new() })
     }
 
-    /// For a node whose other keys are only in memory, too.
+    /// Creates a secret that exists only in memory, for a node whose other keys are only in memory too.
     pub fn ephemeral() -> Result<Self, String> {
         let current = hmac::Key::new(hmac::HMAC_SHA256, &random().ok_or(NO_RANDOMNESS)?);
         Ok(Secret { current, earlier: Vec::new(), recipient: OnceLock::new() })
     }
 
-    /// The key pair that senders wrap for.
+    /// Returns the key pair for which senders wrap the data keys that they give us.
     pub fn recipient(&self) -> &Recipient {
         self.recipient.get_or_init(|| Recipient::derive(hmac::sign(&self.current, b"waybill-recipient-v1\0").as_ref()))
     }
@@ -61,14 +61,15 @@ impl Secret {
         Some(Record { commitment: slot.0, parts: vec![encrypted], salt, label: None })
     }
 
-    /// None if the record is damaged, or under a secret that this node lacks.
+    /// Decrypts a stored data key. Returns `None` if the record is damaged, or was encrypted under a secret that this
+    /// node lacks.
     pub fn recover(&self, slot: Slot, kept: &Kept) -> Option<DataKey> {
         let decrypt = |secret| key_at_rest(secret, slot, kept.salt)?.decrypt(kept.batch.to_vec(), 0);
         DataKey::from_bytes(&[&self.current].into_iter().chain(&self.earlier).find_map(decrypt)?).ok()
     }
 }
 
-/// A key for each record avoids GCM's limit on the messages under one key.
+/// Derives a separate key for each record, which avoids GCM's limit on the number of messages under one key.
 fn key_at_rest(secret: &hmac::Key, slot: Slot, salt: Salt) -> Option<DataKey> {
     let mut input = b"waybill-key-at-rest-v1\0".to_vec();
     (slot.0, salt).encode(&mut input);

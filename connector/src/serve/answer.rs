@@ -1,4 +1,4 @@
-//! Handles one request: identifies the caller, checks permission and sends the bytes.
+//! This module handles one request: it identifies the caller, checks permission and sends the bytes.
 
 use super::body::{AnswerBody, ChunkSender, ReceiverGone};
 use super::gate::{AccessCheck, Gate};
@@ -39,7 +39,8 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// Raises an alert about an invalid request. It names no topic: the caller may name any, and each would be another alert.
+    /// Raises an alert about an invalid request. The alert names no topic, because the caller can name any topic and
+    /// each would raise a separate alert.
     pub fn blame(&self, server: &Server, check: Check, reason: &impl std::fmt::Display) {
         let Peer { org, node } = &*self.peer;
         tracing::info!(%org, %node, %reason, "refused a pull request");
@@ -70,7 +71,7 @@ async fn try_answer(
     let peer = &caller.peer;
     let ledger = match route {
         Route::Batch(ledger, _) | Route::Batches(ledger) => ledger,
-        // Only our own nodes may hand over batches and keys, or have batches ordered.
+        // Only our own nodes may hand over batches and keys, or ask for batches to be sequenced.
         Route::Parcels | Route::Copies | Route::Outbox | Route::OutboxKeys | Route::Sends(_)
             if peer.org != server.identity.org =>
         {
@@ -91,7 +92,8 @@ async fn try_answer(
         caller.blame(&server, error.check(), &error);
         ErrorCode::BadPullRequest
     })?;
-    // With an open request a caller could get batches whose `Retrieve` the state machine rejects.
+    // Refuse an open request here. With one, a caller could get batches whose `Retrieve` the state machine would
+    // reject.
     if signed.request.ledger != ledger || signed.request.is_open() {
         return Err(ErrorCode::BadPullRequest);
     }
@@ -130,10 +132,11 @@ fn signed_request(server: &Server, peer: &Peer, headers: &HeaderMap) -> Result<S
 }
 
 impl Server {
-    /// Whether the peer is a connector that asks for its own organisation's batch, or one of ours that asks for any.
-    /// It gets our copy, if we have one, and no evidence is recorded. We do not fetch one: two connectors could wait for each other.
+    /// Whether the peer is restoring a batch: it is either a connector that asks for its own organisation's batch, or a
+    /// connector of ours that asks for any batch. It gets our copy if we have one, and no evidence is recorded. We do
+    /// not fetch a missing copy, because two connectors could then wait for each other.
     pub(super) fn is_restoring(&self, peer: &Peer, batch: &BatchRef) -> bool {
-        // Only our own nodes get such a permit, gateways too.
+        // Only our own nodes, including gateways, get a permit for our own copy.
         if batch.is_own_copy {
             return true;
         }
@@ -157,7 +160,8 @@ pub(super) struct Pull {
     /// How many rewrites of each batch the caller knows of.
     revisions: HashMap<Offset, usize>,
     newest_erasure: Height,
-    /// Open pulls take none: their connection is their limit.
+    /// The request's slot in its organisation's limit on pulls. Open pulls take no slot, because the limit on
+    /// connections bounds them.
     _turn: Option<OwnedSemaphorePermit>,
 }
 
@@ -165,7 +169,7 @@ pub(super) struct Pull {
 pub(super) struct Fetched {
     pub batch: BatchRef,
     payload: Verified,
-    /// Accounts for the memory of all that was fetched together.
+    /// The share of the memory budget that covers all the batches that were fetched together.
     _memory: Arc<Option<OwnedSemaphorePermit>>,
 }
 
@@ -236,7 +240,7 @@ impl Pull {
         if is_erased { Err(ErrorCode::Missing) } else { Ok(payload) }
     }
 
-    /// The caller must have sent either all of these batches or none of them.
+    /// Reads the payloads to serve. The caller must have sent either all of these batches or none of them.
     async fn payloads(&self, batches: &[BatchRef]) -> Vec<Result<Verified, ErrorCode>> {
         let delivery = &self.server.delivery;
         if batches.iter().any(|batch| self.was_sent_by_caller(batch)) {
@@ -255,11 +259,12 @@ impl Pull {
 
     /// Why we have no copy of a batch that the caller has sent.
     fn why_absent(&self, batch: &BatchRef) -> ErrorCode {
-        // It may have been deleted or rewritten while it was read.
+        // The batch may have been deleted or rewritten while it was being read.
         if let Err(refusal) = self.permitted(batch.first) {
             return refusal;
         }
-        // Our own nodes may ask for deleted batches too. One that has yet to learn of the deletion would report a loss.
+        // Our own nodes may ask for deleted batches too. Answer `Gone`, because a node that has not learnt of the
+        // deletion yet would otherwise report a loss.
         match self.server.delivery.ledgers.fate(batch.copy(batch.commitment)) {
             Fate::Deleted | Fate::Erased if batch.is_own_copy => ErrorCode::Refused(Refusal::Gone),
             _ => ErrorCode::Missing,
@@ -291,7 +296,7 @@ impl Pull {
             Ordering::Equal => {}
         }
         self.server.delivery.check_not_withheld(&batch).map_err(|_| ErrorCode::Unavailable)?;
-        // For our own gateways we fetch what others hold.
+        // For our own gateways we also fetch batches that other connectors hold.
         let ours = batch.connector == self.server.identity.node || *org == self.server.identity.org;
         if ours || self.was_sent_by_caller(&batch) { Ok(batch) } else { Err(ErrorCode::Elsewhere) }
     }
@@ -302,7 +307,7 @@ impl Pull {
 
     fn not_delivered(&self, offset: Offset, error: DeliverError) -> ErrorCode {
         match error {
-            // It may have been deleted or rewritten while it was read.
+            // The batch may have been deleted or rewritten while it was being read.
             DeliverError::Outbox(error) => {
                 self.permitted(offset).err().unwrap_or_else(|| self.outbox_failed(offset, error))
             }

@@ -1,4 +1,4 @@
-//! A response body, fed by the task that reads payloads and splits them into chunks.
+//! The task that reads payloads feeds them, in chunks, into the response body that this module defines.
 
 use super::gate::{AccessCheck, Gate};
 use bytes::Bytes;

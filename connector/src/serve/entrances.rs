@@ -1,4 +1,6 @@
-//! Accepts the server's connections and completes their handshakes: on its own listener, on the node's port, or by dialling back.
+//! This module accepts the server's connections and completes their handshakes.
+//!
+//! A connection comes from the connector's own listener, from the node's peer port, or from dialling back.
 
 use super::Server;
 use super::gate::{Gate, Gated};
@@ -28,19 +30,19 @@ pub(super) enum Opening {
     /// From the node's peer port.
     #[display("{}", _0.address)]
     Shared(Box<Arrival>),
-    /// One that we are to open, for a node that cannot dial us.
+    /// A connection that we must open ourselves, for a node that cannot dial us.
     DialBack(Peer),
 }
 
 impl Entrances {
-    /// The node's peer port, and the connector's own listener if it has one. Without that, the port's connections that offer
-    /// no ALPN name are the connector's too: those are the pulls of earlier releases.
+    /// Accepts connections on the node's peer port, and on the connector's own listener if it has one. If it has none,
+    /// it also takes the port's connections that offer no ALPN name, which are the pulls of earlier releases.
     pub fn new(port: &Port, own: Option<TcpListener>) -> Self {
         let asks: Vec<_> = [Asks::For(PULL_ALPN)].into_iter().chain(own.is_none().then_some(Asks::Nothing)).collect();
         Entrances { own, shared: Some(port.arrivals(&asks)) }
     }
 
-    /// Cancelling this loses nothing.
+    /// Waits for the next connection. It is cancel-safe.
     pub(super) async fn next(&mut self, dial_backs: &mut mpsc::Receiver<Peer>) -> io::Result<Opening> {
         let Entrances { own, shared } = self;
         tokio::select! {

@@ -1,4 +1,4 @@
-//! Fuzzes requests from other connectors.
+//! These targets fuzz the requests that come from other connectors.
 
 use super::answer::{Caller, answer};
 use super::gate::{Gate, Gated};

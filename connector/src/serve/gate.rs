@@ -1,7 +1,7 @@
-//! A layer between TLS and the socket that lets a payload through only while its receiver is still authorised.
+//! The gate lets a payload through to the socket only while its receiver is still authorised.
 //!
-//! An authorised chunk can sit for a long time in HTTP or TLS buffers, or behind a slow reader. So permission is
-//! checked again at the last possible moment, before each write.
+//! An authorised chunk can sit for a long time in HTTP or TLS buffers, or behind a slow reader. The gate therefore sits
+//! between TLS and the socket, and checks permission again at the last possible moment, before each write.
 
 use crate::model::Permissions;
 use parking_lot::Mutex;
@@ -69,7 +69,7 @@ impl Gate {
         let mut questions = buffered.iter().filter_map(|answer| answer.question.as_ref());
         let Some(revoked) = questions.find(|question| !question.is_allowed()) else { return Ok(()) };
         tracing::info!(org = %revoked.org, ledger = %revoked.ledger, "aborted a pull: permission was revoked, or records were erased");
-        // What is not written by now never will be.
+        // Chunks that are not written by now never will be.
         buffered.clear();
         Err(io::ErrorKind::PermissionDenied.into())
     }

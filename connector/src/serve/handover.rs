@@ -1,5 +1,7 @@
-//! Handles batches that our own nodes hand over. They are hashed as they arrive, and the response is sent once all
-//! are durable. A gateway then asks our node to put them on their ledger.
+//! This module handles the batches that our own nodes hand over.
+//!
+//! The batches are hashed as they arrive, and the response is sent once all are durable. A gateway then asks our node
+//! to put them on their ledger.
 
 use super::Server;
 use super::answer::{Caller, insert};
@@ -21,7 +23,8 @@ use waybill_identity::Peer;
 use waybill_types::entry::SendEntry;
 use waybill_types::{Codec, Commitment, Digest, LedgerId, Outcome, Salt};
 
-/// The limit on an order request. At about 100 bytes per ledger entry, it holds more than can be in flight.
+/// The size limit of a request to sequence batches. At about 100 bytes per ledger entry, it has room for more entries
+/// than can be in flight.
 const SENDS_BYTES_MAX: usize = 1 << 20;
 
 /// Stores the batches in a request. While the memory budget is used up, requests wait here unread.
@@ -38,13 +41,13 @@ pub(super) async fn keep(
     let batches = stream::try_unfold(batches, |mut batches| async move {
         Ok::<_, ErrorCode>(batches.next(route != Route::Outbox).await?.map(|batch| (batch, batches)))
     });
-    // Concurrently, so that they share syncs. The body is read to its end also after a failure, or the caller might
-    // see a broken connection instead of the reason.
+    // Store the batches concurrently, so that they share syncs. The body is read to its end even after a failure,
+    // because the caller might otherwise see a broken connection instead of the reason.
     let keeping = batches.map_ok(|batch| keep_one(server, peer, route, batch));
     let kept: Vec<_> = keeping.try_buffered(usize::MAX).try_collect().await?;
     let failure = kept.iter().find_map(|kept| kept.as_ref().err());
     if let Some(error) = failure {
-        // A failing store has its own warning.
+        // Log only at the debug level, because a failing store logs its own warning.
         tracing::debug!(%error, node = %peer.node, "failed to store a batch from another of our nodes");
     }
     let statuses = match failure {
@@ -80,7 +83,7 @@ async fn keep_one(
     }
 }
 
-/// Asks our node to order batches that were handed over earlier.
+/// Asks our node to sequence batches that were handed over earlier.
 pub(super) async fn order(
     server: &Server,
     caller: &Caller,
@@ -117,8 +120,9 @@ pub(super) async fn order(
     Ok(answer)
 }
 
-/// The proposals of the first batches, as far as they may be ordered. A labelled payload without an open proposal may be destroyed at
-/// any time, so its producer has to send it again. One without a label needs none.
+/// Claims the batches' proposals, and stops at the first batch that may not be sequenced. A labelled payload without an
+/// open proposal may be destroyed at any time, so its producer has to send it again. A payload without a label needs no
+/// proposal.
 async fn claim(server: &Server, sends: &[SendEntry]) -> Result<Vec<(Commitment, Option<Proposal>)>, ErrorCode> {
     let claim = |send: &SendEntry| (send.commitment, server.intake.proposals.claim(&send.commitment));
     let mut proposals: Vec<_> = sends.iter().map(claim).collect();

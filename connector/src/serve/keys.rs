@@ -1,4 +1,4 @@
-//! Hands out the keys of sealed batches, and stores those that our own gateways hand over.
+//! This module hands out the keys of sealed batches, and stores the keys that our own gateways hand over.
 
 use super::Server;
 use super::answer::Caller;
@@ -28,13 +28,13 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A key that the caller may have.
 struct Allowed {
-    /// Its index in the request.
+    /// The key's index in the request.
     place: usize,
     batch: BatchRef,
     commitment: Commitment,
 }
 
-/// Answers once all the keys are durable.
+/// Stores the keys that one of our gateways hands over, and answers once all are durable.
 pub(super) async fn keep(server: &Server, body: Incoming) -> Result<Response<AnswerBody>, ErrorCode> {
     let keys: Vec<(Commitment, DataKey)> = read(server, body).await?;
     let keep =
@@ -68,7 +68,7 @@ pub(super) async fn release(
     let mut replies = vec![KeyReply::NoKey(NoKey::NotYet); request.payloads.len()];
     let mut allowed = Vec::new();
     let mut missing = Vec::new();
-    // One `Receive` covers many batches, and checking it reads them all.
+    // Remember the last range. One `Receive` covers many batches, and checking it reads them all.
     let mut signed: Option<RangeInclusive<Offset>> = None;
     let mut is_signed_for = |offset| {
         if signed.as_ref().is_none_or(|signed| !signed.contains(&offset)) {
@@ -107,7 +107,7 @@ pub(super) async fn release(
     }
     fetch(server, caller, missing, &mut replies).await;
     for (reply, (offset, _)) in replies.iter_mut().zip(&request.payloads) {
-        // Access may have ended meanwhile.
+        // The caller may have lost access while the keys were being read or fetched.
         if matches!(reply, KeyReply::Key(_)) && !server.permissions.still_allows(&peer.org, ledger, *offset) {
             *reply = KeyReply::NoKey(NoKey::Refused);
         }
@@ -115,7 +115,7 @@ pub(super) async fn release(
     Ok(Response::new(AnswerBody::Whole(request.wrap(replies).ok_or(ErrorCode::BadRequest)?)))
 }
 
-/// A key goes to those who could pull its payload from here.
+/// Checks that the peer may have a payload's key. A key is given only to a peer that could pull the payload from here.
 fn permitted(
     server: &Server,
     peer: &Peer,
@@ -155,7 +155,8 @@ fn needs_receipt(server: &Server, peer: &Peer, batch: &BatchRef) -> bool {
     is_partner(server, peer, batch) && batch.sealing == Some(Sealing::KeyOnReceipt)
 }
 
-/// Gets keys that are not here. Their payloads are read for the hashes to check them against.
+/// Fetches the keys that are not in our keyring. Their payloads are read first, because those contain the hashes
+/// against which the keys are checked.
 async fn fetch(server: &Server, caller: &Caller, missing: Vec<Allowed>, replies: &mut [KeyReply]) {
     let delivery = &server.delivery;
     let deadline = Instant::now() + TIMEOUT;
@@ -189,7 +190,8 @@ async fn fetch(server: &Server, caller: &Caller, missing: Vec<Allowed>, replies:
 async fn no_key(server: &Server, peer: &Peer, one: &Allowed, error: &DeliverError) -> KeyReply {
     let ledger = one.batch.ledger;
     let offset = one.batch.first;
-    // If the batch was deleted or rewritten meanwhile, or is about to be, nothing is lost.
+    // If the batch has been deleted or rewritten since the request came, or is about to be rewritten, the missing key
+    // is not a loss.
     let will_change = error.is_key_lost() && server.delivery.key_loss(&one.batch).await == KeyLoss::RewrittenHere;
     let has_changed = permitted(server, peer, ledger, offset, one.commitment).as_ref() != Ok(&one.batch);
     KeyReply::NoKey(match error {

@@ -1,4 +1,4 @@
-//! Per-organisation limits on concurrent work.
+//! This module limits the concurrent work that the server does for each organisation.
 
 use crate::options::ServeOptions;
 use crate::pull::allowance::ByteBudget;
@@ -22,15 +22,16 @@ pub(super) struct Limits {
     pub connections: Arc<Semaphore>,
     /// Payload bytes in memory that our own gateways hand over.
     pub handed_over: ByteBudget,
-    /// The same for copies. Handovers wait for those, so with one budget two connectors could wait for each other.
+    /// Payload bytes in memory that our other connectors send as copies. Handovers wait for copies, so with a shared
+    /// budget two connectors could wait for each other.
     pub copies: ByteBudget,
     shares: DashMap<OrgId, Arc<Share>>,
     options: ServeOptions,
 }
 
 impl Limits {
-    /// `own` is the connector's organisation. Its gateways are not held to a partner's share, but leave half of all connections
-    /// to partners.
+    /// Creates the limits. `own` is the connector's organisation, whose gateways are not limited to a partner's share,
+    /// but must leave half of all connections to partners.
     pub fn new(options: &ServeOptions, own: &OrgId) -> Self {
         let connections = options.connections_limit / 2;
         let share = Share {

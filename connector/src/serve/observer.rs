@@ -1,4 +1,4 @@
-//! Tells the node how much other organisations pull.
+//! The observer tells the node how many bytes other organisations pull.
 
 use std::sync::{Arc, OnceLock};
 use waybill_types::{LedgerId, OrgId};

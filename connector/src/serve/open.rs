@@ -1,7 +1,8 @@
-//! Serves open pulls: sends each of our batches as soon as our own ledger has it and allows it.
+//! This module serves open pulls: it sends each of our batches as soon as our own ledger has it and allows it.
 //!
-//! They are for the end of a log. Whatever is not served at once is passed over, and the reader gets it, or the reason, from an
-//! ordinary pull. Permission is checked as for those: for each batch, and before each write.
+//! Open pulls are meant for readers at the end of a log. A batch that cannot be served at once is skipped, and the
+//! reader gets the batch, or the reason, from an ordinary pull. Permission is checked as for ordinary pulls: for each
+//! batch, and before each write.
 
 use super::Server;
 use super::answer::{Caller, Pull, payload_answer};
@@ -24,13 +25,15 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_tasks::BoxFuture;
 use waybill_types::{LedgerId, Offset};
 
-/// How far from its time a request is used. The state machine knows a batch's time only to the second, so this leaves a margin.
+/// How long before or after its signed time a request is honoured. The state machine knows a batch's time only to the
+/// second, so this leaves a margin.
 const USED_FOR_MS: u64 = PullRequest::OPEN_FOR_MS - 2_000;
-/// With this many batches waiting, or more than this many bytes, the connection is behind. Ordinary pulls are quicker then, since they use several.
+/// The connection counts as behind when this many batches, or more than `BEHIND_BYTES`, are waiting. Ordinary pulls are
+/// then quicker, because they use several connections.
 const BEHIND_BATCHES: usize = 1024;
 const BEHIND_BYTES: u64 = 4 << 20;
 
-/// A ledger and its next entries, unless its pull has to end.
+/// A ledger and its next entries, or `None` if its pull has to end.
 type Appended = (LedgerId, Option<Vec<Arc<BatchEntry>>>);
 
 /// Answers at once. The body follows for as long as the caller keeps sending orders.
@@ -68,7 +71,8 @@ impl OpenPulls {
                     self.on_orders(&mut buffer).inspect_err(|(check, reason)| self.caller.blame(&server, *check, reason)).is_ok()
                 }
                 Some(appended) = self.waits.next() => match appended {
-                    // The caller may have been dismissed. If not, it connects again.
+                    // The directory has changed, so the caller may have been removed from the network. If it has not,
+                    // it connects again.
                     _ if server.directory.version() != known_as_of => false,
                     Ok((ledger, entries)) => self.on_appended(ledger, entries).await.is_ok(),
                     Err(_withdrawn) => true,
@@ -174,7 +178,8 @@ impl OpenPulls {
             Ok(())
         };
         let sent = sent.await;
-        // This waits until all is written, so the next ledger's check cannot stand in for this one's.
+        // Reporting waits until everything is written. The next ledger's permission check therefore cannot replace this
+        // ledger's while its bytes are still buffered.
         pull.report(&mut self.outgoing).await;
         self.outgoing.check_by(None);
         sent.map(|()| last)

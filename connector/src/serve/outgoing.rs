@@ -1,4 +1,4 @@
-//! Splits a response into chunks for the socket.
+//! This module splits a response into chunks for the socket, and tracks which batches have been written completely.
 
 use super::body::{ChunkSender, ReceiverGone};
 use super::gate::AccessCheck;
@@ -14,7 +14,8 @@ const COPY_BELOW_BYTES: usize = 16 << 10;
 pub(super) struct Outgoing {
     chunks: ChunkSender,
     chunk_bytes: usize,
-    /// The check for the batch of the last piece. All batches are of one topic, so one check covers a chunk of several.
+    /// The permission check for the batch of the last piece. All batches are of one topic, so one check covers a chunk
+    /// with several batches.
     question: Option<AccessCheck>,
     pending: BytesMut,
     sent_chunks: usize,
@@ -28,7 +29,8 @@ impl Outgoing {
         Outgoing { chunks, chunk_bytes, question, pending: BytesMut::new(), sent_chunks: 0, ends: Vec::new() }
     }
 
-    /// Changes the check for what follows: `None` if that is no payload. Earlier payloads must be [served](Self::served).
+    /// Sets the permission check for the bytes that follow, or `None` if they are not a payload. Earlier payloads must
+    /// have been [served](Self::served) first.
     pub fn check_by(&mut self, question: Option<AccessCheck>) {
         self.question = question;
     }
@@ -69,7 +71,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// All of `batch` has been pushed.
+    /// Records that all of `batch` has been pushed.
     pub fn note_end(&mut self, batch: &BatchRef) {
         let unsent = usize::from(!self.pending.is_empty());
         self.ends.push((batch.first, batch.last, self.sent_chunks + unsent));

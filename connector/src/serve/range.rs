@@ -1,4 +1,6 @@
-//! The `Range` header (RFC 9110, section 14), as far as resuming a payload needs it: one range of bytes.
+//! This module parses the `Range` header (RFC 9110, section 14).
+//!
+//! It supports only a single range of bytes, which is all that resuming a payload needs.
 
 /// The requested part of a representation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

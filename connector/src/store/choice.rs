@@ -1,4 +1,4 @@
-//! Which store an operator has chosen for payloads.
+//! This module parses the operator's choice of payload store, and opens that store.
 
 use super::disk::{DiskOptions, DiskStore, OpenError};
 use super::object::{BucketAddress, ObjectOptions, ObjectStore};
@@ -37,7 +37,7 @@ impl Choice {
         }
     }
 
-    /// The same choice, scoped to this network.
+    /// Returns this choice, restricted to the network's own part of the bucket or database.
     pub(crate) fn of_network(&self, network: &NetworkId) -> Self {
         match self {
             Choice::Bucket(options) => Choice::Bucket(options.of_network(network)),
@@ -55,7 +55,8 @@ impl Choice {
         }
     }
 
-    /// The same choice for received payloads. Their sender has them too, so we need not keep two copies.
+    /// Returns this choice as it applies to received payloads. Writes do not wait for the bucket, because the sender
+    /// has the payloads too and so we need not keep two copies.
     pub(crate) fn for_received(&self) -> Self {
         match self {
             Choice::Bucket(options) => Choice::Bucket(ObjectOptions { wait_for_bucket: false, ..options.clone() }),

@@ -1,4 +1,4 @@
-//! A store in memory: for tests.
+//! This store keeps payloads in memory, for tests.
 
 use super::{Census, Kept, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError};
 use bytes::{Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! A store that keeps nothing. It backs the cache of a gateway whose connector is a separate process.
+//! This store keeps nothing. It backs the cache of a gateway whose connector is a separate process.
 
 use super::{Census, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError};
 use crate::model::{BatchCopy, Fate, NodeLedgers};

@@ -1,4 +1,5 @@
-//! Notes on how far the node has walked each ledger, so that it does not repeat the walk after a restart.
+//! The progress notes record how far the node has scanned each ledger, so that it does not repeat the scans after a
+//! restart.
 
 use super::{StoreError, unavailable};
 use bytes::Bytes;
@@ -30,21 +31,23 @@ pub struct Progress {
     pub cleaned: Notes,
     /// The last block whose receipts are checked.
     pub checked: Notes,
-    /// The first offset that may be neither received nor claimed as not served.
+    /// The first offset whose batch may have been neither received nor claimed as not served.
     pub awaited: Notes,
-    /// From where on payloads may be missing here.
+    /// The position from which payloads may be missing here.
     pub filled: Notes,
-    /// From where on batches that the organisation has signed for may be missing here.
+    /// The position from which batches that the organisation has signed for may be missing here.
     pub copied: Notes,
     /// Which rewritten batches are not replaced here yet.
     pub replaced: Notes,
-    /// Below which heights the payloads that were proposed and never ordered are destroyed: a [`Decided`](crate::Decided).
+    /// The heights below which payloads that were proposed but never sequenced have been destroyed, as a
+    /// [`Decided`](crate::Decided).
     pub decided: Notes,
     /// How many bytes of each partner the inbox has.
     pub(crate) stored: Notes,
-    /// The offset before which an operator has had partners' batches dropped, although we may have signed for them.
+    /// The offset before which partners' batches were dropped at an operator's request, although we may have signed for
+    /// them.
     pub declined: Notes,
-    /// What was served, and is not reported yet.
+    /// The batches that were served but not yet reported to the ledger.
     pub(crate) served: Notes,
     /// Our signatures for partners' batches that are not on their ledgers yet, in numbered rows.
     pub(crate) owed: Notes,
@@ -74,8 +77,8 @@ pub trait Tree: Send + Sync {
 }
 
 impl Progress {
-    /// Opens the notes in `dir`. Damaged ones are moved aside, and the ledgers are walked again. That does not bring
-    /// back a signature that is owed for a batch which has gone, so those notes remember the loss.
+    /// Opens the notes in `dir`. Damaged notes are moved aside, and the ledgers are scanned again. A scan cannot
+    /// recover a signature that is owed for a batch that is gone, so the loss is recorded in the new `owed` notes.
     pub fn open(dir: &Path) -> Result<Self, sled::Error> {
         #[cfg(feature = "simulation")]
         if let Some(database) = super::simulation::database() {
@@ -135,8 +138,8 @@ impl Notes {
         Ok(noted.and_then(|noted| T::from_bytes(&Bytes::from(noted)).ok()))
     }
 
-    /// Reads all notes. The note of a [row](Self::write_row) begins with its number. Those that cannot be decoded are
-    /// removed, so that their loss is reported once.
+    /// Reads all notes. The note of a [row](Self::write_row) begins with its number. Notes that cannot be decoded are
+    /// removed, so that their loss is reported only once.
     pub(crate) fn all<T: Codec>(&self) -> Result<Noted<T>, StoreError> {
         let mut noted = Noted { rows: Vec::new(), has_losses: false };
         for (key, note) in self.0.rows().map_err(unavailable)? {

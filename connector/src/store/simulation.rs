@@ -1,4 +1,4 @@
-//! The seam at which the simulator stands in for sled, which has threads of its own.
+//! This module lets the simulator replace sled, which runs threads of its own.
 
 pub use super::progress::Tree;
 use std::io;
@@ -10,11 +10,11 @@ static DATABASE: OnceLock<&'static dyn Database> = OnceLock::new();
 
 /// Opens trees.
 pub trait Database: Sync {
-    /// Opens or creates one in `dir`. It flushes itself this often.
+    /// Opens or creates the tree `name` in `dir`. The tree flushes itself at intervals of `flush_every`.
     fn open_tree(&self, dir: &Path, name: &str, flush_every: Duration) -> io::Result<Arc<dyn Tree>>;
 }
 
-/// From now on, this process keeps its [notes](super::Notes) there.
+/// Makes this process keep its [notes](super::Notes) in `database` from now on.
 pub fn install(database: &'static dyn Database) {
     DATABASE.get_or_init(|| database);
 }

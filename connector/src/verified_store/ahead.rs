@@ -1,7 +1,8 @@
-//! Payloads that are read from a store before a consumer asks for them.
+//! This module holds payloads that are read from a store before a consumer asks for them.
 //!
-//! A consumer that is behind has one fetch in flight. Without this, reading and hashing would take turns with sending its answer.
-//! These payloads wait outside the cache, where readers would evict each other's before they are used.
+//! A consumer that is behind has only one fetch in flight. Without reading ahead, reading and hashing would alternate
+//! with sending the response, instead of overlapping with it. These payloads are kept outside the cache, because there
+//! readers would evict each other's payloads before they were used.
 
 use super::cache::cost;
 use crate::model::{BatchRef, Verified};
@@ -18,9 +19,9 @@ const KEPT_FOR: Duration = Duration::from_secs(2);
 /// A payload that will probably be asked for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Expected {
-    /// Its key in the store.
+    /// The key under which the store has the payload.
     pub key: Commitment,
-    /// What it must match.
+    /// The commitment that the payload must match.
     pub commitment: Commitment,
     pub size_bytes: u32,
 }
@@ -83,7 +84,8 @@ impl ReadAhead {
         reserved
     }
 
-    /// Removes a payload and frees its room. It may still be under way, and may turn out to be missing.
+    /// Removes a payload's entry and frees its room. The read may still be under way, and the payload may turn out to
+    /// be missing.
     pub fn take(&self, key: &Commitment) -> Option<oneshot::Receiver<Verified>> {
         let mut held = self.held.lock();
         let entry = held.entries.remove(key)?;

@@ -1,4 +1,5 @@
-//! An in-memory cache of recent payloads, so that the hot end of a topic is not read and hashed again for each reader.
+//! This module caches recent payloads in memory, so that the hot end of a topic is not read and hashed again for each
+//! reader.
 
 use crate::cache::{Cache, bounded};
 use crate::model::Verified;

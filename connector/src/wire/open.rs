@@ -1,10 +1,12 @@
-//! What the two bodies of `POST /v2/open-pulls` carry. Both last as long as the connection, and serve any number of ledgers.
+//! This module encodes the request and response bodies of `POST /v2/open-pulls`.
+//!
+//! Both bodies last as long as the connection, and serve any number of ledgers.
 //!
 //! | body | sequence of | meaning |
 //! |---|---|---|
 //! | request | `length u16`, [`Order`] | opens, renews or withdraws the pull of a ledger |
-//! | response | `ledger[20]`, `offset i64`, `length u32`, `batch`, `salt[32]` | a batch. None before it will follow |
-//! | response | `ledger[20]`, `offset i64`, `0 u32` | no batch before the offset will follow. [`CLOSED`] ends the ledger's pull |
+//! | response | `ledger[20]`, `offset i64`, `length u32`, `batch`, `salt[32]` | a batch; no earlier batch will follow |
+//! | response | `ledger[20]`, `offset i64`, `0 u32` | no batch before the offset will follow; [`CLOSED`] ends the ledger's pull |
 
 use super::SALT_BYTES;
 use crate::model::{Incoming, Payload};
@@ -14,7 +16,8 @@ use waybill_types::{Codec, DecodeError, LedgerId, Offset, Salt, codec_enum, code
 
 /// The most ledgers with an open pull on one connection.
 pub(crate) const LEDGERS_MAX: usize = 1024;
-/// Larger batches are left to ordinary pulls: they would hold up all other ledgers, and take several round trips anyway.
+/// The size of the largest batch that an open pull carries. Larger batches are left to ordinary pulls, because they
+/// would hold up all other ledgers and take several round trips anyway.
 pub(crate) const BATCH_BYTES_MAX: u32 = 2 << 20;
 /// The offset that says that nothing more will follow.
 pub(crate) const CLOSED: Offset = Offset::MAX;
@@ -30,10 +33,11 @@ pub(crate) enum Order {
 }
 codec_enum!(Order { 1 => Open(it), 2 => Withdraw(it) });
 
-/// If the ledger's pull is open already, only its signature is replaced.
+/// An order to open a ledger's pull. If the pull is already open, only its signed request is replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Opening {
-    /// Where to begin. The request may name an earlier offset, so that one report covers what several requests brought.
+    /// The offset at which to begin. The signed request may name an earlier offset, so that one report can cover the
+    /// batches of several requests.
     pub from: Offset,
     pub signed: SignedPullRequest,
 }
@@ -71,7 +75,7 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// The beginning of a frame, or with no bytes to follow the whole of it.
+    /// Encodes a frame's head. If `size_bytes` is 0, the head is the whole frame.
     pub fn head(ledger: LedgerId, offset: Offset, size_bytes: u32) -> Bytes {
         (ledger, (offset, size_bytes)).to_bytes()
     }

@@ -1,4 +1,5 @@
-//! An organisation with three connectors: where a batch is when it is acknowledged, and what each node says of one that it lacks.
+//! These tests use an organisation with three connectors. They check which nodes have a batch when it is acknowledged,
+//! and what each node reports about a batch that it lacks.
 
 use crate::network::*;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Replays the fuzzing corpus as a plain test.
+//! This module replays the fuzzing corpus as an ordinary test.
 
 #[path = "../../../consensus/fuzz/replay.rs"]
 mod replay;

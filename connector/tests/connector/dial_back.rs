@@ -1,4 +1,4 @@
-//! Connectors on their node's one port, and connectors without any.
+//! These tests cover connectors that share their node's only port, and connectors that have no port and must dial back.
 
 use crate::network::raw::{RawClient, signed_get};
 use crate::network::*;

@@ -1,5 +1,5 @@
-//! Two organisations' connectors over real sockets: payloads arrive, both sides get evidence, and every failure names
-//! the side at fault.
+//! These tests connect two organisations' connectors over real sockets. They check that payloads arrive, that both
+//! sides get evidence, and that every failure names the side at fault.
 
 use crate::network::raw::{Scripted, relay};
 use crate::network::*;

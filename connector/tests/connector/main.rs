@@ -1,4 +1,6 @@
-//! Connectors over real sockets. The allocator that `corpus` installs counts for each thread, so other tests do not disturb it.
+//! These tests run connectors over real sockets.
+//!
+//! The allocator that `corpus` installs counts allocations per thread, so other tests do not disturb its counts.
 
 mod copies;
 mod corpus;

@@ -1,4 +1,5 @@
-//! Open pulls: a payload comes before anybody asks, leaves the same evidence as any other, and never comes without permission.
+//! These tests check that an open pull delivers a payload before anybody asks for it, leaves the same evidence as any
+//! other pull, and never delivers without permission.
 
 use crate::network::*;
 use std::sync::Arc;

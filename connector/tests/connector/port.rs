@@ -1,4 +1,4 @@
-//! Tests the connector's HTTPS port at the byte level.
+//! These tests exercise the connector's HTTPS port at the byte level.
 
 use crate::network::raw::{RawClient, get, signed, signed_get, signed_post};
 use crate::network::*;

@@ -1,4 +1,4 @@
-//! Revokes a partner's permission in the middle of a pull. The server must write nothing more from then on.
+//! This test revokes a partner's permission in the middle of a pull. The server must write nothing more from then on.
 
 use crate::network::raw::{RawClient, signed_get, signed_post};
 use crate::network::*;

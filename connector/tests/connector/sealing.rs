@@ -1,4 +1,5 @@
-//! Who gets the key of a sealed batch, and when. Each node has its own view of the ledgers, so a test can let one believe a lie.
+//! These tests check who gets the key of a sealed batch, and when. Each node has its own view of the ledgers, so a test
+//! can give one node a false view.
 
 use crate::network::*;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! A gateway whose connector is another process: handed-over batches are durable when acknowledged, reads find payloads
-//! wherever they are, and a connector restart loses and repeats nothing.
+//! These tests cover a gateway whose connector is another process. They check that handed-over batches are durable when
+//! acknowledged, that reads find payloads wherever they are, and that a restart of the connector loses and repeats
+//! nothing.
 
 use crate::network::raw::{RawClient, relay};
 use crate::network::*;

@@ -1,4 +1,5 @@
-//! A panic stays within its connection or pull, and a stop of all tasks at once loses no evidence.
+//! These tests check that a panic affects only its own connection or pull, and that stopping all tasks at once loses no
+//! evidence.
 
 use crate::network::raw::{RawClient, signed_get};
 use crate::network::*;

@@ -1,4 +1,4 @@
-//! The processes of one run.
+//! Starts and controls the node processes of one benchmark run.
 
 use crate::protocol::{Answer, Command, Load, Measured, NodeSetup, Setup};
 use crate::{Failure, network};

@@ -1,4 +1,5 @@
-//! The load on one node: a fixed number of entries in flight, each replaced as soon as it completes.
+//! Generates the load on one node. It keeps a fixed number of entries in flight, and replaces each as soon as it
+//! completes.
 
 use crate::Failure;
 use crate::latencies::Latencies;

@@ -1,10 +1,12 @@
-//! Throughput and latency of a cluster: `just cluster-bench`, or
-//! `cargo run --release -p waybill-consensus --example cluster_bench -- [OPTIONS]` (`--help` lists them).
+//! Measures the throughput and latency of a cluster.
+//!
+//! Run it with `just cluster-bench`, or with `cargo run --release -p waybill-consensus --example cluster_bench --
+//! [OPTIONS]` (`--help` lists them).
 //!
 //! Each node is a separate process, with mutual TLS links on loopback and a journal on disk. The load submits `Send`
-//! entries to a one-partition topic through `ReplicaHandle::submit`. The nodes, the load and everything else on
-//! the machine share its cores, so figures are only comparable within one run: `--against PROGRAM` alternates with
-//! another build of this program and prints ratios.
+//! entries to a one-partition topic through `ReplicaHandle::submit`. The nodes, the load and everything else on the
+//! machine share its cores, so figures are only comparable within one run: `--against PROGRAM` alternates with another
+//! build of this program and prints ratios.
 
 mod cluster;
 mod latencies;

@@ -1,4 +1,4 @@
-//! A throw-away network: organisations with a node each, their keys and the genesis, in files of the run's directory.
+//! Creates a throw-away network in the run's directory: organisations with one node each, their keys, and the genesis.
 
 use crate::Failure;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};

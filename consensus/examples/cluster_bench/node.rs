@@ -1,4 +1,4 @@
-//! One node as a separate process. It reads commands from standard input and answers on standard output.
+//! Runs one node as a separate process. It reads commands from standard input and answers on standard output.
 
 use crate::Failure;
 use crate::load::{self, Senders};

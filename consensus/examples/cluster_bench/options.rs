@@ -1,4 +1,4 @@
-//! The command line.
+//! Parses the benchmark's command line.
 
 use crate::Failure;
 use crate::protocol::Setup;

@@ -1,4 +1,5 @@
-//! The protocol between the benchmark and its nodes: one line of JSON per message, over standard input and output.
+//! Defines the protocol between the benchmark and its nodes. Each message is one line of JSON on standard input or
+//! output.
 
 use crate::latencies::Latencies;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What is printed: a row per scenario, ratios where two builds took turns, and everything as JSON.
+//! Prints the results: a row for each scenario, ratios where two builds took turns, and everything as JSON.
 
 use crate::latencies::Latencies;
 use crate::load::Senders;

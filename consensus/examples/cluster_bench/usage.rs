@@ -1,4 +1,4 @@
-//! What a process has used so far.
+//! Measures the resources that a process has used so far.
 
 use metrics::{
     Counter, CounterFn, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,

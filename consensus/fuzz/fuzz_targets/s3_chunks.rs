@@ -1,4 +1,5 @@
-//! An `aws-chunked` body decodes alike in one piece, and in pieces whose size the first byte chooses.
+//! Checks that an `aws-chunked` body decodes to the same result whole and in pieces. The input's first byte chooses the
+//! size of the pieces.
 #![no_main]
 
 // Its crate would make every target build the whole broker.

@@ -1,4 +1,4 @@
-//! The release that each node runs. We ask a peer each time the link to it is established.
+//! Finds out which release each peer runs. We ask a peer each time the link to it is established.
 
 use super::protocol::{Protocol, Service};
 use super::{CallError, Peers};

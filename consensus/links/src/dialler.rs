@@ -1,4 +1,4 @@
-//! Keeps the link to one peer up: dials it, or takes the two-way link that it has dialled.
+//! Keeps the link to one peer up, by dialling the peer or by accepting the two-way link that the peer has dialled.
 
 use super::inbound::{Acceptor, Reader, greet};
 use super::outbound::{Offer, Queue, carry};
@@ -17,7 +17,7 @@ use waybill_tasks::Backoff;
 use waybill_transport::{DialError, Route, TcpStream, linger};
 use waybill_types::{NodeId, OrgId};
 
-/// For the connection, and again for the handshake.
+/// The timeout for the connection, and again for the handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 const REDIAL_FIRST: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(2);
@@ -27,12 +27,12 @@ const REDIAL_REFUSED: Duration = Duration::from_secs(10);
 /// cut off for a minute waiting for another minute. A peer that is too busy to read also triggers this, so it cannot be
 /// much shorter.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
-/// On a two-way link: the longest pause between frames that we make, and that we accept. TCP alone cannot tell that such a
-/// link is dead, since a proxy acknowledges what it cannot pass on.
+/// The longest pause that we leave between frames on a two-way link. `SILENCE_MAX` is the longest that we accept. TCP
+/// alone cannot tell that such a link is dead, since a proxy acknowledges what it cannot pass on.
 const HEARTBEAT: Duration = Duration::from_secs(6);
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// What a link depends on. It is reset if any of this changes.
+/// The settings that a link depends on. The link is reset if any of them changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Course {
     pub(super) target: LinkTarget,
@@ -72,7 +72,7 @@ impl Dialler {
         loop {
             let now = course.borrow_and_update().clone();
             queue.note_down(now.before_the_link().into(), false);
-            // Also after a panic, which leaves the link marked as up.
+            // This also covers a restart after a panic, which leaves the link marked as up.
             queue.disconnect();
             tokio::select! {
                 changed = course.changed() => if changed.is_err() { return },
@@ -85,7 +85,8 @@ impl Dialler {
     async fn keep_up(&self, course: &Course, queue: &mut Queue) {
         let mut backoff = Backoff::new(REDIAL_FIRST, REDIAL_MAX);
         loop {
-            // An offer counts also where we could dial: the peer may know sooner than we do that it has lost its address.
+            // Accept the peer's two-way link even if we could dial: the peer may know sooner than we do that it has
+            // lost its address.
             let link = tokio::select! {
                 link = self.dial_until_linked(course, queue, &mut backoff) => Some(link),
                 () = queue.offered() => welcome(queue.take_offer()).await,

@@ -25,7 +25,7 @@ impl Follower {
         Follower { links, port, courses: BTreeMap::new() }
     }
 
-    /// The sender of `changed` lives as long as the directory.
+    /// Updates the links at each change of the directory. The sender of `changed` lives as long as the directory.
     pub(super) async fn drive(mut self, mut changed: watch::Receiver<()>) {
         while changed.changed().await.is_ok() {
             self.follow();
@@ -60,7 +60,8 @@ impl Follower {
         }
     }
 
-    /// A node that was given an address while it ran does not listen before its next start.
+    /// Works out how to link to a peer. A node that was given an address while it ran cannot be dialled, because it
+    /// does not listen until its next start.
     fn course(&self, target: LinkTarget, own_address: Option<&str>) -> Course {
         let is_sibling = target.org == self.links.identity.org;
         Course {

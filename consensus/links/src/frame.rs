@@ -1,4 +1,6 @@
-//! What a link carries: `u32 length | u8 kind | payload`, big-endian.
+//! Encodes and decodes the frames that a link carries.
+//!
+//! A frame is `u32 length | u8 kind | payload`, big-endian.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use waybill_types::{ClusterId, Digest};

@@ -1,4 +1,4 @@
-//! Fuzzing what comes in on a link.
+//! Fuzzes the decoding of what arrives on a link: frames, and a peer's report of its release.
 
 use super::about::About;
 use super::frame::Frame;

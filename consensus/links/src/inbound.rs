@@ -1,6 +1,6 @@
-//! Incoming links: authenticates the peer, then passes its frames to the handler.
+//! Accepts incoming links: authenticates the peer, then passes its frames to the handler.
 //!
-//! An authenticated peer costs one link, its newest, and its share of memory ([`PeerBudget`]).
+//! An authenticated peer can occupy only one link, its newest, and its share of memory ([`PeerBudget`]).
 
 use super::frame::Frame;
 use super::protocol::{Protocol, TWO_WAY};
@@ -88,7 +88,7 @@ pub(super) async fn greet(stream: &mut (impl AsyncWrite + Unpin), greeting: u8) 
 }
 
 impl Acceptor {
-    /// Each connection is a job, so a panic in one closes only that one.
+    /// Accepts connections for ever. Each connection is a job, so a panic closes only that connection.
     pub(super) async fn drive(self: Arc<Self>, mut arrivals: Arrivals) {
         let mut links = FuturesUnordered::new();
         let mut reports = Reports::default();
@@ -209,7 +209,7 @@ impl Acceptor {
         }
     }
 
-    /// Only the node that was asked may answer.
+    /// Passes an answer to the waiting caller, provided that it comes from the node that was asked.
     fn on_answer(&self, from: NodeId, id: u64, answer: Bytes) {
         if let Some((_, (_, waiting))) = self.shared.calls.remove_if(&id, |_, (asked, _)| *asked == from) {
             // The caller may have given up.
@@ -230,7 +230,7 @@ impl Acceptor {
         // empty.
         let frame = Frame::Answer { id, answer: answer.unwrap_or_default() };
         if frame.wire_bytes() > self.limits.frame_bytes {
-            // The peer would close the link, which also carries votes.
+            // Do not send the answer: the peer would close the link, which also carries votes.
             tracing::warn!(peer = %node, ?service, bytes = frame.wire_bytes(), "an answer is too large to send");
         } else if let Some(link) = self.shared.link(node) {
             // The caller's link may be up before ours. This wait is cancelled if the caller's link closes.

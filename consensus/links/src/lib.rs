@@ -1,9 +1,10 @@
-//! Links between nodes: TCP, TLS 1.3 with certificates on both sides, length-delimited frames.
+//! The links between nodes, which carry votes and calls.
 //!
-//! Each node dials every other node. It sends on the connections that it dialled, and reads from those that it
-//! accepted. All partitions share one link, and everything queued for a peer goes out in a single write. If a queue
-//! exceeds its limit, the connection is dropped rather than using more memory. After reconnecting, the replicas
-//! exchange their status to recover what was lost.
+//! They use TCP, TLS 1.3 with certificates on both sides, and length-delimited frames. Each node dials every other
+//! node. It sends on the connections that it dialled, and reads from those that it accepted. All partitions share one
+//! link, and everything queued for a peer goes out in a single write. If a queue exceeds its limit, the connection is
+//! dropped rather than using more memory. After reconnecting, the replicas exchange their status to recover what was
+//! lost.
 //!
 //! A node that its peer cannot dial uses its own connection for both directions: a *two-way* link. A proxy or a NAT may
 //! lose such a connection without telling either end, so both send heartbeats on it, and close it after a silence.
@@ -164,7 +165,7 @@ impl Peers {
         Ok(Peers { shared })
     }
 
-    /// No links at all, now or later.
+    /// Creates a set of peers that never has any link.
     pub fn none(me: NodeId, tasks: &Tasks) -> Self {
         Peers { shared: Arc::new(Shared::new(me, tasks.group())) }
     }
@@ -207,7 +208,8 @@ impl Peers {
         }
     }
 
-    /// From now on, a call that `may_call` does not pass is refused without being sent. Only the first filter counts.
+    /// Installs a filter, so that a call that `may_call` rejects is refused without being sent. Only the first filter
+    /// is installed.
     pub fn filter_calls(&self, may_call: impl Fn(NodeId, Service, &Bytes) -> bool + Send + Sync + 'static) {
         let _ = self.shared.may_call.set(Box::new(may_call));
     }
@@ -223,7 +225,7 @@ impl Peers {
         links.iter().filter(|(_, link)| link.is_connected()).map(|(node, _)| *node).collect()
     }
 
-    /// Whether a peer is among them.
+    /// Whether the outgoing link to a peer is up.
     pub fn is_connected(&self, node: NodeId) -> bool {
         self.shared.link(node).is_some_and(|link| link.is_connected())
     }
@@ -239,8 +241,8 @@ impl Peers {
         self.shared.link(node).is_some_and(|link| link.refuses_us())
     }
 
-    /// Which release a node runs, as it said last. It stays known while the node is away. None if no link to it has stood since
-    /// the start, or it has not answered yet.
+    /// The release that a node last reported. It stays known while the node is away. `None` if no link to the node has
+    /// been up since our start, or if it has not answered yet.
     pub fn about(&self, node: NodeId) -> Option<About> {
         if node == self.me() { Some(About::this_program()) } else { self.shared.link(node)?.about() }
     }
@@ -309,7 +311,7 @@ impl Drop for LinkTasks {
 /// The first byte that the accepting side sends, and on a one-way link the only one: it confirms that the link was
 /// accepted. In TLS 1.3 the dialler finishes its handshake before the peer has checked its certificate.
 const WELCOME: u8 = 1;
-/// Sent instead on a two-way link from a node to which the accepting side does not link.
+/// Sent in place of `WELCOME` on a two-way link from a node to which the accepting side does not link.
 const UNEXPECTED: u8 = 2;
 
 /// A node whose certificate needs renewing keeps retrying, so log its refusal only once per interval.

@@ -1,4 +1,4 @@
-//! An outgoing link: a bounded queue, and a writer that sends everything queued in one write.
+//! The sending half of a link: a bounded queue, and a writer that sends everything queued in one write.
 
 use super::about::About;
 use super::frame::Frame;
@@ -232,7 +232,7 @@ impl Queue {
         self.state.refuses_us.store(refuses_us, Ordering::Relaxed);
     }
 
-    /// Resolves when there is an offer, and leaves it there.
+    /// Resolves when the peer has offered a two-way link, without taking the offer.
     pub(super) fn offered(&self) -> impl Future<Output = ()> + use<> {
         let state = self.state.clone();
         async move {

@@ -1,4 +1,6 @@
-//! Version negotiation for links. Organisations upgrade independently, so nodes of different releases run side by side.
+//! Negotiates the version of a link, and lists the services that nodes can call.
+//!
+//! Organisations upgrade independently, so nodes of different releases run side by side.
 
 use rustls::{ClientConfig, ServerConfig};
 use std::sync::Arc;
@@ -62,7 +64,7 @@ pub enum Service {
     Erased = 8,
     /// A ledger's cut, for continuing when no node has the earlier blocks.
     Cut = 9,
-    /// Amounts and state of the detector of unusual behaviour, for others of the organisation.
+    /// The amounts and state of the detector of unusual behaviour, for other nodes of the same organisation.
     Detector = 12,
     /// How long work waits in the node.
     Load = 14,
@@ -70,9 +72,9 @@ pub enum Service {
     HandOver = 15,
     /// Which of the node's proposed batches are decided on a ledger, for others of its organisation.
     Proposals = 16,
-    /// Which of some batches the node has, for others of its organisation.
+    /// Which of the listed batches the node holds, for other nodes of its organisation.
     Holdings = 17,
-    /// How many batches the node's organisation would lose with some of its nodes.
+    /// How many batches the node's organisation would lose if it lost certain nodes.
     OnlyCopies = 18,
     /// The caller's checkpoints, to be countersigned.
     Countersign = 24,
@@ -84,9 +86,9 @@ pub enum Service {
     Headers = 27,
     /// The proof of a fork.
     Fork = 28,
-    /// The caller, a node of their owner, asks for the views of some partitions back.
+    /// The caller, a node of the partitions' owner, asks to be their primary again.
     Reclaim = 29,
-    /// How far the node's copy of a ledger goes whose replicas are lost, and who has taken it over.
+    /// How far the node has a ledger whose replicas are lost, and who has taken that ledger over.
     Standing = 30,
     /// The caller wants to pull from a node that it cannot dial, and asks it for a connection.
     DialBack = 31,
@@ -96,21 +98,22 @@ pub enum Service {
     Share = 45,
     /// What has been erased or deleted on a ledger that the caller no longer follows.
     Deletions = 46,
-    /// The caller's newest statement of its history, for the one that the node has kept.
+    /// The caller gives the node its newest history statement, and learns which statement the node keeps.
     History = 47,
     /// Blocks that the node's takeover has left out, and in which its organisation has restricted or erased something.
     Branch = 48,
-    /// What the node's sources and sinks have done with files, and writing one again, for others of its organisation.
+    /// What the node's sources and sinks have done with files, or a request to write a file again, for other nodes of
+    /// its organisation.
     Folders = 49,
     /// How far the node has the ledgers whose replicas give it no blocks, for others of its organisation.
     Stranded = 53,
     /// The leaves of the system ledger that concern the caller, a hidden member.
     Listing = 54,
-    /// Some of those leaves, with their proofs.
+    /// Selected leaves of a hidden member's listing, with their proofs.
     Leaves = 55,
-    /// The node's signature that such a list is complete.
+    /// The node's signature that a hidden member's listing is complete.
     Complete = 56,
-    /// The caller waits for the node's deferred evidence on some ledgers.
+    /// The caller asks the node to flush its deferred evidence on some ledgers, and waits for it.
     Hurry = 57,
     /// Members of share groups acquire and acknowledge records, at the coordinator of their organisation.
     ShareGroups = 58,
@@ -198,7 +201,7 @@ impl Service {
             | Service::ShareGroups
             | Service::Stranded
             | Service::Holdings => Disclosed::Nothing,
-            // These are about the two nodes, or need a certificate or a part in the topic.
+            // These concern only the two nodes, or require a certificate or a role in the topic.
             Service::About
             | Service::Load
             | Service::History

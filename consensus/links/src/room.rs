@@ -1,5 +1,6 @@
-//! Bounds how much of one peer's data can be queued in this node. At the limit, we stop reading its link until some is
-//! processed.
+//! Bounds how much of one peer's data can be queued in this node.
+//!
+//! At the limit, we stop reading the peer's link until some of its data has been processed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

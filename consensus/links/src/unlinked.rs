@@ -1,4 +1,4 @@
-//! Peers without sockets, for tests that deliver the frames themselves, in any order and at any time.
+//! Provides peers without sockets, for tests that deliver the frames themselves, in any order and at any time.
 
 use super::frame::Frame;
 use super::outbound::{Outbound, Queue};

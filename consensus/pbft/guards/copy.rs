@@ -1,11 +1,11 @@
-//! The copy of the crate in which the guards can be switched off, and the recording of what was found.
+//! Makes a copy of the crate in which each guard can be switched off, and records the results in the table.
 
 use crate::run::Found;
 use crate::table::{self, Guard};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What a run of the copy is told: the number of the guard that is off.
+/// The environment variable that gives the copy the number of the guard to switch off.
 pub const OFF: &str = "WAYBILL_GUARD_OFF";
 
 const SWITCH: &str = r#"
@@ -16,14 +16,14 @@ pub(crate) fn guard_is_off(number: u32) -> bool {
 }
 "#;
 
-/// Copies what the crate needs into `into`, with the guards switched. Files that have not changed are left alone, so
-/// that the next build is a short one.
+/// Copies the crate and its dependencies into `into`, with a switch around each guard. Unchanged files are not written
+/// again, so that the next build is short.
 pub fn make(guards: &[Guard], into: &Path) -> Result<(), String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let manifest = fs::read_to_string(root.join("Cargo.toml")).map_err(|error| format!("Cargo.toml: {error}"))?;
     write(&into.join("Cargo.toml"), only_members(&manifest)?.as_bytes())?;
     write(&into.join("Cargo.lock"), &read(&root.join("Cargo.lock"))?)?;
-    // The simulator includes it.
+    // The simulator includes this contract at compile time.
     let contract = "ledger/src/state_machine/tests/by_count.wat";
     write(&into.join(contract), &read(&root.join(contract))?)?;
     for member in ["ledger/types", "ledger/sandbox", "consensus/pbft"] {
@@ -48,7 +48,7 @@ pub fn make(guards: &[Guard], into: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes what an earlier copy has and the original has not any more.
+/// Removes the files of an earlier copy that no longer exist in the original.
 fn forget_what_is_gone(original: &Path, copy: &Path) -> Result<(), String> {
     for file in files_below(copy)? {
         let relative = file.strip_prefix(copy).map_err(|error| error.to_string())?;
@@ -59,7 +59,7 @@ fn forget_what_is_gone(original: &Path, copy: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// The workspace's manifest, of two members and what they depend on.
+/// Returns the workspace's manifest with its members reduced to `ledger/types` and `consensus/pbft`.
 fn only_members(manifest: &str) -> Result<String, String> {
     let mut text = manifest.to_owned();
     for (key, value) in
@@ -98,8 +98,8 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), String> {
     made.and_then(|()| fs::write(path, bytes)).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Writes what catches each guard into the table: the tests that it names and that do, else the first that does, and
-/// one seed.
+/// Writes into the table what catches each guard: those of the listed tests that failed, or the first failing test if
+/// none of them did, and one seed.
 pub fn record(guards: &[Guard], results: &[(usize, Found)]) -> Result<(), String> {
     let text = fs::read_to_string(table::FILE).map_err(|error| error.to_string())?;
     let mut entries: Vec<String> = text.split("\n\n").map(str::to_owned).collect();

@@ -63,7 +63,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     Ok(arguments)
 }
 
-/// Runs what was asked for and prints a table. True if everything is as `guards.txt` says.
+/// Tests the selected guards and prints a line for each. Returns true if every result matches `guards.txt`.
 fn prove(arguments: &Arguments) -> Result<bool, String> {
     let guards = table::read()?;
     let asked = |guard: &Guard| {
@@ -108,7 +108,7 @@ fn prove(arguments: &Arguments) -> Result<bool, String> {
     Ok(odd == 0)
 }
 
-/// Whether the table is right about a guard.
+/// Compares a guard's result with its entry in the table. The verdict is `caught` if the two agree.
 fn judge(guard: &Guard, found: &Found) -> &'static str {
     let as_named = guard.tests.iter().all(|test| found.names(test)) && (guard.tests.is_empty() || found.is_caught());
     match (&guard.redundant, found.is_caught()) {

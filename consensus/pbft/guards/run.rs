@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The tests that take long: they are left out.
+/// The slow tests, which a search skips.
 const SLOW: [&str; 1] = ["model"];
-/// How long one run of the tests or of some seeds may take: many times what it does on a busy machine.
+/// The time limit for one run of the tests or of a few seeds. It is many times what a busy machine needs.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// How much memory a run without a guard may take, in kilobytes.
 const MEMORY_KB: u64 = 4_000_000;
 
-/// What was noticed without a guard.
+/// The failures that occurred while a guard was switched off.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
     /// The unit tests that failed.
@@ -24,7 +24,7 @@ pub struct Found {
     pub seed: Option<String>,
     /// Whether seeds were run at all.
     pub seeds_run: bool,
-    /// It did not end.
+    /// Whether the tests were killed at the time limit.
     pub hung: bool,
 }
 
@@ -34,13 +34,13 @@ impl Found {
         !self.tests.is_empty() || self.seed.is_some() || self.hung
     }
 
-    /// Whether this test failed, or did not get to its end.
+    /// Whether this test failed or did not finish.
     pub fn names(&self, test: &str) -> bool {
         self.tests.iter().any(|failed| failed == test)
     }
 }
 
-/// The copy's programs.
+/// The test binary and the simulator, both built from the copy.
 pub struct Runner {
     tests: PathBuf,
     simulator: PathBuf,
@@ -91,7 +91,7 @@ impl Runner {
         found
     }
 
-    /// Runs only what the table says of a guard, without it.
+    /// Switches a guard off, and runs only the tests and seeds that the table lists for it.
     pub fn confirm(&self, number: usize, guard: &Guard) -> Found {
         let mut found = Found::default();
         if !guard.tests.is_empty() {
@@ -114,7 +114,7 @@ impl Runner {
         let failed = output.lines().filter_map(|line| line.strip_prefix("test tests::")?.strip_suffix(" ... FAILED"));
         found.tests.extend(failed.map(str::to_owned));
         if hung || (found.tests.is_empty() && !success) {
-            // The test in whose middle it ended.
+            // Blame the test that was running when the process ended.
             let last = output.lines().rev().find_map(|line| line.strip_prefix("test tests::")?.split(" ...").next());
             found.tests.extend(last.map(str::to_owned));
         }
@@ -122,7 +122,7 @@ impl Runner {
         found
     }
 
-    /// The seeds go in small portions, so that the first one that fails is soon known.
+    /// Returns the first seed that fails. Seeds run ten at a time, so that the search stops soon after a failure.
     fn first_failing_seed(&self, n: usize, seeds: Range<u64>, off: Option<usize>) -> Option<String> {
         const PORTION: u64 = 10;
         for first in seeds.clone().step_by(PORTION as usize) {
@@ -172,7 +172,7 @@ fn start(program: &Path, arguments: Vec<String>, off: Option<usize>) -> Ended {
             Ok(None) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(10)),
             _ => {
                 hung = true;
-                // It may have ended by itself meanwhile.
+                // The kill may fail if the child has exited in the meantime.
                 let _ended = child.kill();
                 break child.wait().ok();
             }

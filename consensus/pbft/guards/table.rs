@@ -1,31 +1,31 @@
-//! The table of guards: how it is read, and how a guard is found in the source.
+//! Parses the table of guards, finds each guard in the source, and wraps it in a switch.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 
-/// The table, as it stands in the repository.
+/// The path of the table in the repository.
 pub const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/guards/guards.txt");
-/// What the files of the table are relative to.
+/// The directory to which the table's file names are relative.
 pub const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
 
 /// One entry of the table.
 #[derive(Clone, Debug, Default)]
 pub struct Guard {
-    /// How the guard is called.
+    /// The guard's name, which is unique in the table.
     pub name: String,
-    /// Where it stands.
+    /// The source file that contains the guard.
     pub file: String,
-    /// The code around it, enough to be found once.
+    /// The code just before the guard. Together with `code` and `after`, it must match exactly once in the file.
     pub before: String,
     /// The guard itself: an expression, or whole statements.
     pub code: String,
-    /// What follows it.
+    /// The code just after the guard.
     pub after: String,
-    /// What stands in its place when it is taken away.
+    /// The code that replaces the guard when it is switched off.
     pub off: String,
-    /// What it protects from.
+    /// The fault that the guard prevents.
     pub against: String,
     /// Tests that fail without it.
     pub tests: Vec<String>,
@@ -41,7 +41,7 @@ pub fn read() -> Result<Vec<Guard>, String> {
     parse(&text)
 }
 
-/// Parses the table's text. Entries are parted by empty lines; lines that begin with `#` are for readers.
+/// Parses the table's text. Empty lines separate the entries, and lines that begin with `#` are comments.
 pub fn parse(text: &str) -> Result<Vec<Guard>, String> {
     let mut guards = Vec::new();
     let mut names = BTreeSet::new();
@@ -86,7 +86,7 @@ fn parse_entry(name: &str, fields: &[&str]) -> Result<Guard, String> {
 }
 
 impl Guard {
-    /// Where the guard stands in its file's text. Spaces and line breaks do not matter.
+    /// Returns the guard's byte range in its file's text. The search ignores white space.
     pub fn locate(&self, source: &str) -> Result<Range<usize>, String> {
         let (text, offsets) = squeeze(source);
         let squeezed = |part: &str| squeeze(part).0;
@@ -116,18 +116,18 @@ impl Guard {
     }
 }
 
-/// A file's text with a switch at each guard that stands in it.
+/// Returns a file's text with a switch around each of its guards.
 pub fn switch(guards: &[Guard], file: &str, source: &str) -> Result<String, String> {
     let mut places = Vec::new();
     for (number, guard) in guards.iter().enumerate().filter(|(_, guard)| guard.file == file) {
         places.push((guard.locate(source)?, number));
     }
-    // Outer ones come before those within them.
+    // An outer guard sorts before the guards nested in it.
     places.sort_by_key(|(range, number)| (range.start, Reverse(range.end), *number));
     switch_within(guards, source, 0..source.len(), &places)
 }
 
-/// The text of a range, with the guards in it.
+/// Returns the text of a range with a switch around each guard in it, including nested guards.
 fn switch_within(
     guards: &[Guard],
     source: &str,
@@ -158,7 +158,7 @@ pub fn source(file: &str) -> Result<String, String> {
     std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// A text without spaces, and where each of its bytes came from.
+/// Returns the text without white space, and the original offset of each remaining byte.
 fn squeeze(text: &str) -> (String, Vec<usize>) {
     let kept = text.char_indices().filter(|(_, letter)| !letter.is_whitespace());
     let mut squeezed = String::with_capacity(text.len());

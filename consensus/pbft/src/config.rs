@@ -1,4 +1,4 @@
-//! The configuration of one replica for one epoch. Only the origins can change while it runs.
+//! Defines the configuration of one replica for one epoch. Only the origins can change while the replica runs.
 
 use crate::{ReplicaIndex, Sequence, View};
 use alloc::collections::BTreeMap;
@@ -13,9 +13,9 @@ pub(crate) const NEWER_THAN_THE_RULES: &str = "a transaction that the rules in f
 /// One replica's identity, and the parameters that all replicas of its cluster share.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The network.
+    /// The network's id. Every signature covers it, so a vote is worthless in another network.
     pub network: NetworkId,
-    /// The ledger that the cluster orders.
+    /// The ledger that the cluster sequences.
     pub ledger: LedgerId,
     /// The cluster id, derived from the network, the ledger and the first body.
     pub cluster: ClusterId,
@@ -192,8 +192,9 @@ impl Config {
         self.f() == 0 && self.quorum() < self.n()
     }
 
-    /// Whether proposals and prepares are signed. Those signatures only keep a liar from misquoting others in a view change. Replicas
-    /// of one organisation that are too few to outvote a liar have to believe each other anyway, and their links authenticate them.
+    /// Whether proposals and prepares are signed. Those signatures only keep a liar from misquoting others in a view
+    /// change. Replicas of one organisation that are too few to outvote a liar have to believe each other anyway, and
+    /// their links authenticate them.
     pub fn signs_votes(&self) -> bool {
         self.f() > 0 || !self.membership.is_of_one_organisation() || !self.rules.trust_own_replicas()
     }

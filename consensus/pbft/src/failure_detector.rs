@@ -36,7 +36,7 @@ const ROUND_TRIPS: u64 = 3;
 /// How many measurements of each kind are kept.
 const SAMPLES_MAX: usize = 16;
 
-/// A node's measurements of itself and its peers. All times are in milliseconds on one clock.
+/// A node's measurements of its own delay and of its peers. All times are in milliseconds on one clock.
 #[derive(Debug)]
 pub struct FailureDetector {
     base_ms: u64,
@@ -104,7 +104,7 @@ impl FailureDetector {
         round_trips_ms.get(quorum(replicas.size()).saturating_sub(1)).copied().unwrap_or(0)
     }
 
-    /// The shortest timeout for a leader of these replicas.
+    /// Returns the lower bound that network distance puts on a leader's timeout, or 0 if the leader is silent.
     pub(crate) fn distant_timeout_ms(&self, leader: NodeId, replicas: &Membership, now: u64) -> u64 {
         let is_heard = !self.is_silent(leader, now);
         if is_heard { self.base_ms + ROUND_TRIPS * self.quorum_round_trip_ms(replicas) } else { 0 }

@@ -1,9 +1,9 @@
-//! The fuzz targets of this crate. Only built with the feature `fuzzing`, and not part of the API.
+//! Defines this crate's fuzz targets. The module is only built with the `fuzzing` feature, and is not part of the API.
 //!
 //! | target | what comes from another organisation |
 //! |---|---|
 //! | [`messages`] | one message, decoded |
-//! | [`cluster`] | any sequence of messages of one Byzantine member, to a replica that two correct ones keep going |
+//! | [`cluster`] | any sequence of messages from one Byzantine member, sent to a replica that makes progress with two correct peers |
 
 mod cluster;
 mod messages;

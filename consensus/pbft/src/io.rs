@@ -1,4 +1,5 @@
-//! A replica's inputs and outputs. The *shell*, the code that drives it, owns the sockets, the disk and the clock.
+//! Defines a replica's inputs and outputs. The *shell*, the code that drives the replica, owns the sockets, the disk
+//! and the clock.
 
 use crate::{ReplicaIndex, Sequence, View};
 use alloc::boxed::Box;
@@ -63,8 +64,9 @@ pub struct Restored {
     /// and when a write or sync fails, since the kernel may then have dropped data. A shell that cannot tell uses a new
     /// value for each of its own runs.
     pub boot: [u8; 16],
-    /// Whether the node has restarted so recently that an epoch without records may be one that it has forgotten. One of three
-    /// replicas then waits for its peers as long as after a restart: see [`Timing::recall_wait_ms`](crate::Timing::recall_wait_ms).
+    /// Whether the node has restarted so recently that it may have lost this epoch's records, and not merely written
+    /// none yet. In a cluster of three, the replica then waits for its peers as long as it does after a restart: see
+    /// [`Timing::recall_wait_ms`](crate::Timing::recall_wait_ms).
     pub may_be_outdated: bool,
 }
 
@@ -78,7 +80,7 @@ pub enum Input {
         /// What it sent, unparsed.
         bytes: Bytes,
     },
-    /// An envelope to order, from our own node or from a node without a replica that submits through ours. The shell
+    /// An envelope to sequence, from our own node or from a node without a replica that submits through ours. The shell
     /// signs its own envelopes, numbers them without gaps, and checks [`Replica::room`](crate::Replica::room) first.
     Submit(Envelope),
     /// Time has passed: [`Replica::next_timeout`](crate::Replica::next_timeout) is reached.
@@ -90,7 +92,7 @@ pub enum Input {
     Persisted(PersistId),
     /// The ledger has executed the next body of [`Output::Execute`].
     Executed {
-        /// Its sequence.
+        /// The sequence of the body that was executed.
         sequence: Sequence,
         /// The state after it, if a checkpoint is due: at every K-th sequence, and whenever the body asks for one.
         checkpoint: Option<Checkpoint>,
@@ -117,20 +119,21 @@ pub enum Input {
         /// Whether the ledger ended this epoch at `executed`.
         ends_epoch: bool,
     },
-    /// A replica, which may be this one, says that it gives up a view. If that is the present view and it is the primary, we wish
-    /// for the next view, as if our timer had run out.
+    /// A replica, which may be this one, gives up a view. If it is the primary of that view and the view is current, we
+    /// wish for the next view, as if our timer had run out.
     HandedOver {
         /// The replica's index. The link authenticates it.
         from: ReplicaIndex,
-        /// The view, of this epoch.
+        /// The view that is given up. It must belong to this epoch.
         view: View,
     },
-    /// A replica asks for the view. If it is the primary of view 0, and the present primary has had its time, we wish for its
-    /// next view. The shell decides on which ledgers it may ask.
+    /// A replica asks to become the primary again. If it is the primary of view 0, and the current primary has led for
+    /// long enough, we wish for the next view that the asking replica leads. The shell decides on which ledgers a
+    /// replica may ask.
     Reclaimed {
         /// The replica's index. The link authenticates it.
         from: ReplicaIndex,
-        /// The view that it is in, of this epoch.
+        /// The view that the asking replica is in. It must belong to this epoch.
         view: View,
     },
     /// An executed configuration has changed who may submit. A removed node must stay in the map until that change has
@@ -175,14 +178,14 @@ pub enum Output {
     Sync(PersistId),
     /// Send the message. It may be lost, repeated or late, see [`Input::Reconnected`].
     Send {
-        /// The recipients.
+        /// The replicas to send the message to.
         to: To,
         /// The encoded message.
         message: Bytes,
     },
     /// The body is decided, and it is in a durable record: apply it to the ledger, then report [`Input::Executed`].
     Execute {
-        /// Its sequence, one higher than the previous.
+        /// The body's sequence, which is one higher than in the previous `Execute`.
         sequence: Sequence,
         /// The view that decided it.
         view: View,
@@ -223,7 +226,7 @@ pub enum Output {
         what: &'static str,
         /// The view, if the signature belongs to one.
         view: View,
-        /// The sequence.
+        /// The sequence that the signature covers, if it covers one.
         sequence: Sequence,
     },
     /// For logs and metrics.
@@ -238,9 +241,9 @@ pub struct Evidence {
     pub replica: ReplicaIndex,
     /// The kind of both votes.
     pub kind: Kind,
-    /// The view.
+    /// The view in which both votes were cast.
     pub view: View,
-    /// The sequence.
+    /// The sequence that both votes are for, or 0 for view changes and openings.
     pub sequence: Sequence,
     /// The vote that was known first.
     pub first: (Digest, Signature),
@@ -255,51 +258,51 @@ pub enum Event {
     ViewWished {
         /// The view wished for.
         view: View,
-        /// The reason.
+        /// Why we want the current view to end.
         reason: Reason,
     },
     /// A quorum wishes for a later view. We send a view change and stop voting in earlier views.
     ViewChangeStarted {
         /// The view asked for.
         view: View,
-        /// The reason.
+        /// Why we wanted the previous view to end.
         reason: Reason,
     },
     /// We have started voting in a view.
     ViewEntered {
-        /// The view.
+        /// The view that we now vote in.
         view: View,
-        /// Its primary.
+        /// The index of that view's primary.
         primary: ReplicaIndex,
     },
-    /// We are one of three, and start to vote although a peer has not said what it knows of our earlier votes.
+    /// In a cluster of three, we start to vote although one peer has not told us what it knows of our earlier votes.
     RecalledWithout {
-        /// The peer.
+        /// The peer that has not answered.
         peer: ReplicaIndex,
     },
     /// The primary's proposal is not acceptable at the moment.
     ProposalRefused {
-        /// Its sequence.
+        /// The sequence that the proposal is for.
         sequence: Sequence,
-        /// The reason.
+        /// Why we cannot accept the proposal.
         why: &'static str,
     },
     /// A peer sent something that no correct replica sends. Count it per peer, and rate-limit any logging.
     PeerMisbehaved {
-        /// The peer.
+        /// The index of the peer that sent the message.
         peer: ReplicaIndex,
         /// What it sent.
         what: &'static str,
     },
     /// An envelope was dropped.
     SubmissionDropped {
-        /// Its origin.
+        /// The node that the envelope names as its origin.
         origin: NodeId,
-        /// Its incarnation.
+        /// The origin's incarnation, from the envelope's header.
         incarnation: u64,
-        /// Its number.
+        /// The envelope's number within that incarnation.
         number: u64,
-        /// The reason.
+        /// Why the envelope was dropped.
         why: &'static str,
     },
     /// The shell has broken its contract; the input was ignored.

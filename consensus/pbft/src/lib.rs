@@ -1,6 +1,6 @@
 //! Waybill's PBFT replica, without I/O, clock or threads.
 //!
-//! It implements Castro and Liskov's protocol ("Practical Byzantine Fault Tolerance", OSDI 1999) with public-key
+//! The crate implements Castro and Liskov's protocol ("Practical Byzantine Fault Tolerance", OSDI 1999) with public-key
 //! signatures, adapted to a ledger.
 //!
 //! A [`Replica`] takes an [`Input`] and the current time, and produces [`Output`]s. [`Replica::next_timeout`] says when
@@ -20,23 +20,24 @@
 //! | body | the batch of envelopes that a primary proposes for one sequence number |
 //! | offer | a proposal that a backup has received but not accepted yet |
 //! | opening | the NEW-VIEW message that starts a view |
-//! | wish | an unsigned signal that a replica wants a later view; it keeps voting meanwhile |
-//! | complaint | an envelope sent to all replicas because the primary has not ordered it in time |
-//! | written, durable | a journal record that survives a process crash; one that also survives a machine crash |
+//! | wish | an unsigned signal that a replica wants a later view; the replica keeps voting in the current view |
+//! | complaint | an envelope sent to all replicas because the primary has not sequenced it in time |
+//! | written, durable | a *written* journal record survives a process crash; a *durable* record also survives a machine crash |
 //!
 //! # Layout
-//! The modules below `replica` extend [`Replica`] by one part of the protocol each. The others are what it is made of.
+//! Each module below `replica` adds one part of the protocol to [`Replica`]. The other modules define the types that it
+//! uses.
 //!
 //! | part of the protocol | modules |
 //! |---|---|
 //! | requests | `replica::request`, `submissions`: envelopes replace client requests, and complaints replace their multicast; `pauses` throttles origins whose entries are rejected |
-//! | normal case | `replica::normal`, `replica::proposal` (when a backup accepts one), `log` |
+//! | normal case | `replica::normal`, `replica::proposal` (when a backup accepts a proposal), `log` |
 //! | garbage collection | `replica::checkpoint`: replicas sign the ledger's tree head, so a stable checkpoint is also the ledger's certificate |
 //! | view changes | `replica::view_change` (the state machine), `new_view` (pure verification and choice of proposals) |
 //! | liveness | `replica::timer`, and `wish` in `replica::view_change`; [`failure_detector`] adapts timeouts to the load of the whole node; `replica::reclaim` gives the view back to the first primary |
 //! | non-determinism | `replica::proposal`: the primary proposes the time, and backups check that it is plausible |
-//! | persistence | `journal`, `record`, `replica::recover`; `replica::silence` after a machine crash; `replica::memory` detects a lost or outdated journal; `replica::recall` makes up for one among three replicas |
-//! | our additions | `replica::sync`: status messages recover lost messages, bodies are fetched by digest, and the shell fetches certified blocks; `replica::epoch`: membership changes through ordered entries |
+//! | persistence | `journal`, `record`, `replica::recover`; `replica::silence` after a machine crash; `replica::memory` detects a lost or outdated journal; `replica::recall` lets one of three replicas recover forgotten votes from its peers |
+//! | our additions | `replica::sync`: status messages recover lost messages, bodies are fetched by digest, and the shell fetches certified blocks; `replica::epoch`: membership changes through sequenced entries |
 //!
 //! # Invariants
 //! - No message is sent before it is recorded. A proposal or prepare only binds for one view, so its record only has to
@@ -67,8 +68,9 @@
 //!   After a machine crash, a replica stays silent on the sequences that it may have voted on (`silence`). Commits,
 //!   checkpoints and view changes wait for the sync.
 //! - The quorum is `ceil((n + f + 1) / 2)`, which is 2f + 1 for n = 3f + 1.
-//! - Three replicas have f = 0 and a quorum of two, so one may be down and none may lie. One wish alone ends no view, one vote
-//!   starts the others' timers, and each asks its peers before it votes (`recall`).
+//! - Three replicas have f = 0 and a quorum of two, so one may be down and none may lie. A single replica's wish does
+//!   not end a view, and a single vote starts the other replicas' timers. After a start, each replica asks its peers
+//!   about its earlier votes before it votes again (`recall`).
 //! - Up to three replicas of one organisation do not sign proposals and prepares ([`Config::signs_votes`]).
 //! - Checkpoints are made at every K-th sequence *and* whenever a body asks for one, so that an idle ledger is soon
 //!   certified.
@@ -89,8 +91,8 @@
 //! - State transfer: blocks certified by checkpoints are fetched and verified by the shell ([`Output::NeedSync`]).
 //!
 //! # Trying it
-//! `cargo run --release -p waybill-pbft --bin pbft-sim -- --seeds 0..1000 --n 4` runs seeds, `-- --seed 7 --n 4`
-//! prints one, a line per transition.
+//! `cargo run --release -p waybill-pbft --bin pbft-sim -- --seeds 0..1000 --n 4` runs a range of seeds. `-- --seed 7
+//! --n 4` replays one seed, and prints a line per transition.
 #![cfg_attr(not(feature = "simulator"), no_std)]
 #![forbid(unsafe_code)]
 #![deny(clippy::unwrap_used, clippy::panic)]

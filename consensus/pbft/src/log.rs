@@ -1,4 +1,4 @@
-//! The message log between the watermarks: one slot per sequence.
+//! Keeps the message log, which has one slot for each sequence between the watermarks.
 
 use crate::io::PersistId;
 use crate::message::Prepared;
@@ -113,7 +113,8 @@ impl Slot {
         [accepted, offered].into_iter().flatten().find(|known| known.0 == view).map(|known| (known.1, known.2))
     }
 
-    /// The certificate that our view change for `view` carries. One of that view itself shows that it has begun already.
+    /// Returns the prepared certificate that our view change for `view` carries. A recalled certificate of `view` or
+    /// later is left out, since it shows that the view has already begun.
     pub(crate) fn claimed_for(&self, view: View) -> Option<&Prepared> {
         let recalled = self.recalled.iter().filter(|recalled| recalled.view < view);
         recalled.chain(&self.prepared).max_by_key(|prepared| prepared.view)
@@ -258,7 +259,7 @@ impl Content {
     }
 }
 
-/// A position in the order, and the state derived from the bodies up to it.
+/// A position in the sequence of bodies, and the state derived from the bodies up to it.
 #[derive(Clone, Debug)]
 pub(crate) struct Position {
     /// The last sequence.

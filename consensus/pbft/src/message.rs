@@ -1,4 +1,5 @@
-//! What replicas send each other, in the canonical encoding. Decoding is strict; signatures are checked afterwards.
+//! Defines the messages that replicas send each other, and their canonical encoding. Decoding is strict, and signatures
+//! are checked afterwards.
 
 use crate::{ReplicaIndex, Sequence, View};
 use alloc::vec::Vec;
@@ -14,7 +15,7 @@ use waybill_types::{
 pub enum Message {
     /// An envelope for the primary to propose (PBFT's REQUEST).
     Submit(Envelope),
-    /// An envelope that the primary has not ordered in time. The receiver keeps it, forwards it and starts a timer.
+    /// An envelope that the primary has not sequenced in time. The receiver keeps it, forwards it and starts a timer.
     Complain(Envelope),
     /// The primary's proposal.
     PrePrepare(PrePrepare),
@@ -32,15 +33,16 @@ pub enum Message {
     Status(Status),
     /// A request for a body that was voted on.
     Fetch(Fetch),
-    /// The answer: an encoded body.
+    /// The answer to a `Fetch`: an encoded body.
     Body(FetchedBody),
     /// The newest stable checkpoint, for a replica that is behind it.
     Stable(Certificate),
     /// One of the receiver's own prepares, which it seems to have forgotten or has contradicted.
     Reminder(Reminder),
-    /// One of three replicas has started, and asks what it may have forgotten. The number names the question.
+    /// A replica in a cluster of three has started, and asks which of its votes it may have forgotten. The answer
+    /// repeats the number, which ties it to this request.
     Recall(u64),
-    /// The answer.
+    /// The answer to a `Recall`.
     Recollection(Recollection),
 }
 codec_enum!(Message {
@@ -84,9 +86,9 @@ impl Message {
 /// `<<PRE-PREPARE, v, n, d>, m>`: the signature covers all but the body, which the digest covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrePrepare {
-    /// The view.
+    /// The view in which the primary proposes (v).
     pub view: View,
-    /// The sequence.
+    /// The sequence that the body is proposed for (n).
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
@@ -100,9 +102,9 @@ codec_struct!(PrePrepare { view, sequence, digest, signature, body });
 /// `<PREPARE, v, n, d, i>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepare {
-    /// The view.
+    /// The view of the proposal that the sender agrees to (v).
     pub view: View,
-    /// The sequence.
+    /// The proposal's sequence (n).
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
@@ -117,9 +119,9 @@ codec_struct!(Prepare { view, sequence, digest, proposal, signature });
 /// The receiver's own prepare. If the receiver has no record of it, it has lost its journal and must not vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reminder {
-    /// The view.
+    /// The view in which the receiver prepared.
     pub view: View,
-    /// The sequence.
+    /// The sequence that the receiver prepared.
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
@@ -128,20 +130,20 @@ pub struct Reminder {
 }
 codec_struct!(Reminder { view, sequence, digest, signature });
 
-/// What a replica knows that may rest on a peer's earlier votes.
+/// The answer to a `Recall`: the part of the sender's state that may depend on the asking peer's earlier votes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recollection {
-    /// The number of the question.
+    /// The number of the `Recall` that this answers.
     pub number: u64,
-    /// The view that it votes in or has requested.
+    /// The view that the sender votes in or has requested.
     pub view: View,
-    /// Whether it is waiting for that view to start.
+    /// Whether the sender is waiting for that view to start.
     pub changing: bool,
-    /// The highest sequence after its stable checkpoint that it knows to be proposed in that view, or 0.
+    /// The highest sequence after the sender's stable checkpoint for which it knows a proposal in that view, or 0.
     pub proposed: Sequence,
-    /// The newest certified checkpoint that it knows of.
+    /// The newest certified checkpoint that the sender knows of.
     pub stable: Option<Certificate>,
-    /// Its newest prepared certificate of each later sequence.
+    /// The sender's newest prepared certificate for each sequence after that checkpoint.
     pub prepared: Vec<Prepared>,
 }
 codec_struct!(Recollection { number, view, changing, proposed, stable, prepared });
@@ -149,9 +151,9 @@ codec_struct!(Recollection { number, view, changing, proposed, stable, prepared 
 /// `<COMMIT, v, n, d, i>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
-    /// The view.
+    /// The view of the sender's prepared certificate (v).
     pub view: View,
-    /// The sequence.
+    /// The sequence that the sender commits (n).
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
@@ -161,7 +163,7 @@ codec_struct!(Commit { view, sequence, digest });
 /// `<CHECKPOINT, n, d, i>`: the signature is over [`Checkpoint::text`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckpointVote {
-    /// The state.
+    /// The state that the sender has reached and signed.
     pub checkpoint: Checkpoint,
     /// The sender's signature.
     pub signature: Signature,
@@ -172,9 +174,9 @@ codec_struct!(CheckpointVote { checkpoint, signature });
 /// proves to anyone that no other digest can have been committed at this view and sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepared {
-    /// The view.
+    /// The view in which the proposal was prepared.
     pub view: View,
-    /// The sequence.
+    /// The sequence that the body was proposed for.
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
@@ -209,7 +211,7 @@ impl ViewChange {
 /// The state that a replica carries into a new view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChangeContent {
-    /// Its stable checkpoint (C, and with it n); none at the epoch's base.
+    /// The replica's stable checkpoint (C, which also gives n), or `None` at the epoch's base.
     pub stable: Option<Certificate>,
     /// The newest prepared certificate of each sequence after it (P), in the order of sequences.
     pub prepared: Vec<Prepared>,
@@ -249,7 +251,7 @@ codec_struct!(NewViewContent { view_changes, proposals });
 /// A pre-prepare without its body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// The sequence.
+    /// The sequence that the new view proposes this digest for.
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
@@ -267,11 +269,12 @@ pub struct Status {
     pub changing: bool,
     /// The view that it wishes for: its current one or a later one.
     pub wish: View,
-    /// Its stable checkpoint's sequence.
+    /// The sequence of the sender's stable checkpoint.
     pub stable: Sequence,
     /// The last sequence that it has executed.
     pub executed: Sequence,
-    /// Its state for each later sequence, one byte each: [`Status::NOTHING`] or one of the constants after it.
+    /// The sender's state for each sequence after `executed`, one byte each: [`Status::NOTHING`] or one of the
+    /// constants after it.
     pub slots: Bytes,
 }
 codec_struct!(Status { view, changing, wish, stable, executed, slots });
@@ -290,9 +293,9 @@ impl Status {
 /// A request for a body that was voted on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// Its sequence.
+    /// The sequence that the body was proposed for.
     pub sequence: Sequence,
-    /// Its digest.
+    /// The digest of the wanted body.
     pub digest: Digest,
 }
 codec_struct!(Fetch { sequence, digest });
@@ -300,7 +303,7 @@ codec_struct!(Fetch { sequence, digest });
 /// The reply to a [`Fetch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedBody {
-    /// Its sequence.
+    /// The sequence that the request named.
     pub sequence: Sequence,
     /// The encoded body.
     pub body: Bytes,

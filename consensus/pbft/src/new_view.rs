@@ -15,7 +15,7 @@ use waybill_types::{Certificate, Codec, Digest, Signature};
 pub(crate) struct Claim {
     /// The stable checkpoint's sequence (n).
     pub low: Sequence,
-    /// Its certificate (C); none at the base.
+    /// The stable checkpoint's certificate (C), or `None` at the epoch's base.
     pub stable: Option<Certificate>,
     /// Prepared certificates (P), ascending by sequence.
     pub prepared: Vec<Prepared>,
@@ -85,7 +85,7 @@ pub(crate) fn choose(config: &Config, claims: &[Claim]) -> (Option<Certificate>,
 pub(crate) struct VerifiedOpening {
     /// The highest stable checkpoint that its view changes prove; none at the base.
     pub stable: Option<Certificate>,
-    /// What it proposes again.
+    /// The proposals that the new view carries over from earlier views.
     pub proposals: Vec<Proposal>,
     /// What each view change claims.
     pub claims: Vec<Claim>,

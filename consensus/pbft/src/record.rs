@@ -1,7 +1,7 @@
-//! The records that a replica writes to its journal before sending anything. They let it send the same messages after a
-//! restart.
+//! Defines the records that a replica writes to its journal before it sends anything. They let it send the same
+//! messages after a restart.
 //!
-//! A body is stored once, in the record that accepts or learns it; the block store refers to that record.
+//! A body is stored once, in the record that accepts or learns it. The block store refers to that record.
 
 use crate::message::{CheckpointVote, NewView, Prepared, ViewChange};
 use crate::{Sequence, View};
@@ -14,7 +14,8 @@ use waybill_types::{Body, Certificate, Codec, DecodeError, Digest, Epoch, Signat
 pub struct Stored {
     /// The view in which it was accepted or learned.
     pub view: View,
-    /// Its sequence. Several bodies can be stored for one sequence; at most one of them is executed.
+    /// The sequence that the body was proposed for. Several bodies can be stored for one sequence, but at most one of
+    /// them is executed.
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
@@ -139,7 +140,8 @@ pub(crate) struct Learned {
 }
 codec_struct!(Learned { view, sequence, body });
 
-/// Includes the view, so that a restarted replica never votes below it, whatever the journal has dropped.
+/// The record of a stable checkpoint. It includes the view, so that a restarted replica never votes in an earlier view,
+/// whatever the journal has dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StableMark {
     pub view: View,
@@ -148,7 +150,8 @@ pub(crate) struct StableMark {
 }
 codec_struct!(StableMark { view, changing, certificate });
 
-/// Includes the sequences that we must stay silent on, if the previous run may have lost data.
+/// The record of the machine's current boot. If the previous run may have lost data, it also says on which sequences we
+/// must stay silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Boot {
     pub boot: [u8; 16],

@@ -1,4 +1,5 @@
-//! Envelopes that wait for execution: our own, and those that others complained about or sent us as primary.
+//! Holds the envelopes that wait for execution: our own, those that others complained about, and those sent to us as
+//! primary.
 
 use crate::config::Limits;
 use crate::pauses::Pauses;
@@ -29,13 +30,13 @@ pub(crate) struct Queue {
     bytes: usize,
     /// When to complain to all replicas about the envelopes that we are responsible for.
     pub complain_at: Option<u64>,
-    /// When to wish for another view because the primary has not ordered the next envelope.
+    /// When to wish for another view because the primary has not sequenced the next envelope.
     pub expire_at: Option<u64>,
     /// The last envelope that the primary owed when its view began.
     backlog: Option<u64>,
 }
 
-/// One envelope.
+/// An unexecuted envelope, with its encoded size and how it reached us.
 #[derive(Debug)]
 pub(crate) struct Waiting {
     pub envelope: Envelope,
@@ -149,7 +150,7 @@ impl Submissions {
         }
     }
 
-    /// Drops the envelopes of the origins that do not stay.
+    /// Drops the envelopes of every origin for which `stays` returns false.
     pub(crate) fn retain(&mut self, stays: impl Fn(NodeId) -> bool) {
         self.queues.retain(|origin, _| stays(*origin));
     }
@@ -187,7 +188,7 @@ impl Submissions {
     }
 
     /// Records the backlog at the start of a view. Envelopes that only we may know of do not count, since the primary
-    /// cannot order them.
+    /// cannot sequence them.
     pub(crate) fn note_backlog(&mut self) {
         for queue in self.queues.values_mut() {
             let owed = queue.waiting.iter().rfind(|(_, waiting)| waiting.ours || waiting.complained);
@@ -218,7 +219,7 @@ impl Submissions {
         self.queues.iter().flat_map(wanted).flatten().min()
     }
 
-    /// Everything that our own shell gave us.
+    /// Returns the unexecuted envelopes that our own shell submitted, of all origins.
     pub(crate) fn ours(&self) -> impl Iterator<Item = &Envelope> {
         self.queues.values().flat_map(Queue::ours)
     }
@@ -245,7 +246,7 @@ impl Queue {
         run.take_while(move |((number, _), expected)| !ended && *number == expected).map(|((_, waiting), _)| waiting)
     }
 
-    /// Those that our own shell gave us.
+    /// Returns the envelopes in this queue that our own shell submitted.
     pub(crate) fn ours(&self) -> impl Iterator<Item = &Envelope> {
         self.waiting.values().filter(|waiting| waiting.ours).map(|waiting| &waiting.envelope)
     }

@@ -1,5 +1,6 @@
-//! The leader's task that moves the group to its latest generation of members, in the steps that
-//! [`membership`](super::membership) defines.
+//! The leader's task that moves the group to its latest generation of members.
+//!
+//! It takes the steps that [`membership`](super::membership) defines.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -36,9 +36,9 @@ pub(super) struct Contact {
 
 #[derive(Clone, Copy, Debug)]
 struct Heard {
-    /// From a leader.
+    /// When this member last heard from a leader.
     leader_at: Option<Instant>,
-    /// From a leader or a candidate that this member voted for, or its own campaign.
+    /// When this member last heard from a leader, voted for a candidate, or campaigned itself.
     anything_at: Instant,
 }
 
@@ -219,7 +219,7 @@ pub(super) async fn send_heartbeats(raft: Raft, heartbeat: Duration) {
             return;
         }
         tokio::time::sleep(heartbeat * 3 / 2).await;
-        // A follower ignores it.
+        // If this member has become a follower, it ignores the trigger.
         if raft.trigger().heartbeat().await.is_err() {
             return;
         }
@@ -232,8 +232,8 @@ pub(super) fn leader_of(metrics: &Metrics) -> Option<u64> {
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state == ServerState::Leader)
 }
 
-/// Returns false if this member is a leader that is cut off, and still is after a wait of the same length. Such a leader takes no
-/// requests, or its log would grow with every retry.
+/// Returns false if this member is a leader that is cut off, and is still cut off after a further `CUT_OFF_AFTER_MS`.
+/// Such a leader takes no requests, because its log would grow with every retry.
 pub(super) async fn has_majority_soon(raft: &Raft) -> bool {
     let is_followed = |metrics: &Metrics| metrics.millis_since_quorum_ack.is_none_or(|ms| ms < CUT_OFF_AFTER_MS);
     let mut metrics = raft.metrics();

@@ -1,4 +1,4 @@
-//! Fuzzing what members of a Raft group send each other.
+//! Fuzzes the messages and snapshots that members of a Raft group send each other.
 
 use super::message::{ChunkAnswer, Request, Response};
 use super::snapshot::{Applied, read_whole};

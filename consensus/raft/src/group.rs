@@ -1,4 +1,4 @@
-//! A member of a Raft group, as the rest of the node sees it.
+//! The interface through which the rest of the node uses its member of a Raft group.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -42,7 +42,7 @@ const REASON_WITHIN: Duration = Duration::from_secs(1);
 pub struct Setup<T> {
     /// This member.
     pub id: u64,
-    /// The group.
+    /// The id of the group to start a member of.
     pub group: GroupId,
     /// The *generations* of the group's members, oldest first. The group started with the first, and moves towards the
     /// last. The list is append-only. Members may learn of a new generation at different times, but it has the same
@@ -51,7 +51,7 @@ pub struct Setup<T> {
     /// This member need not be in any generation yet. It then waits until the leader adds it. If the sender is dropped,
     /// the last generation stays in force.
     pub members: watch::Receiver<Arc<Vec<BTreeSet<u64>>>>,
-    /// Its log, recovered from the journal.
+    /// The member's log, recovered from the journal.
     pub log: LogStore,
     /// What the log is applied to.
     pub machine: Arc<dyn Machine>,
@@ -74,7 +74,7 @@ pub enum StartError {
     /// The snapshots cannot be opened, or the machine rejects the newest.
     #[error("the snapshots in {} cannot be used: {source}", dir.display())]
     Snapshots {
-        /// Their directory.
+        /// The directory of the snapshots.
         dir: PathBuf,
         /// What went wrong.
         source: io::Error,
@@ -104,7 +104,7 @@ pub enum WriteError {
     /// The command is too long.
     #[error("a command of {bytes} bytes is longer than {COMMAND_BYTES_MAX}")]
     TooLong {
-        /// Its length.
+        /// The length of the rejected command.
         bytes: usize,
     },
     /// There was no answer in time, or this member did not apply the command in time. It may have been committed, and
@@ -123,7 +123,7 @@ pub struct Status {
     pub id: u64,
     /// Whether it is currently a voter, according to its log.
     pub member: bool,
-    /// Whether the last change of the members is complete and applied here. Until then the earlier ones are needed too.
+    /// Whether the last change of members is complete and applied here. Until then, the earlier members are needed too.
     pub is_settled: bool,
     /// The leader, as far as this member knows.
     pub leader: Option<u64>,
@@ -379,7 +379,7 @@ impl Group {
         StatusWatch { metrics: self.inner.raft.metrics() }
     }
 
-    /// Its log, for finding out which part of the journal it needs.
+    /// The member's log, which says which part of the journal it still needs.
     pub fn log(&self) -> &LogStore {
         &self.inner.log
     }
@@ -558,13 +558,14 @@ impl Drop for Inner {
     }
 }
 
-/// A role ends when openraft's core does. That is no failure of the role: [`Group::stopped`] reports it.
+/// Runs a role, and then idles. A role ends when openraft's core does, which is not a failure of the role:
+/// [`Group::stopped`] reports it.
 async fn then_idle(role: impl Future<Output = ()>) {
     role.await;
     std::future::pending().await
 }
 
-/// openraft's core keeps itself alive until it is told to stop.
+/// Shuts openraft's core down when the tasks stop. The core would otherwise keep itself alive.
 async fn stop_core(raft: Raft, tasks: Tasks, group: String) {
     tasks.stopping().await;
     if let Err(error) = raft.shutdown().await {

@@ -1,4 +1,4 @@
-//! Keeps the log short, and exports the group's metrics.
+//! Keeps the Raft log short, and exports the group's metrics.
 //!
 //! openraft makes a snapshot after a fixed number of entries. The global ledger's entries range from a hundred bytes to
 //! a megabyte, and its snapshot is the whole ledger, so that rule would either pin gigabytes of journal or rewrite the
@@ -15,7 +15,7 @@ use super::options::Options;
 use super::snapshot::Snapshots;
 use super::types::{Metrics, Raft};
 
-/// The log since the last snapshot must be at least this fraction of that snapshot's size.
+/// The log since the last snapshot must reach that snapshot's size divided by this number.
 const SNAPSHOT_FRACTION: u64 = 4;
 
 /// Decides when to make snapshots and to purge the log.

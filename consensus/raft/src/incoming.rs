@@ -1,8 +1,8 @@
-//! Receiving a snapshot from the leader.
+//! Receives a snapshot from the leader.
 //!
 //! openraft could do this itself, but it purges the log before the snapshot is installed, so a crash in between would
 //! lose both. We receive the snapshot, verify it and make it durable, and only then tell openraft. After a later crash,
-//! the machine is restored from it at the next start.
+//! the machine is restored from the snapshot at the next start.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};

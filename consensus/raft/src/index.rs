@@ -100,7 +100,7 @@ impl Index {
     pub fn settle(&mut self, log_id: &LogId, position: Position) {
         match self.slot_mut(log_id.index) {
             Some(slot) if slot.log_id == *log_id => slot.position = Some(position),
-            // Truncated or purged meanwhile.
+            // The entry was truncated or purged while it was being written.
             _ => return,
         }
         self.evict();

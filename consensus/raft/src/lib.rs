@@ -1,12 +1,15 @@
-//! Raft groups, for ledgers that only need to survive crashes: the global ledger (one group of all nodes) and each
-//! organisation's own ledger (a group of its nodes, often just one).
+//! Runs Raft groups, for ledgers that only need to survive crashes.
+//!
+//! These are the global ledger, which has one group of the core's nodes, and each organisation's own ledger, which has
+//! a group of that organisation's nodes, often just one.
 //!
 //! openraft is confined to this module. None of its types appear outside it.
 //!
 //! # How a command travels
-//! `Group::write` -> [`proposer`] (batches what waits into one log entry, forwards it where this node does not lead) -> openraft
-//! -> [`log`] (a stream of the node's journal, synced) and [`network`] (to the other members) -> [`state_machine`] -> the
-//! [`Machine`] -> its answer, back to the caller, who gets it once its own member has applied the entry.
+//! `Group::write` -> [`proposer`] (batches waiting commands into one log entry, and forwards it if this node does not
+//! lead) -> openraft -> [`log`] (a stream of the node's journal, synced) and [`network`] (to the other members) ->
+//! [`state_machine`] -> the [`Machine`] -> its answer, back to the caller, who gets it once its own member has applied
+//! the entry.
 //!
 //! # Layout
 //! | module | holds |
@@ -15,7 +18,7 @@
 //! | [`proposer`], [`read_index`] | how commands reach the leader; how a member learns what is committed |
 //! | [`guard`] | validation of what peers send |
 //! | [`membership`], [`changes`] | the allowed membership changes; the leader's task that makes them |
-//! | [`outliving`] | how the last member goes on after the others were dismissed |
+//! | [`outliving`] | how the last member continues after the others were dismissed |
 //! | [`options`] | timeouts and limits |
 //! | [`types`], [`runtime`] | the types that openraft is configured with; [`GroupId`] |
 //! | [`machine`] | [`Machine`]: what a ledger implements to be replicated |
@@ -34,10 +37,11 @@
 //!   each time, and uses pre-vote, so that a node that was cut off does not depose the leader when it returns.
 //! - It purges the log before the snapshot that replaces it is installed. [`incoming`] makes the snapshot durable
 //!   before telling openraft.
-//! - It waits only one heartbeat interval for an answer, which is too short between continents. [`election`] sends the heartbeats.
+//! - It waits only one heartbeat interval for an answer, which is too short between continents. [`election`] sends the
+//!   heartbeats.
 //! - It gives up an append after that time and sends it again. [`network`] lets the first one finish.
-//! - It triggers snapshots by the number of entries only. [`housekeeping`] also considers their size, and that of the
-//!   last snapshot.
+//! - It triggers snapshots by the number of entries only. [`housekeeping`] also considers their size, and the size of
+//!   the last snapshot.
 //! - It queues entries for the state machine without a limit. [`group`] holds appends back while the queue is too long.
 //! - It appends one entry at a time and waits for the disk. [`proposer`] puts many commands into one entry.
 //! - It lets a leader change the members freely, and trusts what a leader sends. [`membership`] defines what is
@@ -45,8 +49,8 @@
 //! - It never tells a removed member that it was removed. [`membership`] keeps sending it the log until it knows.
 //!
 //! # Deliberately absent
-//! Choosing the members: the system ledger decides, and the group follows. Validating commands: a member of another
-//! organisation may lie, so each machine verifies what it applies.
+//! This module does not choose the members: the system ledger decides, and the group follows. Nor does it validate
+//! commands: a member of another organisation may lie, so each machine verifies what it applies.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 #![expect(clippy::result_large_err, reason = "openraft's storage error is as large as it is, and stops the group")]

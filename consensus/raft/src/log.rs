@@ -1,4 +1,4 @@
-//! openraft's log on a stream of the node's journal.
+//! Implements openraft's log on a stream of the node's journal.
 //!
 //! All writes go through the journal's single queue, so they reach the disk in order: a crash can only lose a suffix.
 //! Votes and entries, which openraft relies on, are synced before it is told. A truncation or purge that is lost in a
@@ -60,8 +60,8 @@ impl LogStore {
     }
 
     /// Rewrites what this log needs from segments before `segment`, so that they can be removed. Otherwise an idle
-    /// group would pin the whole node's journal. Blocks on reads. They may be removed once this has returned and the
-    /// journal has been synced.
+    /// group would pin the whole node's journal. This blocks on reads. The segments may be removed once it has returned
+    /// and the journal has been synced.
     pub fn move_out_of(&self, segment: u64) -> Result<(), MoveError> {
         let shared = &self.shared;
         let stored = {
@@ -112,8 +112,9 @@ impl LogStore {
         self.shared.index.lock().contains_or_purged(log_id)
     }
 
-    /// If `id` was the leader, it starts as a candidate. Its log may be an old copy, and in its old term it would give new
-    /// entries the ids of those that it has forgotten. Followers would take them for the ones that they have.
+    /// Makes `id` start as a candidate if it was the leader. Its log may be an old copy, and in its old term it would
+    /// reuse the ids of entries that it has forgotten. Followers would mistake the new entries for the ones that they
+    /// already have.
     pub(super) fn resign(&self, id: u64) {
         if let Some(vote) = self.shared.index.lock().base.vote.as_mut().filter(|vote| vote.leader_id.node_id == id) {
             vote.committed = false;

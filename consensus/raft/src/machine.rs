@@ -1,4 +1,4 @@
-//! What a ledger implements to be replicated by a Raft group.
+//! Defines the trait that a ledger implements to be replicated by a Raft group.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};

@@ -1,4 +1,4 @@
-//! [`Machine`] implementations for the global and the organisation ledger.
+//! Implements [`Machine`] for the global and the organisation ledger.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -74,7 +74,7 @@ impl Machine for GlobalMachine {
     }
 }
 
-/// The generations of the network's nodes according to a global ledger. They are the members of its Raft group.
+/// The generations of the core's nodes according to a global ledger. They are the members of its Raft group.
 fn generations_of(ledger: &GlobalLedger) -> Vec<BTreeSet<u64>> {
     let system = ledger.system();
     let generations = system.roster().generations().iter();
@@ -84,7 +84,8 @@ fn generations_of(ledger: &GlobalLedger) -> Vec<BTreeSet<u64>> {
 /// An organisation's own ledger. It lives in memory, and is restored from snapshot and log when the node starts.
 pub struct OrganisationMachine {
     ledger: Arc<Organisation>,
-    /// Told of changes at home before their commands' answers are given.
+    /// The global ledger, which is told of changes to our private topics and erasures before their commands are
+    /// answered.
     directory: Arc<GlobalLedger>,
     /// Held while state and `meta` change together.
     applied: Mutex<Option<Bytes>>,
@@ -109,7 +110,8 @@ impl Machine for OrganisationMachine {
         Ok(answer)
     }
 
-    /// Once per batch rather than per command: the directory then shares the home's tables, and the next change has to copy them.
+    /// Publishes the organisation's own erasures and private topics to the global ledger. This happens once per batch
+    /// rather than per command, because the global ledger then shares the tables, and the next change has to copy them.
     fn end_batch(&self) {
         self.directory.follow_own_erasures(self.ledger.own_erasures());
         self.directory.follow_home(self.ledger.home());

@@ -1,4 +1,4 @@
-//! The membership changes that a group's log may contain, and the choice of the next one.
+//! Defines the membership changes that a group's log may contain, and chooses the next one.
 //!
 //! A group's members follow its *generations*: the successive sets of nodes that the system ledger defines. The leader
 //! moves the group to the latest generation in steps. Each step is a log entry, and carries the number of the
@@ -14,7 +14,7 @@
 //! The next voters are the members that stay, plus the new nodes that have caught up. A new node that is down therefore
 //! does not weaken the quorum. It is added later, by another begin and end.
 //!
-//! If a generation leaves no majority of the voters, those that it leaves may also go on in a single step: see
+//! If a generation keeps no majority of the voters, the survivors may also continue in a single step: see
 //! [`outliving`](super::outliving).
 //!
 //! The leader may belong to another organisation and may lie, so each member checks each step against the generations
@@ -82,8 +82,9 @@ pub(super) fn has_arrived(known: &[Nodes], now: &Membership) -> bool {
     is_voters && generation_of(now) == last_generation(known) && now.nodes().map(|(id, _)| id).eq(goal)
 }
 
-/// The nodes that must go on by themselves, because the generation `goal` has dismissed so many voters that they are no majority.
-/// If it has dismissed them all, and is a single node, that one can only have this log from a backup.
+/// The nodes that must continue on their own, because the generation `goal` has dismissed so many voters that the rest
+/// are no majority. If `goal` has dismissed all voters and is a single node, that node is the survivor: it can only
+/// have this log from a backup.
 pub(super) fn survivors(now: &Membership, goal: &Nodes) -> Option<Nodes> {
     let (staying, dismissed): (Nodes, Nodes) = now.voter_ids().partition(|voter| goal.contains(voter));
     let lacks_majority = |voters: &Nodes| 2 * voters.intersection(&staying).count() <= voters.len();

@@ -1,4 +1,6 @@
-//! The requests and responses between members of a group. Each is encoded as a tag and its content.
+//! Defines the requests and responses between members of a group.
+//!
+//! Each is encoded as a tag and its content.
 
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use waybill_types::codec::{DecodeError, Reader};
 use super::types::{Commands, Generation, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 use super::wire::Wire;
 
-/// How the refusal of a request that cannot be decoded begins, in every release.
+/// The text with which every release begins its refusal of a request that it cannot decode.
 pub(super) const MALFORMED: &str = "the request is malformed";
 
 pub(super) enum Request {
@@ -18,7 +20,8 @@ pub(super) enum Request {
     SnapshotChunk(InstallSnapshotRequest<TypeConfig>),
     /// Propose these commands. The sender believes that the receiver is the leader.
     Write(Commands),
-    /// The same, and tell the index of their entry. Releases 0.1 and 0.2 refuse it as [`MALFORMED`].
+    /// Like `Write`, but the response also gives the index of the commands' entry. Releases 0.1 and 0.2 refuse it as
+    /// [`MALFORMED`].
     IndexedWrite(Commands),
     /// Which index must be applied in order to read everything that is committed now?
     ReadIndex,

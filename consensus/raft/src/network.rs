@@ -1,4 +1,4 @@
-//! Sends this member's requests to the others.
+//! Sends this member's Raft requests to the other members of its group.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub trait Transport: Clone + Send + Sync + 'static {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("node {to} cannot be reached: {why}")]
 pub struct Unreachable {
-    /// The node.
+    /// The node that did not answer.
     pub to: u64,
     /// The cause, as far as it is known.
     pub why: String,

@@ -1,4 +1,4 @@
-//! Timeouts and limits of a group.
+//! Defines the timeouts and limits of a Raft group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ pub struct Options {
     pub name: String,
     /// A leader sends a heartbeat every 1.5 times this.
     pub heartbeat: Duration,
-    /// How long it waits for the answer to one. Over a longer round trip it could never confirm that it leads. Must be below
-    /// `election_min`.
+    /// How long a leader waits for the answer to a heartbeat. Over a longer round trip it could never confirm that it
+    /// leads. Must be below `election_min`.
     pub answer_timeout: Duration,
     /// A follower campaigns if it has not heard from its leader for a random time between this and `election_max`. For
     /// this long after hearing from a leader, it votes for nobody else.
@@ -49,8 +49,9 @@ pub struct Options {
 }
 
 impl Options {
-    /// Heartbeat 250 ms with 750 ms for the answer, elections after 1 to 2 s, a snapshot every 10,000 entries or 256 MiB with 1,000 or 64 MiB kept, appends
-    /// of 1 MiB.
+    /// Creates the default options. The heartbeat is 250 ms, with 750 ms for the answer, and elections start after 1 to
+    /// 2 s. A snapshot is made every 10,000 entries or 256 MiB, and 1,000 entries or 64 MiB are kept. Appends carry up
+    /// to 1 MiB.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),

@@ -1,11 +1,13 @@
-//! Lets the last members of a group go on after the others were dismissed.
+//! Lets the last members of a group continue after the others were dismissed.
 //!
-//! A change of members needs a majority of the old ones, and a dismissed node cannot be reached. So if the latest generation leaves
-//! no majority, a survivor writes the step itself. What only the others had committed is lost. The same holds for a new node that
-//! starts from the backup of a group's only member.
+//! A change of members needs a majority of the old ones, and a dismissed node cannot be reached. If the latest
+//! generation leaves no majority, a survivor therefore writes the membership change itself. Entries that only the
+//! dismissed members had committed are lost. The same applies to a new node that starts from the backup of a group's
+//! only member.
 //!
-//! Of several survivors, only one may do that whose log is as long as that of each other, since any may have applied entries that
-//! the rest lack. The step then makes its log the longest, and an ordinary election among the survivors commits it.
+//! Among several survivors, a node may write the change only if its log is at least as long as every other survivor's,
+//! since any of them may have applied entries that the rest lack. The change then makes its log the longest, and an
+//! ordinary election among the survivors commits it.
 
 use std::sync::Arc;
 
@@ -50,7 +52,8 @@ impl Outliving {
                 if self.is_furthest(&survivors, step.prev_log_id).await {
                     tracing::warn!(group = %self.options.name, node = self.id, "the group's majority was dismissed: continuing without it");
                 } else if leader_of(&metrics) == Some(self.id) {
-                    // The others vote for nobody while they hear from us. The term alone makes us a follower.
+                    // Step down, because the others vote for nobody while they hear from us. An empty append with the
+                    // higher term is enough to make us a follower.
                     step.entries.clear();
                 } else {
                     continue;
@@ -76,8 +79,9 @@ impl Outliving {
         self.log.last_log_id() == last
     }
 
-    /// The survivors, if we are one, and the append that makes them the only voters. openraft takes entries only from a leader, so this one
-    /// comes in the name of a dismissed member, which never gets to use that term.
+    /// If this member is a survivor, returns the survivors and the append that makes them the only voters. openraft
+    /// takes entries only from a leader, so the append comes in the name of a dismissed member, which never gets to use
+    /// that term.
     fn step(&self) -> Option<(Nodes, AppendEntriesRequest<super::types::TypeConfig>)> {
         let metrics = self.raft.metrics().borrow().clone();
         let known = self.generations.borrow().clone();

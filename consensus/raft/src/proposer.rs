@@ -1,11 +1,11 @@
 //! Batches commands into log entries.
 //!
-//! openraft appends one entry at a time and waits for the disk. So commands that arrive while entries are in flight are
-//! collected here and proposed as one entry: the higher the load, the more each sync achieves. A member that is not the
-//! leader forwards the entry to the leader in one request.
+//! openraft appends one entry at a time and waits for the disk. Commands that arrive while entries are in flight are
+//! therefore collected here and proposed as one entry: the higher the load, the more each sync achieves. A member that
+//! is not the leader forwards the entry to the leader in one request.
 //!
 //! Each caller learns the entry's index, and waits until its own member has applied it. A leader of release 0.1 or 0.2
-//! does not tell the index. Its read index stands in, which costs one more request per entry, not per command.
+//! does not report the index. Its read index is used instead, which costs one more request per entry, not per command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(super) struct Waiting {
     pub command: Bytes,
     /// Gets an index at or after the command's entry, and the machine's answer.
     pub answer: oneshot::Sender<(u64, Bytes)>,
-    /// Its share of the queue's byte budget.
+    /// The command's share of the queue's byte budget.
     pub _room: OwnedSemaphorePermit,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Proposer {
     raft: Raft,
     members: Members,
     read_index: ReadIndex,
-    /// The leader that tells no index, and its term. In a later term it may have been upgraded.
+    /// A leader that is too old to report an entry's index, and its term. In a later term it may have been upgraded.
     old_leader: Mutex<Option<(u64, u64)>>,
 }
 
@@ -117,7 +117,8 @@ impl Proposer {
         let count = commands.0.len();
         match self.ask_to_write(leader, commands).await {
             Ok(Response::IndexedWrite(index, answers)) if answers.len() == count => Tried::Answered(index, answers),
-            // The entry is committed, so it is not proposed again if this leader is lost now: the next one is asked.
+            // The entry is committed, so it must not be proposed again. If this leader is lost now, the next leader is
+            // asked for the read index.
             Ok(Response::Write(answers)) if answers.len() == count => match self.read_index.ask().await {
                 Ok(index) => Tried::Answered(index.unwrap_or_default(), answers),
                 Err(_) => Tried::Stopped,

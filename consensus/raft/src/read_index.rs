@@ -1,4 +1,4 @@
-//! Raft's read index: the leader's commit index, confirmed by a majority.
+//! Obtains Raft's read index: the leader's commit index, confirmed by a majority.
 
 use std::time::Duration;
 
@@ -23,12 +23,12 @@ use super::types::Raft;
 /// The delay before a retry.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Asks whichever member leads.
+/// Asks the current leader for the read index.
 #[derive(Clone)]
 pub(super) struct ReadIndex {
     pub raft: Raft,
     pub members: Members,
-    /// For one request.
+    /// The timeout for one request.
     pub timeout: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! A group's records in the journal.
+//! Encodes and decodes a group's records in the journal.
 //!
 //! | tag | record | content |
 //! |---|---|---|

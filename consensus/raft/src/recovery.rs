@@ -29,7 +29,7 @@ pub enum RecoverError {
     /// A record in the stream is not a Raft log record.
     #[error("the record at {position} is not a Raft log record: {source}")]
     Malformed {
-        /// The record.
+        /// The position of the malformed record in the journal.
         position: Position,
         /// What is wrong.
         source: DecodeError,
@@ -37,7 +37,7 @@ pub enum RecoverError {
     /// The record cannot be read.
     #[error("the record at {position} cannot be read: {source}")]
     Unreadable {
-        /// The record.
+        /// The position of the unreadable record in the journal.
         position: Position,
         /// The I/O error.
         source: std::io::Error,
@@ -47,7 +47,7 @@ pub enum RecoverError {
     Gap {
         /// The last entry before the gap.
         last: u64,
-        /// The first after it.
+        /// The first entry after the gap.
         found: u64,
     },
 }

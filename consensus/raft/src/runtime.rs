@@ -1,5 +1,7 @@
-//! Tokio as openraft's runtime, except that a group's tick wakes together with the node's other periodic tasks, and
-//! that its tasks stay in the node's span.
+//! Adapts Tokio as openraft's runtime.
+//!
+//! It differs from openraft's own adapter in two ways: a group's tick wakes together with the node's other periodic
+//! tasks, and the group's tasks stay in the node's span.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! Snapshot files. Each group has a directory, in which only the newest file is used.
+//! Stores a group's snapshots in files.
+//!
+//! Each group has a directory, in which only the newest file is used.
 //!
 //! ```text
 //! | magic "WBRSNAP1" | body: what the machine wrote | meta | length of meta: 4 | SHA-256 of all before: 32 |

@@ -100,7 +100,8 @@ impl Shared {
         Ok(Answers(answers))
     }
 
-    /// The snapshot is normally the newest already, since it was stored before openraft was told of it.
+    /// Installs a snapshot in the machine. It is normally our newest file already, since it was stored before openraft
+    /// was told of it.
     fn install(&self, meta: &SnapshotMeta, mut file: std::fs::File) -> io::Result<Applied> {
         let stored = match self.snapshots.newest().filter(|newest| newest.meta == *meta) {
             Some(stored) => stored,

@@ -11,7 +11,7 @@ use waybill_types::ids::OrgId;
 pub struct GroupId(pub [u8; 16]);
 
 impl GroupId {
-    /// The group of all nodes that carries the global ledger.
+    /// The group of the core's nodes, which carries the global ledger.
     pub const GLOBAL: GroupId = GroupId(*b"raft-global\0\0\0\0\0");
 
     /// The group of an organisation's own nodes. Only those nodes use the id, so a short digest of the name is distinct

@@ -1,4 +1,6 @@
-//! The encoding of openraft's types. Like all our encodings, it is canonical (`waybill_types::codec`).
+//! Encodes openraft's types for the journal and for peers.
+//!
+//! Like all our encodings, this one is canonical (`waybill_types::codec`).
 //!
 //! | type | bytes |
 //! |---|---|

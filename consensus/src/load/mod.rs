@@ -1,7 +1,8 @@
-//! What a node measures of itself and of the others, so that work can avoid slow nodes.
+//! Measures the load of this node and its peers, so that work can avoid slow nodes.
 //!
-//! Only nodes of an organisation that has several of them measure, and only from rules 0.2 on. Without measurements no node counts as
-//! slow. Measurements choose among nodes that are all allowed to do the work: they never decide what is ordered or who may read.
+//! A node measures only if its organisation has several nodes, and only from rules 0.2 on. Without measurements, no
+//! node counts as slow. Measurements only choose among nodes that are all allowed to do the work: they never decide
+//! what is sequenced or who may read.
 
 mod report;
 mod samples;
@@ -16,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use waybill_types::{LedgerId, NodeId};
 
-/// A node is away after so many probes in a row without an answer.
+/// The number of consecutive unanswered probes after which a node counts as away.
 const MISSED_MAX: u32 = 3;
 /// The most partitions in a report.
 const USED_MAX: usize = 4096;
@@ -47,14 +48,14 @@ struct State {
     processor: Samples<12>,
     disk: Samples<12>,
     peers: BTreeMap<NodeId, Peer>,
-    /// Ours and those of our organisation's other nodes.
+    /// The newest report of this node and of each other node of our organisation.
     reports: BTreeMap<NodeId, Arc<Report>>,
 }
 
 #[derive(Debug, Default)]
 struct Peer {
     round_trips: Samples<6>,
-    /// How long it says that work waits there.
+    /// How long work waits at the peer, according to its last answer.
     wait_us: u32,
     missed: u32,
 }
@@ -65,7 +66,8 @@ impl Load {
         self.is_measuring.load(Ordering::Relaxed)
     }
 
-    /// Notes that a client has used a partition here. `produced_at` is the arrival of a batch that is answered now.
+    /// Notes that a client has used a partition here. If a produced batch is being acknowledged, `produced_at` is when
+    /// it arrived.
     pub fn note_use(&self, ledger: LedgerId, produced_at: Option<Instant>) {
         if !self.is_measuring() {
             return;
@@ -84,14 +86,15 @@ impl Load {
         self.state.lock().reports.clone()
     }
 
-    /// How long a node takes to react, seen from here: the round trip, and what work waits there. Infinite for one that is away,
-    /// none if it is not known.
+    /// How long a node takes to react, seen from here: the round trip plus the time that work waits there. The result
+    /// is infinite for a node that is away, and `None` if it is not known.
     pub fn latency_ms(&self, node: NodeId) -> Option<f64> {
         let state = self.state.lock();
         match state.peers.get(&node) {
             Some(peer) if peer.is_away() => Some(f64::INFINITY),
             Some(peer) => Some(milliseconds(peer.round_trips.typical()?.saturating_add(peer.wait_us))),
-            // Our own node. It counts as no nearer than the nearest peer: if all are far from here, it is we who are far.
+            // This is our own node. It counts as no nearer than the nearest peer, because if all peers are far away,
+            // this node is the remote one.
             None => {
                 let wait_us = state.reports.get(&node)?.waits.total_us();
                 let nearest_us = state.round_trips().map(|(_, round_trip_us)| round_trip_us).min()?;
@@ -108,7 +111,7 @@ impl Load {
         is_clearly_worse(latency_ms, best_ms).then_some(best)
     }
 
-    /// Moves the nodes that are clearly slower than the quickest to the end. The order stays otherwise.
+    /// Moves the nodes that are clearly slower than the quickest to the end, and otherwise keeps their order.
     pub fn slow_last(&self, nodes: &mut [NodeId]) {
         if self.is_measuring() {
             let all = nodes.to_vec();
@@ -129,7 +132,8 @@ impl Load {
         waits.is_some_and(|(own, peer)| is_clearly_worse(milliseconds(own.total_us()), milliseconds(peer.wait_us)))
     }
 
-    /// Whether some nodes are clearly farther from `me` than from another of them. Only our organisation's nodes tell their round trips.
+    /// Whether the median round trip to `nodes` is clearly longer from `me` than from `other`. Only our organisation's
+    /// nodes report their round trips.
     pub(crate) fn is_farther_than(&self, (me, other): (NodeId, NodeId), nodes: &[NodeId]) -> bool {
         let state = self.state.lock();
         let median_ms = |from: NodeId| {
@@ -149,19 +153,19 @@ impl Load {
         times_us.any(|time_us| is_clearly_worse(milliseconds(time_us), 0.0))
     }
 
-    /// How long work waits here; none just after the start.
+    /// How long work waits on this node. `None` just after the start, while there are too few samples.
     pub(crate) fn waits(&self) -> Option<Waits> {
         self.state.lock().waits()
     }
 
-    /// A probe of this node has waited so long for a processor, and so long in the journal's queue.
+    /// Records how long a probe of this node has waited for a processor, and in the journal's queue.
     pub(crate) fn on_own_probe(&self, processor: Duration, disk: Duration) {
         let mut state = self.state.lock();
         state.processor.add(microseconds(processor));
         state.disk.add(microseconds(disk));
     }
 
-    /// A peer has answered a probe. Only those of our organisation send a report.
+    /// Records a peer's answer to a probe. Only nodes of our organisation include a report.
     pub(crate) fn on_answer(&self, node: NodeId, round_trip: Duration, wait_us: u32, report: Option<Report>) {
         let mut state = self.state.lock();
         let peer = state.peers.entry(node).or_default();

@@ -1,4 +1,4 @@
-//! The last few measurements of one kind.
+//! A sliding window over the last few measurements of one kind, which yields a typical value that ignores outliers.
 
 use std::collections::VecDeque;
 

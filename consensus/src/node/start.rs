@@ -1,4 +1,4 @@
-//! Puts a node together, and starts its tasks.
+//! Assembles a node from its parts, and starts its tasks.
 
 use super::accidents::ending::{Ending, Superseded};
 use super::accidents::history::{Announcer, History, PeerStatements};
@@ -73,7 +73,7 @@ pub struct NodeParts {
     pub metadata_log_bytes: u64,
     /// See [`preallocate`](waybill_storage::journal::Options::preallocate).
     pub preallocate: bool,
-    /// How long a node that has run before waits for peers to show that it is an outdated copy, before it signs anything.
+    /// How long a restarted node waits before it signs anything, so that peers can show that it is an outdated copy.
     pub history_wait: Duration,
 }
 
@@ -83,7 +83,7 @@ pub const METADATA_LOG_BYTES: u64 = 256 << 20;
 /// Why a node cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// It is not its newest instance.
+    /// The node is an outdated copy, or has been dismissed.
     #[error(transparent)]
     Superseded(#[from] Superseded),
     /// The journal does not open.
@@ -100,15 +100,15 @@ pub enum NodeError {
         dir: PathBuf,
         /// The oldest segment.
         first: u64,
-        /// The file that should hold them.
+        /// The note that should hold the earlier votes.
         note: PathBuf,
     },
     /// The derived state does not open, and cannot be put aside.
     #[error("the derived state in {dir} cannot be opened: {reason}")]
     State {
-        /// Its directory.
+        /// The directory of the derived state.
         dir: PathBuf,
-        /// The reason.
+        /// The error that prevented it from opening.
         reason: String,
     },
     /// The network follows rules that this build does not support.
@@ -119,7 +119,7 @@ pub enum NodeError {
     Raft {
         /// The group's name.
         group: &'static str,
-        /// The reason.
+        /// The error that prevented the group from starting.
         reason: String,
     },
     /// The key is bound to a different journal.
@@ -134,11 +134,12 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    /// Whether the node has lost a part of its journal, so that only a successor can go on.
+    /// Whether the node has lost a part of its journal, so that only a successor can continue its work.
     pub fn is_damage(&self) -> bool {
         use journal::OpenError::{Corrupt, EndsBefore, MissingSegment};
         if let NodeError::Raft { .. } | NodeError::Replica(_) = self {
-            // These have only a text, which is all that openraft keeps of an I/O error. A full or busy disk is no damage.
+            // These errors have only a text, which is all that openraft keeps of an I/O error. An error of the
+            // operating system, such as a full or busy disk, does not count as damage.
             return !self.to_string().contains("(os error ");
         }
         matches!(
@@ -157,7 +158,7 @@ pub(super) enum Mode {
     Alone,
 }
 
-/// A start that fails leaves no task behind. `segment_bytes` replaces the journal's default.
+/// Starts a node. A start that fails leaves no task behind. `segment_bytes` replaces the journal's default.
 pub(super) async fn start(parts: NodeParts, mode: Mode, segment_bytes: Option<u64>) -> Result<Node, NodeError> {
     let tasks = Tasks::in_span(waybill_tasks::span::node(parts.identity.node, &parts.identity.org));
     let segment_bytes = segment_bytes.unwrap_or(journal::Options::new("").segment_bytes);
@@ -208,7 +209,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     let presence = Arc::new(Presence::new(network.clone(), replicas.clone(), organisation.clone()));
     let upgrades = Arc::new(Upgrades::new(network.clone(), replicas.clone(), liveness.clock(), &dir));
 
-    // Peers may call as soon as the links are up, and the Raft groups may take long to start.
+    // Register the services first: peers may call as soon as the links are up, and the Raft groups may take long to
+    // start.
     let services = Arc::new(Services::new(identity.org.clone()));
     let clearing = Clearing(services.clone());
     tasks.essential("services", async move {
@@ -288,7 +290,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     };
     let placer = Arc::new(Placer::new(genesis, network.clone(), replicas.clone(), starter, work.clone()));
     if let Err(error) = placer.clone().start_placed(Changed::Anything).await {
-        // A read may have found damage that parity can repair. If a new archive has some too, the disk goes on failing.
+        // A read may have found damage that parity can repair at a restart. If a freshly rebuilt archive is damaged
+        // too, the disk keeps failing, so give up.
         if !storage.archive.is_damaged() || storage.was_salvaged {
             return Err(error);
         }
@@ -408,7 +411,7 @@ fn open_organisation(genesis: &Genesis, roster: &Roster, org: &OrgId) -> Result<
         .map_err(|error| NodeError::Raft { group: "organisation", reason: error.to_string() })
 }
 
-/// Ends, and the process with it, if a Raft group stops by itself. The group has lost its core, storage or state
+/// Returns when a Raft group stops unexpectedly, which ends the process. The group has lost its core, storage or state
 /// machine, and the node must not appear healthy without it.
 async fn watch_group(group: Group, upgrades: Arc<Upgrades>) {
     let reason = group.stopped().await;

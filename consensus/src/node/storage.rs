@@ -25,12 +25,12 @@ use waybill_storage::table::{Table, TableError};
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Codec, Height, LedgerId};
 
-/// Holds the [`Rewinds`] that the next start carries out.
+/// The name of the file with the [`Rewinds`] that the next start carries out.
 pub const REWINDS_FILE: &str = "rewinds";
 const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// For each ledger that is to go back, the last block that stays.
+/// For each ledger that is to be rewound, the last block to keep.
 pub type Rewinds = BTreeMap<LedgerId, Height>;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -45,7 +45,8 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// Also returns the global ledger, and what the journal holds beyond the archive.
+    /// Opens the archive and the journal. Also returns the global ledger, and what the journal holds beyond the
+    /// archive.
     pub(crate) fn open(
         dir: &Path,
         genesis: &Arc<Genesis>,
@@ -115,7 +116,8 @@ fn open_archive(
     if !dir.exists() && salvaged.exists() {
         fs::rename(&salvaged, dir).map_err(|error| failed(error.to_string()))?;
     }
-    // Damage that a read has found is repaired by the next opening. After that, less and less of the old archive is kept.
+    // Try twice, because damage that a read has found is repaired by the next opening. If that fails, salvage the
+    // readable rows, and as a last resort start with an empty archive.
     let mut opened = open().or_else(|_| open());
     let mut was_salvaged = false;
     for keeps_rows in [true, false] {
@@ -155,7 +157,7 @@ fn salvage(dir: &Path, new: &Path, keeps_rows: bool) -> Result<(), Failure> {
     Ok(fs::rename(new, dir)?)
 }
 
-/// Keeps the journal from bringing back the blocks that rewound ledgers have left.
+/// Voids the journal's records of rewound ledgers, so that recovery does not bring back the discarded blocks.
 fn void_records(journal: &Journal, recovery: &mut Recovery, rewinds: &Rewinds) -> Result<(), Failure> {
     let (durable, is_durable) = std::sync::mpsc::channel();
     for stream in rewinds.keys().copied().map(stream_of) {

@@ -1,4 +1,4 @@
-//! Voting ahead of a ledger that is far behind.
+//! Lets a replica vote ahead of a ledger that is far behind.
 //!
 //! ```text
 //! far behind -> a peer's snapshot becomes the head, which executes what the core decides
@@ -56,7 +56,7 @@ impl Ahead {
         self.ledger_fetches = false;
     }
 
-    /// Executes a decided body. Returns none if it was executed before.
+    /// Executes a decided body. Returns `None` if it was executed before.
     pub(super) fn execute(&mut self, height: Height, body: &Bytes) -> Result<Option<Advanced>, Halt> {
         // It was fetched in the meantime, and a queued `Synced` will tell the core.
         if height <= self.height() {

@@ -1,4 +1,7 @@
-//! Announces certificates: to the anchor, to learners, and to nodes that have missed the end of an epoch. Announces other changes to our own node.
+//! Announces a replica's certificates and changes.
+//!
+//! Certificates go to the anchor, to learners, and to nodes that have missed the end of an epoch. Other changes are
+//! announced to our own node.
 
 use super::Progress;
 use super::pushes::Push;
@@ -19,7 +22,7 @@ use waybill_types::{Certificate, Epoch, Height, LedgerId, NodeId, Offset};
 /// A node that is still in an earlier epoch gets at most one answer in this time, unless it has moved on to a later epoch.
 const STRAGGLER_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Sends certificates to those who need them.
+/// Sends certificates to the tasks and nodes that need them.
 pub(super) struct Announcing {
     anchor: mpsc::UnboundedSender<LedgerId>,
     peers: Peers,
@@ -87,14 +90,14 @@ impl Announcing {
         }
     }
 
-    /// Tells our node without looking at the ledger.
+    /// Tells our node that the replica has halted, without reading the ledger.
     pub(super) fn tell_node_of_halt(&self) {
         self.events.replica_changed(self.reader.ledger());
     }
 
     /// Tells the anchor that there are more certified blocks for the global ledger.
     pub(super) fn tell_anchor(&self) {
-        // The anchor may have ended meanwhile.
+        // The anchor may already have stopped.
         let _ = self.anchor.send(self.reader.ledger());
     }
 
@@ -106,7 +109,8 @@ impl Announcing {
         }
     }
 
-    /// Sends learners a certificate with its blocks after a height, or else alone.
+    /// Sends learners a certificate together with its blocks after a height. If the blocks cannot be pushed, it sends
+    /// only the certificate.
     pub(super) fn push_to_learners(&self, learners: Vec<NodeId>, after: Height, certificate: &Certificate) {
         if learners.is_empty() {
             return;

@@ -1,7 +1,7 @@
-//! Whether many of a node's partitions are busy.
+//! Detects when many of a node's partitions are busy at once.
 //!
-//! Each then gets a block only every few seconds. Checkpoints and other upkeep that follow each block would cost as much as ordering
-//! it, so they wait for several.
+//! Each partition then gets a block only every few seconds. Checkpoints and other upkeep after every block would cost
+//! as much as sequencing the block, so they wait for several blocks.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_types::Offset;
 
-/// A node is busy if so many partitions for each processor have grown within a second.
+/// A node is busy if this many partitions per processor have grown within one second.
 const PARTITIONS_PER_PROCESSOR: usize = 64;
-/// Load comes in waves, so it stays busy for so many seconds.
+/// For how many seconds a node then counts as busy, since load comes in waves.
 const LASTS: u64 = 3;
 /// The shortest pause of a partition's upkeep on a busy node.
 const PAUSE: Duration = Duration::from_secs(8);
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(8);
 pub struct BusyPartitions {
     started: Instant,
     size_min: usize,
-    /// A second since the start, and how many have grown in it.
+    /// The current second, counted from the start, and how many partitions have grown in it.
     counted: Mutex<(u64, usize)>,
     /// The node is busy until this second.
     until: AtomicU64,
@@ -58,7 +58,7 @@ impl BusyPartitions {
     }
 }
 
-/// One partition's part in the count.
+/// Counts one partition towards the busy ones, at most once a second.
 pub(super) struct Growth {
     busy_partitions: Arc<BusyPartitions>,
     end: Offset,

@@ -43,7 +43,7 @@ const BLOCK_BYTES: usize = size_of::<Block>();
 #[derive(Debug)]
 pub(crate) struct Wanted {
     pub(crate) ledger: LedgerId,
-    /// The replicas that order the blocks after our tip. An answer stops at the end of their epoch.
+    /// The replicas that sequence the blocks after our tip. An answer stops at the end of their epoch.
     pub(crate) membership: Membership,
     /// Where our own chain ends.
     pub(crate) tip: Tip,
@@ -51,7 +51,7 @@ pub(crate) struct Wanted {
     pub(crate) target: Height,
     /// The nodes that should have the blocks.
     pub(crate) candidates: Vec<NodeId>,
-    /// What else the blocks must pass.
+    /// The further checks that the blocks must pass.
     pub(crate) scrutiny: Scrutiny,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Wanted {
 #[derive(Debug)]
 pub(crate) enum Fetched {
     Blocks(Box<Certified>),
-    /// Its certificate is durable in our journal.
+    /// A verified cut, whose certificate is durable in our journal.
     Cut(Box<VerifiedCut>),
     /// A peer has certified blocks, but they name a key that this node does not know yet, or a signature in them is forged.
     Unverified,
@@ -138,7 +138,8 @@ pub(crate) fn serve_cut(global: &GlobalLedger, reader: &Reader) -> Option<Bytes>
     cuts.into_iter().flatten().max_by_key(Cut::height).map(|cut| cut.to_bytes())
 }
 
-/// Fetches, verifies and journals blocks, or else a cut; none if no candidate could help.
+/// Fetches, verifies and journals blocks, or a cut if no candidate has the blocks. Returns `None` if no candidate could
+/// help.
 pub(crate) async fn fetch(peers: &Peers, journal: &Arc<Journal>, reader: &Reader, wanted: Wanted) -> Option<Fetched> {
     let mut missed = Missed::default();
     if let Some(blocks) = fetch_blocks(peers, journal, &wanted, &mut missed).await {
@@ -148,12 +149,12 @@ pub(crate) async fn fetch(peers: &Peers, journal: &Arc<Journal>, reader: &Reader
     cut.or(missed.has_unverified.then_some(Fetched::Unverified))
 }
 
-/// What the candidates that were of no help have answered.
+/// The answers of the candidates that supplied no usable blocks.
 #[derive(Default)]
 struct Missed {
-    /// Those that say they have cut the blocks off.
+    /// The candidates that say that they have cut the blocks off.
     have_cut: Vec<NodeId>,
-    /// Whether one has sent blocks that are [`Fetched::Unverified`].
+    /// Whether a candidate has sent blocks that are [`Fetched::Unverified`].
     has_unverified: bool,
 }
 
@@ -168,7 +169,8 @@ async fn fetch_blocks(
     let mut have_nothing = 0;
     loop {
         let all_are_asked = candidates.len() == 0;
-        // Of more peers than a quorum leaves out, at least one is correct and would have any blocks that were certified a while ago.
+        // We are up to date if more peers have nothing than a quorum leaves out. At least one of them is correct, and
+        // would have any blocks that were certified a while ago.
         let is_level = have_nothing > wanted.membership.size() - wanted.membership.quorum();
         let begun = tokio::select! {
             answered = asked.next() => answered?,
@@ -382,8 +384,9 @@ impl Range {
     }
 }
 
-/// Whether the certificate belongs to the chain of `tip`, and is valid. That of a successor can only be verified with the takeover
-/// among its blocks, and until then only the limits of a range bound what a peer can send.
+/// Whether the certificate belongs to the chain of `tip`, and is valid. A successor's certificate is accepted
+/// unverified, because it can only be verified with the takeover among its blocks. Until then, only the limits of a
+/// range bound what a peer can send.
 fn may_end_range(certificate: &Certificate, tip: &Tip, membership: &Membership) -> bool {
     let checkpoint = &certificate.checkpoint;
     (checkpoint.network, checkpoint.ledger, checkpoint.cluster) == (tip.network, tip.ledger, tip.cluster)

@@ -14,10 +14,10 @@ pub(super) struct Checks {
     ledger: LedgerId,
     node: NodeId,
     findings: Findings,
-    /// In the ledger's time.
+    /// When the last change of the configuration has settled, in the ledger's time.
     settled_at_ms: u64,
-    /// Until then, honest reports may be rejected: the new epoch may lack their request's signer, or have other rules. So may the
-    /// vote of a former replica.
+    /// When the last change of epoch has settled. Until then, honest reports may be rejected, because the new epoch may
+    /// lack their request's signer or have other rules. A former replica's vote may be rejected too.
     epoch_settled_at_ms: u64,
 }
 

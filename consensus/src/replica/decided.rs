@@ -1,8 +1,8 @@
-//! Decided blocks that the ledger has not executed yet.
+//! Remembers decided blocks that the ledger has not executed yet.
 //!
-//! A replica that votes ahead of its ledger signs checkpoints over blocks that are only in its journal, and perhaps in no
-//! other node's. It therefore remembers, across restarts, which bodies were decided, so that the ledger can execute them from
-//! the journal once it has caught up to them.
+//! A replica that votes ahead of its ledger signs checkpoints over blocks that are only in its journal, and perhaps in
+//! no other node's. It therefore remembers, across restarts, which bodies were decided, so that the ledger can execute
+//! them from the journal once it has caught up to them.
 
 use super::records::Recovered;
 use std::collections::BTreeMap;
@@ -35,12 +35,12 @@ impl Decided {
         self.certificates.insert(certificate.checkpoint.height, certificate.clone());
     }
 
-    /// The ledger has executed up to this height.
+    /// Forgets the bodies up to this height, which the ledger has executed.
     pub(super) fn forget_bodies(&mut self, height: Height) {
         self.bodies = self.bodies.split_off(&(height + 1));
     }
 
-    /// The ledger has a certificate of this height.
+    /// Forgets the certificates up to this height, for which the ledger has a certificate.
     pub(super) fn forget_certificates(&mut self, height: Height) {
         self.certificates = self.certificates.split_off(&(height + 1));
     }

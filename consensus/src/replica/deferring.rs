@@ -1,7 +1,9 @@
-//! Says how far a partition's upkeep is due: the work that follows a block, and that no client waits for.
+//! Tracks how far a partition's upkeep is due.
 //!
-//! While the node's [pacer](super::pacer) finds the flow steady, new batches are not due until the partition's next moment. A block with
-//! anything else in it is due at once, but not its batches: one party's evidence must not set off that of all the others.
+//! *Upkeep* is the work that follows a block and that no client waits for, such as submitting evidence. While the
+//! node's [pacer](super::pacer) finds the flow of batches steady, the upkeep of new batches is deferred until the
+//! partition's next scheduled moment. A block with any other entry is due at once, but its batches are not, because one
+//! party's evidence must not trigger the evidence of all the others.
 
 use super::Progress;
 use super::inbox::Inbox;
@@ -17,16 +19,17 @@ use waybill_ledger::partition::{Applied, Reader};
 use waybill_types::conditions::Sealing;
 use waybill_types::{Height, LedgerId, Offset, Outcome};
 
-/// So many batches are worth their own upkeep.
+/// The most batches whose upkeep is deferred. This many justify a round of upkeep of their own.
 const BATCHES_MAX: usize = 64;
-/// Nothing is deferred for this long after a hurry, so that it also covers what is under way.
+/// Nothing is deferred for this long after a hurry, so that the hurry also covers batches that are still in flight.
 const HURRIED_FOR: Duration = Duration::from_secs(5);
 /// Upkeep that has become due is done within this time.
 const DONE_WITHIN: Duration = Duration::from_secs(3);
-/// Evidence that is submitted is due whatever it is about. It is numbered from here on, below all real offsets.
+/// The first key for evidence that has been submitted. Such evidence is due whichever offset it concerns, so it is
+/// numbered from here on, below all real offsets.
 const FIRST_SUBMITTED: Offset = Offset::MIN;
 
-/// The task's side.
+/// The replica task's side of deferral, which decides how much of the ledger's progress is due for upkeep.
 pub(super) struct Deferring {
     pacer: Arc<Pacer>,
     reader: Reader,
@@ -37,10 +40,10 @@ pub(super) struct Deferring {
     hurried_until: Instant,
 }
 
-/// What has collected since upkeep was last due.
+/// The work that has been deferred since upkeep was last due.
 struct Deferred {
     batches: usize,
-    /// The last block that is due nevertheless.
+    /// The last block that is due despite the deferral.
     due_height: Height,
     /// The log start and the newest erasure. Payloads are removed without delay when they change.
     deleted: (Offset, Height),
@@ -48,9 +51,9 @@ struct Deferred {
 
 #[derive(Debug)]
 struct Times {
-    /// When the last batch was executed that any party may defer the evidence of. At first, the replica's start.
+    /// When the last batch was executed whose evidence any party may defer. Initially, the time of the replica's start.
     last_batch: Instant,
-    /// When deferred upkeep is due at the latest, or has last become due.
+    /// The latest time at which deferred upkeep will be due, or the time at which it last became due.
     due_by: Option<Instant>,
 }
 
@@ -61,12 +64,13 @@ pub struct Upkeep {
     times: Arc<Mutex<Times>>,
     /// How many [`Deferral`]s there are for each offset.
     deferrals: watch::Sender<BTreeMap<Offset, usize>>,
-    /// The number of the next evidence that is submitted.
+    /// The key for the next evidence that is submitted.
     next_submitted: AtomicI64,
     inbox: Arc<Inbox>,
 }
 
-/// Evidence that this node has yet to put on the ledger. A hurry waits until this is dropped.
+/// A guard for evidence that this node has yet to put on the ledger. A flush of evidence waits until the guard is
+/// dropped.
 #[derive(Debug)]
 pub struct Deferral {
     offset: Offset,
@@ -89,7 +93,7 @@ impl Deferring {
         (Deferring { pacer, reader, inbox, due, times, deferred: None, hurried_until: now }, upkeep)
     }
 
-    /// The ledger has executed a block.
+    /// Decides whether to defer the upkeep of a block that the ledger has just executed.
     pub(super) fn on_block(&mut self, applied: &Applied) {
         let height = applied.header.height;
         if applied.config_changed || applied.next_membership.is_some() || !self.may_defer() {
@@ -108,7 +112,8 @@ impl Deferring {
         if has_other_entries {
             deferred.due_height = height;
         }
-        // The first block may have had both kinds.
+        // A deletion ends the deferral. The first deferred block may have had both batches and a deletion, which
+        // `deferred.deleted` would already include.
         let has_deleted = has_other_entries
             && (deferred.batches == applied.entries.len() || deferred.deleted != deleted(&self.reader));
         if deferred.batches >= BATCHES_MAX || has_deleted {
@@ -116,7 +121,8 @@ impl Deferring {
         }
     }
 
-    /// A sender of files, a contract, a deadline and a key that comes after the receipt all wait for evidence.
+    /// Whether this partition's upkeep may be deferred. It may not if something waits for the evidence: a sender of
+    /// files, a contract, a delivery deadline, or a key that is released on receipt.
     fn may_defer(&self) -> bool {
         let Some(config) = self.reader.config().filter(|config| config.ledger != LedgerId::SYSTEM) else {
             return false;
@@ -129,20 +135,20 @@ impl Deferring {
             && conditions.sealing != Some(Sealing::KeyOnReceipt)
     }
 
-    /// Makes everything due.
+    /// Ends the deferral, which makes all upkeep due.
     pub(super) fn end(&mut self) {
         if self.deferred.take().is_some() {
             self.times.lock().due_by = Some(Instant::now());
         }
     }
 
-    /// The same, and what comes in the next seconds too.
+    /// Makes all upkeep due, and defers nothing for the next few seconds.
     pub(super) fn hurry(&mut self) {
         self.hurried_until = Instant::now() + HURRIED_FOR;
         self.end();
     }
 
-    /// Publishes as much of the replica's progress as is due. Returns whether that has a new certificate.
+    /// Publishes as much of the replica's progress as is due. Returns whether the published part has a new certificate.
     pub(super) fn follow(&mut self, now: Progress) -> bool {
         let before = *self.due.borrow();
         let role = |it: Progress| (it.member, it.learner, it.view, it.halted);
@@ -173,18 +179,19 @@ impl Upkeep {
         due
     }
 
-    /// The first offset that is not due, and when it will be at the latest. `None` unless upkeep is deferred.
+    /// The first offset whose upkeep is not due, and the latest time at which it will be. `None` unless upkeep is
+    /// deferred.
     pub fn deferred(&self) -> Option<(Offset, Instant)> {
         let due_by = self.times.lock().due_by.filter(|due_by| Instant::now() < *due_by)?;
         Some((self.due.borrow().high_watermark, due_by))
     }
 
-    /// `None` if evidence about this offset is due now.
+    /// Registers deferred evidence about an offset. Returns `None` if that evidence is due now.
     pub fn defer(&self, offset: Offset) -> Option<Deferral> {
         self.deferred().filter(|(first, _)| offset >= *first).map(|_| self.deferral(offset))
     }
 
-    /// For evidence that is submitted, until it has its outcome.
+    /// Registers evidence that is being submitted. The guard is held until the entry has its outcome.
     pub(super) fn submitted(&self) -> Deferral {
         self.deferral(self.next_submitted.fetch_add(1, Ordering::Relaxed))
     }
@@ -202,7 +209,8 @@ impl Upkeep {
         self.times.lock().last_batch.elapsed() < DEFERRED_MAX + DONE_WITHIN
     }
 
-    /// Makes everything due, also in the next seconds. Returns whether deferred upkeep may be undone here.
+    /// Makes all upkeep due, now and for the next few seconds. Returns whether this node may have deferred upkeep that
+    /// it has not finished yet.
     pub(crate) fn hurry(&self) -> bool {
         self.inbox.hurried();
         self.times.lock().due_by.is_some_and(|due_by| Instant::now() < due_by + DONE_WITHIN)
@@ -225,7 +233,8 @@ impl Upkeep {
 }
 
 impl Deferral {
-    /// Waits until it is due, or the replica has stopped. The evidence must be submitted before the result is dropped.
+    /// Waits until the evidence is due, or the replica has stopped. The evidence must be submitted before the result is
+    /// dropped.
     pub async fn due(mut self) -> Self {
         let offset = self.offset;
         let _ = self.due.wait_for(|due| offset < due.high_watermark).await;

@@ -1,4 +1,4 @@
-//! Log lines and metrics for the events of the PBFT core.
+//! Turns the events of the PBFT core into log lines and metrics.
 
 use waybill_pbft::{Config, Event};
 

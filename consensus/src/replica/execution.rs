@@ -1,4 +1,6 @@
-//! Executes bodies on the ledger in order, and flushes derived state to the archive when enough has accumulated.
+//! Executes decided bodies on the ledger, in order.
+//!
+//! It also flushes derived state to the archive when enough has accumulated.
 //!
 //! ```text
 //! apply ... certify -> begin_flush -> certificates are durable -> flush, on another thread -> on_flushed
@@ -26,7 +28,7 @@ impl Execution {
         Execution { partition, reader, waker, flushing: false }
     }
 
-    /// How many organisations may read, with the owner.
+    /// How many organisations may read the ledger, including the owner.
     pub(super) fn readers(&self) -> usize {
         1 + self.reader.config().map_or(0, |config| config.readers.len())
     }

@@ -1,6 +1,7 @@
-//! Fetches blocks and snapshots from other nodes, and decides when to ask again and whom first.
+//! Fetches blocks and snapshots from other nodes, and decides when to ask again and which node to ask first.
 //!
-//! A learner asks when a replica announces blocks that it has not pushed. It does not poll, so that an idle ledger costs nothing.
+//! A learner asks when a replica announces blocks that it has not pushed. It does not poll, so that an idle ledger
+//! costs nothing.
 
 use super::pushes::{Early, Push};
 use super::wake::{Wake, Waker};
@@ -18,7 +19,8 @@ use waybill_types::{Certificate, Height, Membership, NodeId};
 /// How long a node without a vote waits after nobody had any blocks.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The longest pause before blocks that could not be verified are fetched again. Forged ones stay so for ever.
+/// The longest pause before blocks that could not be verified are fetched again. The pause grows because forged blocks
+/// will never verify.
 const UNVERIFIED_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Runs one fetch at a time. (A ledger that catches up while the replica votes ahead of it has another one, see `Ahead`.)
@@ -36,7 +38,7 @@ pub(super) struct Fetching {
     announced_by: Option<NodeId>,
     /// When we last found that nobody had the announced blocks.
     misled_at: Option<Instant>,
-    /// How long to wait after the next blocks that cannot be verified.
+    /// How long to wait the next time that fetched blocks cannot be verified.
     unverified_pause: Duration,
     early: Early,
 }
@@ -112,7 +114,8 @@ impl Fetching {
         self.start(Box::pin(fetch), wake_with);
     }
 
-    /// A fetch that panics has found nothing, and is repeated: a peer's answer must not be able to halt the replica.
+    /// Runs a fetch as a job. A fetch that panics counts as having found nothing, and is repeated, because a peer's
+    /// answer must not be able to halt the replica.
     fn start<T: Send + 'static>(
         &self,
         fetch: BoxFuture<'static, Option<T>>,
@@ -129,7 +132,7 @@ impl Fetching {
         self.waker.wake(Wake::Fetched(None));
     }
 
-    /// The same for a ledger that catches up while the replica votes ahead of it.
+    /// Like `go_on_without_blocks`, for a ledger that catches up while the replica votes ahead of it.
     pub(super) fn go_on_behind_without_blocks(&self) {
         self.waker.wake(Wake::FetchedBehind(None));
     }
@@ -143,13 +146,13 @@ impl Fetching {
         self.retry_at = at;
     }
 
-    /// Nobody had any blocks.
+    /// Schedules another fetch, after no peer had any blocks.
     pub(super) fn retry_later(&mut self) {
         self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
     }
 
-    /// A fetch has ended, perhaps with [`Fetched::Unverified`]. A new node may learn the missing key a moment later, and on an idle
-    /// ledger nobody would announce those blocks again.
+    /// Schedules a retry if a fetch has ended with [`Fetched::Unverified`]. A new node may learn the missing key a
+    /// moment later, and on an idle ledger nobody would announce those blocks again.
     pub(super) fn on_verdict(&mut self, is_unverified: bool) {
         if is_unverified {
             self.retry_by(Instant::now() + self.unverified_pause);
@@ -169,7 +172,7 @@ impl Fetching {
         self.announced > executed
     }
 
-    /// A replica announces a certificate to this learner. Returns whether to ask for blocks now.
+    /// Handles a certificate that a replica announces to this learner. Returns whether to ask for blocks now.
     pub(super) fn on_announced(
         &mut self,
         by: NodeId,
@@ -193,7 +196,7 @@ impl Fetching {
         misled_at.is_none()
     }
 
-    /// A learner has executed pushed blocks up to this height.
+    /// Notes that this learner has executed pushed blocks up to this height.
     pub(super) fn on_pushed(&mut self, executed: Height) {
         self.announced = self.announced.max(executed);
     }

@@ -1,5 +1,7 @@
-//! The peers' messages for the replica's task. Each peer has its own queue, and they are drained round-robin, so a
-//! flooding peer delays the others by only one message at a time.
+//! Queues the peers' messages for the replica's task.
+//!
+//! Each peer has its own queue, and the queues are drained round-robin, so a flooding peer delays the others by only
+//! one message at a time.
 //!
 //! The queues need no limit of their own: each message holds a [`QueuePermit`] from its peer's link until the task
 //! takes it.
@@ -37,19 +39,19 @@ pub(super) enum Arrived {
     PeerFellSilent,
     /// Deferred upkeep is due.
     UpkeepDue,
-    /// Somebody waits for it.
+    /// Somebody is waiting for the deferred upkeep, so it is due at once.
     Hurried,
     /// A node, which may be ours, gives up its view.
     HandedOver(NodeId, Epoch, View),
-    /// The owner's node, which is in this view, asks for the next one of its own.
+    /// The owner's node, which is in this view, asks for the next view in which it is the primary.
     Reclaimed(NodeId, Epoch, View),
-    /// The replicas are lost, and this node has blocks that we lack.
+    /// The replicas cannot supply blocks that we lack, and the named node has them.
     FetchFrom(NodeId),
     /// The replicas are lost, and we are to continue the ledger, with these changes of the network in the same block.
     TakeOver(Box<Takeover>, Vec<NetworkChange>),
-    /// A former reader's envelope, which is to be ordered.
+    /// A former reader's envelope, which is to be sequenced.
     LateReceipt(Envelope),
-    /// This node has sent the replicas an envelope of this incarnation, without this task.
+    /// This node has sent the replicas an envelope of this incarnation, bypassing this task.
     Overtaken(u64),
     /// The ledger has, or would get, two histories. The replica must halt, for this reason.
     Forked(String),
@@ -135,23 +137,23 @@ impl Inbox {
         self.change(|queues| queues.upkeep_is_due = true);
     }
 
-    /// Reports that somebody waits for it.
+    /// Reports that somebody is waiting for the deferred upkeep.
     pub(super) fn hurried(&self) {
         self.change(|queues| queues.is_hurried = true);
     }
 
-    /// The primary gives up its view.
+    /// Reports that the primary gives up its view.
     pub(crate) fn handed_over(&self, from: NodeId, epoch: Epoch, view: View) {
         self.change(|queues| queues.handed_over = Some(Arrived::HandedOver(from, epoch, view)));
     }
 
-    /// The owner's node asks for the view back.
+    /// Reports that the owner's node asks to be the primary again.
     pub(crate) fn reclaimed(&self, from: NodeId, epoch: Epoch, view: View) {
         self.change(|queues| queues.reclaimed = Some(Arrived::Reclaimed(from, epoch, view)));
     }
 
-    /// Asks the replica to order a former reader's envelope. It replaces one that still waits here, whose sender then
-    /// repeats it.
+    /// Asks the replica to sequence a former reader's envelope. It replaces any envelope that is still queued here,
+    /// whose sender will then try again.
     pub(crate) fn late_receipt(&self, envelope: Envelope) {
         self.change(|queues| queues.late_receipt = Some(envelope));
     }
@@ -161,7 +163,7 @@ impl Inbox {
         self.change(|queues| queues.overtaken_by = queues.overtaken_by.max(Some(incarnation)));
     }
 
-    /// Has the replica halt because of a fork.
+    /// Tells the replica to halt because of a fork.
     pub(crate) fn forked(&self, reason: String) {
         self.change(|queues| queues.forked = Some(reason));
     }
@@ -171,7 +173,8 @@ impl Inbox {
         self.change(|queues| queues.about_lost_replicas = Some(Arrived::FetchFrom(node)));
     }
 
-    /// Has the replica continue the ledger alone. It does nothing if the takeover does not fit, or while it is fetching.
+    /// Tells the replica to take the ledger over and continue it alone. The replica ignores this if the takeover does
+    /// not match its ledger, or while it is fetching.
     pub(crate) fn take_over(&self, takeover: Takeover, changes: Vec<NetworkChange>) {
         self.change(|queues| queues.about_lost_replicas = Some(Arrived::TakeOver(Box::new(takeover), changes)));
     }

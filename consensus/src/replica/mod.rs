@@ -1,4 +1,6 @@
-//! One partition's replica: a task that owns the PBFT core and the ledger, and the handle through which others use it.
+//! Runs one partition's replica.
+//!
+//! A replica is a task that owns the PBFT core and the ledger, and a handle through which the rest of the node uses it.
 //!
 //! ```text
 //!  submissions --\                                   /--> journal (records, in order; one sync for all partitions)
@@ -7,8 +9,9 @@
 //! ```
 //! The task never blocks on the disk or the network: results arrive through its channels.
 //!
-//! A panic in the task, or in the replay before it, halts this replica like any other fault. Every replica executes the
-//! same blocks, so one that ended the process would end the nodes of all organisations, again at each start.
+//! A panic in the task, or in the replay before it, halts this replica like any other fault. It must not end the
+//! process: every replica executes the same blocks, so one bad block would bring down the nodes of all organisations,
+//! again at each start.
 //!
 //! # Layout
 //! The task owns one struct per role and routes events between them. The fields of a role are private to its module.
@@ -20,10 +23,10 @@
 //! | `execution` | executes decided blocks | the ledger, and its flushes to the archive |
 //! | `ahead` | executes decided blocks while the ledger is far behind | a state that started from a peer's snapshot |
 //! | `submitting` | puts our node's entries into envelopes | their pacing, the key that signs them, and the callers waiting for outcomes (`waiters`) |
-//! | `relaying` | on a learner, sends these envelopes to replicas | those that are not executed yet |
-//! | `fetching` | asks other nodes for blocks and snapshots | whether a fetch is under way, when to ask again, and whom first |
+//! | `relaying` | on a learner, sends these envelopes to replicas | the envelopes that are not executed yet |
+//! | `fetching` | asks other nodes for blocks and snapshots | whether a fetch is under way, when to ask again, and which node to ask first |
 //! | `announcing` | sends certificates to the anchor, learners and stragglers | the channel to the anchor |
-//! | `deferring` | says how far upkeep is due | the batches whose evidence is deferred |
+//! | `deferring` | says up to which batch upkeep is due | the batches whose evidence is deferred |
 //! | `accusations` | submits proofs against dishonest replicas | which replicas were accused |
 //! | `overhead` | bounds accepted entries that append nothing | each origin's credit |
 //! | `participants` | knows the ledger's nodes | past, present and future replicas, and learners |
@@ -38,7 +41,7 @@
 //! | `turns` | how the partitions of a node take turns to submit |
 //! | `pacer` | whether batches come so steadily that upkeep is deferred, and until when |
 //! | `busy_partitions` | whether so many partitions are busy that upkeep should wait |
-//! | `refill` | the batches that answered producers are about to send |
+//! | `refill` | the batches that producers are expected to send after an acknowledgement |
 //! | `records` | the format of the journal's records, and how they are read back |
 //! | `term`, `events` | what a core needs for an epoch, and what it reports |
 
@@ -106,7 +109,7 @@ struct Halt(String);
 pub(crate) struct Submission {
     pub(crate) entry: LedgerEntry,
     pub(crate) outcome: oneshot::Sender<Executed>,
-    /// Has a hurry wait for the outcome.
+    /// Set if the entry is evidence, so that a flush of deferred evidence waits for its outcome.
     deferral: Option<Deferral>,
 }
 
@@ -166,7 +169,7 @@ pub struct Progress {
     pub halted: bool,
     /// Whether it has halted because its ledger has, or would get, two histories.
     pub forked: bool,
-    /// On a learner, the incarnation and number of our oldest envelope that is not ordered yet.
+    /// On a learner, the incarnation and number of our oldest envelope that is not sequenced yet.
     pub relayed: Option<(u64, u64)>,
 }
 
@@ -177,7 +180,7 @@ impl Progress {
     }
 }
 
-/// Why a submission has no outcome. After the last two, the ledger may still execute it.
+/// Why a submission has no outcome. After `Abandoned` or `TimedOut`, the ledger may still execute the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// The queue is full. The caller may retry.
@@ -189,13 +192,13 @@ pub enum SubmitError {
     /// The replica has stopped.
     #[error("this partition's replica has stopped")]
     Stopped,
-    /// It does not fit in a block.
+    /// The entry does not fit in a block.
     #[error("the ledger entry is too large: {0} bytes, and at most {ENTRY_BYTES_MAX} can be sequenced")]
     TooLarge(usize),
-    /// The replica took it, and then stopped, left the ledger or gave it up.
+    /// The replica accepted the entry, but then stopped, left the ledger or gave the entry up.
     #[error("this partition's replica has stopped waiting for the ledger entry")]
     Abandoned,
-    /// The replica took it, and had not executed it by the deadline.
+    /// The replica accepted the entry, but had not executed it by the deadline.
     #[error("the partition's cluster did not answer in time")]
     TimedOut,
 }
@@ -219,17 +222,17 @@ impl std::ops::Deref for ReplicaHandle {
 /// What the handles of a replica share.
 #[derive(Debug)]
 pub struct Replica {
-    /// The ledger.
+    /// The id of the ledger that this replica keeps.
     pub ledger: LedgerId,
-    /// The cluster that orders it.
+    /// The PBFT cluster that sequences the ledger.
     pub cluster: ClusterId,
     /// The current and former replicas, and the learners.
     pub members: watch::Receiver<Members>,
     /// Read access to the ledger.
     pub reader: Reader,
-    /// The batches that are about to come.
+    /// The batches that producers are expected to send next.
     pub refill: Refill,
-    /// How far upkeep is due.
+    /// Says which of the ledger's upkeep is due, and which is deferred.
     pub upkeep: Upkeep,
     /// The busy partitions of this node.
     pub busy_partitions: Arc<BusyPartitions>,
@@ -244,7 +247,7 @@ pub struct Replica {
 }
 
 impl ReplicaHandle {
-    /// Names the node, the topic and the partition in the log. Work on this partition enters it.
+    /// The span that names the node, the topic and the partition in the log. Work on this partition enters it.
     pub fn span(&self) -> Span {
         self.span.clone()
     }
@@ -255,7 +258,7 @@ impl ReplicaHandle {
         self.members.borrow().current.clone()
     }
 
-    /// The primary of the view in which we vote. None without a vote: learners do not know the view.
+    /// The primary of the view in which we vote. `None` if we do not vote, because learners do not know the view.
     pub fn primary(&self) -> Option<NodeId> {
         let Progress { member, view, .. } = *self.progress.borrow();
         let members = self.membership();
@@ -263,12 +266,12 @@ impl ReplicaHandle {
         members.members.get(usize::from(index)).map(|primary| primary.node)
     }
 
-    /// Has the replica fetch what it lacks of the blocks up to this height, which the global ledger has.
+    /// Tells the replica to fetch the blocks that it lacks up to this height, which the global ledger has reached.
     pub fn catch_up_to(&self, height: Height) {
         self.inbox.anchored(height);
     }
 
-    /// The blocks that this node has had, or has known to be certified, and that it lacks.
+    /// The blocks that this node once had, or knew to be certified, and now lacks.
     pub fn lost_blocks(&self) -> Option<RangeInclusive<Height>> {
         Some(self.reader.executed_height() + 1..=self.certified_at_start).filter(|heights| !heights.is_empty())
     }
@@ -279,7 +282,8 @@ impl ReplicaHandle {
             .forked("the partition was taken over without blocks that this node has: see `waybill recover`".into());
     }
 
-    /// Whether a peer may be the successor of a halted replica's orderers. Such a replica hears of no new nodes.
+    /// Whether this replica has halted and `org` alone sequenced its ledger, so that any node of `org` may be the
+    /// successor. A halted replica does not learn of new nodes.
     pub(crate) fn may_be_taken_over_by(&self, org: &OrgId) -> bool {
         self.progress.borrow().halted && self.reader.membership().is_only_of(org)
     }
@@ -295,7 +299,7 @@ impl ReplicaHandle {
     }
 
     /// Whether a node may fetch blocks from this height to the end of its epoch. It may if it currently keeps the
-    /// ledger, or if it ordered that height and needs to see how its epoch ended. A former replica is not entitled to
+    /// ledger, or if it sequenced that height and needs to see how its epoch ended. A former replica is not entitled to
     /// later blocks.
     pub(crate) fn may_copy(&self, node: NodeId, from: Height) -> bool {
         self.keeps_it(node) || self.reader.membership_at(from).index_of(node).is_some()
@@ -307,8 +311,9 @@ impl ReplicaHandle {
         members.current.index_of(node).is_some() || members.learn(node)
     }
 
-    /// Submits an entry. Entries are ordered as submitted. The receiver gets the outcome once it is executed
-    /// here, which on a learner is once it is certified. The receiver only fails if the replica stops or leaves.
+    /// Submits an entry. Entries are sequenced in the order of submission. The receiver gets the outcome once the entry
+    /// is executed here, which on a learner is once it is certified. The receiver only fails if the replica stops or
+    /// leaves.
     pub fn submit(&self, entry: LedgerEntry) -> Result<oneshot::Receiver<Executed>, SubmitError> {
         let Progress { member, learner, halted, .. } = *self.progress.borrow();
         if !member && !learner && !halted {
@@ -350,7 +355,7 @@ impl ReplicaHandle {
     }
 }
 
-/// Waits for what [`ReplicaHandle::submit`] has returned.
+/// Waits until the deadline for the outcome of an entry, on the receiver that [`ReplicaHandle::submit`] has returned.
 pub async fn executed_by(deadline: Instant, executed: oneshot::Receiver<Executed>) -> Result<Executed, SubmitError> {
     let answer = timeout_at(deadline, executed).await.map_err(|_| SubmitError::TimedOut)?;
     answer.map_err(|_| SubmitError::Abandoned)

@@ -1,8 +1,9 @@
-//! Bounds the entries that a ledger accepts but that append nothing.
+//! Bounds the entries that a ledger accepts but that append no records.
 //!
-//! A reader may confirm the same offset again and again, and an organisation may change its rules without end. Each stays in
-//! every node's ledger. Honest evidence grows with the batches, so each batch earns every origin some credit. What an origin
-//! spends beyond that is reported to the core, which throttles it as for rejected entries.
+//! A reader may confirm the same offset again and again, and an organisation may change its rules without end. Every
+//! such entry stays in every node's ledger. Honest evidence grows with the number of batches, so each batch earns every
+//! origin some credit. Whatever an origin spends beyond its credit is reported to the core, which throttles the origin
+//! as it does for rejected entries.
 
 use std::collections::BTreeMap;
 use waybill_types::NodeId;
@@ -11,10 +12,10 @@ use waybill_types::NodeId;
 const CREDIT_BYTES_PER_READER: u64 = 1 << 10;
 /// The most credit that an origin keeps, for a reader or a cleaner that goes through a long log.
 const CREDIT_BYTES_MAX: u64 = 256 << 20;
-/// After a start, what each record of the log has earned. Credit is not stored.
+/// The credit that each record already in the log earns at a start, since credit is not stored.
 const CREDIT_BYTES_PER_OLD_RECORD: u64 = 256;
-/// This many bytes beyond the credit count as one of a rejected entry. The system ledger has no batches, and must take
-/// thousands of topics at once.
+/// This many bytes beyond the credit count as one byte of a rejected entry. The discount is needed because the system
+/// ledger has no batches, and must accept thousands of topics at once.
 const DISCOUNT: u64 = 4;
 
 /// The credit of one ledger's origins.
@@ -34,12 +35,12 @@ impl Overhead {
         }
     }
 
-    /// `readers` includes the owner.
+    /// Adds the credit for new batches. `readers` includes the owner.
     pub fn earn(&mut self, batches: usize, readers: usize) {
         self.earned += (batches * readers) as u64 * CREDIT_BYTES_PER_READER;
     }
 
-    /// Returns how many bytes of rejected entries that counts as.
+    /// Charges bytes to an origin's credit. Returns the excess, as the equivalent bytes of rejected entries.
     pub fn spend(&mut self, origin: NodeId, bytes: u64) -> u64 {
         let spent = self.spent.entry(origin).or_default();
         let credit = (self.earned - *spent).min(CREDIT_BYTES_MAX);

@@ -1,8 +1,9 @@
 //! Decides for a whole node whether upkeep follows each block, or is deferred.
 //!
-//! Evidence, countersignatures and the copy in the global ledger cost several times as much as the batch that they are about. While
-//! batches keep coming, each partition therefore has one moment in every [`DEFERRED_MAX`] at which all of that is done for its new
-//! batches together. The moment depends only on the ledger and the time of day, so the evidence of all parties shares blocks too.
+//! Evidence, countersignatures and the copy in the global ledger cost several times as much as the batch that they are
+//! about. While batches keep coming, each partition therefore has one *moment* in every [`DEFERRED_MAX`], at which this
+//! upkeep is done for all its new batches together. The moment depends only on the ledger and the time of day, so the
+//! evidence of all parties shares blocks too.
 
 use super::inbox::Inbox;
 use crate::clock::Clock;
@@ -14,18 +15,19 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use waybill_types::LedgerId;
 
-/// The longest that a partition's upkeep is deferred. It is below the delays that the detector finds worth a look.
+/// The longest that a partition's upkeep is deferred. It is shorter than the delays that the detector of unusual
+/// behaviour reports.
 pub const DEFERRED_MAX: Duration = Duration::from_secs(25);
 /// A pause of this length ends a flow, and makes all upkeep due.
 const PAUSE: Duration = Duration::from_secs(2);
-/// A flow is steady after so many blocks, …
+/// A flow is steady once it has more than this many blocks.
 const STEADY_BLOCKS: u32 = 32;
-/// … or after so many if it has lasted this long.
+/// A slower flow is steady once it has this many blocks and has lasted this long.
 const STEADY_SLOWLY: (u32, Duration) = (4, Duration::from_secs(3));
 /// Moments are whole seconds apart, so that partitions share syncs and calls.
 const STEP_MS: u64 = 1000;
 
-/// One for each node.
+/// Tracks a node's flow of batches, and tells its replicas when their deferred upkeep is due.
 #[derive(Debug)]
 pub(crate) struct Pacer {
     clock: Clock,
@@ -79,7 +81,7 @@ impl Pacer {
         flow.insert(now).is_steady()
     }
 
-    /// Has a replica told when its upkeep is due, and returns the latest time for that.
+    /// Registers a replica to be told when its upkeep is due, and returns the latest time at which that will happen.
     pub(super) fn defer(&self, ledger: LedgerId, inbox: &Arc<Inbox>) -> Instant {
         let moment_ms = next_moment_ms(ledger, self.clock.now_ms());
         let mut state = self.state.lock();
@@ -90,7 +92,7 @@ impl Pacer {
         self.clock.instant(moment_ms)
     }
 
-    /// Never returns.
+    /// Tells each waiting replica when its upkeep is due. Never returns.
     pub(crate) async fn drive(self: Arc<Self>) {
         loop {
             let now_ms = self.clock.now_ms();
@@ -103,7 +105,8 @@ impl Pacer {
         }
     }
 
-    /// If any replicas are left waiting, returns when the flow ends unless more blocks come.
+    /// Notifies the replicas whose upkeep is due. If any are left waiting, returns when the flow will end unless more
+    /// blocks come.
     fn tell_due(&self, now_ms: u64) -> Option<Instant> {
         let mut state = self.state.lock();
         let end = state.flow.map(Flow::end).filter(|end| Instant::now() < *end);
@@ -114,7 +117,7 @@ impl Pacer {
     }
 }
 
-/// A ledger's first moment after this time. The partitions of a topic have consecutive ones.
+/// A ledger's first moment after this time. The partitions of a topic have consecutive moments.
 fn next_moment_ms(ledger: LedgerId, now_ms: u64) -> u64 {
     let period_ms = DEFERRED_MAX.as_millis() as u64;
     let step = u64::from(u16::from_be_bytes([ledger.topic.0[0], ledger.topic.0[1]])) + u64::from(ledger.partition);

@@ -1,4 +1,5 @@
-//! The nodes of a ledger: its past, current and future replicas, and the learners that keep a copy without voting.
+//! Tracks the nodes of a ledger: its past, current and future replicas, and the learners that keep a copy without
+//! voting.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -139,18 +140,18 @@ impl Participants {
         self.other_source = Some(node);
     }
 
-    /// A new epoch begins.
+    /// Switches to the replicas of a new epoch.
     pub(super) fn enter(&self, next: Arc<Membership>) {
         self.members.send_modify(|members| members.enter(next));
     }
 
-    /// The system ledger names these replicas and further sources.
+    /// Records the replicas and further sources that the system ledger names.
     pub(super) fn place(&mut self, members: Arc<Membership>, sources: Arc<BTreeSet<NodeId>>) {
         self.members.send_if_modified(|known| std::mem::replace(&mut known.sources, sources.clone()) != sources);
         self.placed = Some(members);
     }
 
-    /// Returns whether the learners have changed.
+    /// Replaces the learners, and returns whether they have changed.
     pub(super) fn set_learners(&self, learners: Arc<BTreeSet<NodeId>>) -> bool {
         self.members.send_if_modified(|members| {
             let changed = members.learners != learners;

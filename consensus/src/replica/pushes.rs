@@ -1,7 +1,8 @@
-//! Certified blocks that replicas send to learners unasked, which saves the round trip of a fetch.
+//! Pushes certified blocks to learners unasked, which saves the round trip of a fetch.
 //!
-//! Every replica pushes, so no single one can delay a learner. A push is only a shortcut: one that is too large is sent as a bare
-//! certificate, and a learner fetches whatever it does not continue. It is trusted no more than the answer to a fetch.
+//! Every replica pushes, so no single replica can delay a learner. A push is only a shortcut. If it would be too large,
+//! only the certificate is sent, and if it does not continue a learner's chain, the learner fetches the blocks. A push
+//! is trusted no more than the answer to a fetch.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -10,12 +11,13 @@ use waybill_storage::hint::Hint;
 use waybill_types::codec::Reader as Input;
 use waybill_types::{Block, Certificate, Codec, Epoch, Height};
 
-/// Follows the epoch where a PBFT message has its kind. No kind is that high.
+/// The byte that marks a push. It follows the epoch, where a PBFT message has its kind, and no kind is this high.
 const TAG: u8 = 0x80;
-/// The most that one push carries, and that a learner keeps of those that it cannot use yet.
+/// The most bytes in one push, and the most that a learner keeps of pushes that it cannot use yet.
 const BYTES_MAX: usize = 256 << 10;
 
-/// `epoch u32 | 0x80 | certificate | blocks`. The blocks are decoded only if they are news, since most pushes are not.
+/// A certificate with its blocks, encoded as `epoch u32 | 0x80 | certificate | blocks`. The blocks are decoded only if
+/// they are new to us, which those of most pushes are not.
 #[derive(Clone, Debug)]
 pub(super) struct Push {
     pub(super) certificate: Certificate,
@@ -23,7 +25,8 @@ pub(super) struct Push {
 }
 
 impl Push {
-    /// The message for the blocks after a height, up to a certificate. None if they are too large, or of two epochs.
+    /// Builds the message for the blocks after a height, up to a certificate. Returns `None` if they are too large, or
+    /// span two epochs.
     pub(super) fn after(height: Height, certificate: &Certificate, reader: &Reader) -> Option<Bytes> {
         let first = height + 1;
         let last = certificate.checkpoint.height;
@@ -43,7 +46,7 @@ impl Push {
         message.into()
     }
 
-    /// None if the message is something else.
+    /// Decodes a push. Returns `None` if the message is something else.
     pub(super) fn decode(message: &Bytes) -> Option<Self> {
         let mut input = Input::new(message.clone());
         let (_, TAG) = <(Epoch, u8)>::decode(&mut input).ok()? else { return None };
@@ -59,13 +62,13 @@ impl Push {
     }
 }
 
-/// Pushes that came while a fetch was under way, by their certificates' heights. Without them a learner of a busy ledger would lack
-/// the blocks of that time when the fetch ends, and would never stop fetching.
+/// Pushes that arrived while a fetch was under way, by their certificates' heights. Without them, a learner of a busy
+/// ledger would be behind again at the end of each fetch, and would never stop fetching.
 #[derive(Debug, Default)]
 pub(super) struct Early(BTreeMap<Height, Push>);
 
 impl Early {
-    /// The oldest make room, since the fetch is likeliest to bring those.
+    /// Keeps a push. The oldest pushes are dropped to make room, since the fetch is most likely to bring their blocks.
     pub(super) fn keep(&mut self, push: Push) {
         self.0.entry(push.certificate.checkpoint.height).or_insert(push);
         let size = |push: &Push| push.blocks.len() + size_of::<Push>() + size_of_val(&push.certificate.signatures[..]);

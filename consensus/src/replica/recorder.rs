@@ -1,6 +1,7 @@
-//! The replica's stream in the node's journal. Writes records, and finds the bodies that the ledger has yet to execute.
+//! Writes the replica's records to its stream in the node's journal.
 //!
-//! Nothing here waits for the disk: the journal's writer wakes the task when a record is written or durable.
+//! It also finds the bodies that the ledger has yet to execute. Nothing here waits for the disk: the journal's writer
+//! wakes the task when a record is written or durable.
 
 use super::Halt;
 use super::decided::Decided;
@@ -26,7 +27,7 @@ pub(super) struct Recorder {
 /// Where a body's record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
-    /// Its record is not written yet.
+    /// The body's record is not written yet.
     Pending,
     At(Position),
 }
@@ -82,7 +83,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// The newest record that holds this body is written.
+    /// Notes the position of the newest record that holds this body, once it is written.
     pub(super) fn on_recorded(&mut self, body: Option<(Height, Digest)>, position: Position) {
         if let Some(place) = body.and_then(|body| self.places.get_mut(&body)) {
             *place = Place::At(position);
@@ -120,28 +121,29 @@ impl Recorder {
         taken(self.journal.append_lazily(self.stream, record, |_| ()))
     }
 
-    /// Certificates are needed when the ledger is rebuilt from the journal: only state that one covers can be flushed.
+    /// Records a certificate. Certificates are needed when the ledger is rebuilt from the journal, because only
+    /// certified state can be flushed.
     pub(super) fn note_certificate(&self, certificate: &Certificate) -> Result<(), Halt> {
         self.note(records::stable_record(certificate))
     }
 
-    /// A body that no core has recorded, and that the ledger is about to execute.
+    /// Records a body that no core has recorded, and that the ledger is about to execute.
     pub(super) fn note_body(&self, height: Height, body: Bytes) -> Result<(), Halt> {
         self.note(records::fetched_record(height, body))
     }
 
-    /// Pushed blocks, which the ledger is about to execute.
+    /// Records pushed blocks, which the ledger is about to execute.
     pub(super) fn note_pushed(&self, blocks: &[Block]) -> Result<(), Halt> {
         blocks.iter().try_for_each(|block| self.note_body(block.header.height, block.body.clone()))
     }
 
-    /// The ledger has executed this body.
+    /// Records that the ledger has executed this body.
     pub(super) fn note_executed(&mut self, height: Height, body: Digest) -> Result<(), Halt> {
         self.forget_bodies(height);
         self.note(records::executed_record(height, body))
     }
 
-    /// The ledger has skipped to a cut at this height.
+    /// Forgets the bodies and certificates up to this height, because the ledger has skipped to a cut there.
     pub(super) fn on_skipped(&mut self, height: Height) {
         self.forget_bodies(height);
         self.on_ledger_certified(height);
@@ -158,7 +160,7 @@ impl Recorder {
         self.note(records::executed_record(height, body))
     }
 
-    /// The same for fetched bodies, the last of which a certificate covers.
+    /// Like `note_decided`, for fetched bodies. The certificate covers the last of them.
     pub(super) fn note_fetched(
         &mut self,
         bodies: Vec<(Height, Digest, Position)>,
@@ -198,18 +200,18 @@ impl Recorder {
         body.map(Some).map_err(|error| Halt(format!("a decided body cannot be read: {error}")))
     }
 
-    /// A certificate covers blocks that the ledger may not have executed yet.
+    /// Remembers a certificate that covers blocks which the ledger may not have executed yet.
     pub(super) fn on_certified_ahead(&mut self, certificate: &Certificate) {
         self.decided.certify(certificate);
     }
 
-    /// The ledger has a certificate of this height.
+    /// Forgets the certificates up to this height, now that the ledger has one for it.
     pub(super) fn on_ledger_certified(&mut self, height: Height) {
         self.decided.forget_certificates(height);
     }
 }
 
-/// A replica that cannot write its records must stop.
+/// Turns a refused append into a halt, because a replica that cannot write its records must stop.
 fn taken(appended: Result<(), AppendError>) -> Result<(), Halt> {
     appended.map_err(|error| Halt(format!("the journal refused a record: {error}")))
 }

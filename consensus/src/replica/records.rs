@@ -1,4 +1,4 @@
-//! What a replica's stream in the node's journal holds, and how it is read back.
+//! Defines the records of a replica's stream in the node's journal, and reads them back.
 //!
 //! | first byte | then | written |
 //! |---|---|---|
@@ -88,18 +88,19 @@ pub struct Recovered {
     bodies: BTreeMap<Height, Vec<(Digest, Position)>>,
     executed: BTreeMap<Height, Digest>,
     core: Vec<Bytes>,
-    /// Of the archived ones, only the newest is kept: the core starts from it.
+    /// The certificates, by height. Of those for archived blocks, only the newest is kept, because the core starts from
+    /// it.
     certificates: BTreeMap<Height, Certificate>,
 }
 
 impl Recovered {
-    /// For a ledger of which the archive holds the blocks up to `applied`.
+    /// Starts the recovery of a ledger whose blocks up to `applied` are in the archive.
     pub fn new(applied: Height) -> Self {
         Recovered { applied, ..Self::default() }
     }
 
-    /// Drops what the archive now has. Returns false if the archive has gone backwards, since this then lacks blocks to
-    /// replay.
+    /// Drops the blocks that the archive now has. Returns false if the archive has gone backwards, because blocks that
+    /// must be replayed were then dropped earlier.
     #[must_use]
     pub(crate) fn advance(&mut self, applied: Height) -> bool {
         let advances = applied >= self.applied;
@@ -218,7 +219,7 @@ impl Recovered {
         self.certificates.values()
     }
 
-    /// What the core needs, in order.
+    /// The records that the core still needs, in order.
     pub(super) fn into_core_records(self) -> Vec<Bytes> {
         self.core
     }

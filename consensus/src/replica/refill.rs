@@ -1,7 +1,8 @@
-//! The batches that are about to come.
+//! Predicts the batches that producers are about to send, so that they can share a block.
 //!
-//! A producer with a backlog and a few requests in flight sends more as soon as it is answered. They are stored and ordered together.
-//! Otherwise the first would go ahead alone, and the rest would wait behind its sync, its copy and its block.
+//! A producer with a backlog and a few requests in flight sends more as soon as it is answered. These batches are
+//! stored and sequenced together. Otherwise the first would go ahead alone, and the rest would wait behind its sync,
+//! its copy and its block.
 
 use parking_lot::Mutex;
 use std::ops::RangeInclusive;
@@ -12,10 +13,11 @@ use tokio::time::Instant;
 /// How long after an acknowledgement the producer's next batches are expected.
 const WITHIN: Duration = Duration::from_millis(3);
 
-/// The batch sizes of such a producer. Senders of smaller batches want low latency, and larger ones are worth a block each.
+/// The batch sizes for which more batches are expected. Senders of smaller batches want low latency, and larger batches
+/// are worth a block each.
 const BATCH_BYTES: RangeInclusive<u32> = 8 << 10..=128 << 10;
 
-/// So many batches do not wait for more.
+/// The most batches that are waited for. A group of this size goes ahead without waiting for more.
 pub(super) const BATCHES_MAX: usize = 16;
 
 /// How many batches a partition expects from this node's producers, and until when. Clones share it.
@@ -23,13 +25,14 @@ pub(super) const BATCHES_MAX: usize = 16;
 pub struct Refill(Arc<Mutex<Option<(usize, Instant)>>>);
 
 impl Refill {
-    /// Batches of these sizes are about to be answered. Returns what is expected in their place.
+    /// Notes that batches of these sizes are about to be acknowledged. Returns how many new batches are expected in
+    /// their place, and until when.
     pub(super) fn expect(&self, sizes: impl Iterator<Item = u32>) -> Option<(usize, Instant)> {
         let count = sizes.filter(|bytes| BATCH_BYTES.contains(bytes)).take(BATCHES_MAX).count();
         (count > 0).then(|| *self.0.lock().insert((count, Instant::now() + WITHIN)))
     }
 
-    /// Counts a batch that has come. If a few more are expected, returns until when it should wait for them.
+    /// Counts a batch that has arrived. If a few more are expected, returns until when this batch should wait for them.
     pub fn on_arrived(&self, size_bytes: u32) -> Option<Instant> {
         let mut expected = BATCH_BYTES.contains(&size_bytes).then(|| self.0.lock())?;
         let more = expected.filter(|(count, until)| (2..BATCHES_MAX).contains(count) && Instant::now() < *until);

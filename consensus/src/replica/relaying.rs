@@ -1,4 +1,4 @@
-//! Sends a learner's envelopes to replicas for ordering, since a learner has no vote.
+//! Sends a learner's envelopes to replicas to be sequenced, since a learner has no vote.
 //!
 //! ```text
 //!   envelope -> f + 1 replicas, at least one of which is correct and gets it executed
@@ -16,7 +16,8 @@ use waybill_types::{ClusterId, Envelope, Membership, NodeId};
 
 /// How long we wait for the first replicas before complaining to all.
 const COMPLAIN_AFTER: Duration = Duration::from_secs(1);
-/// It waits so many round trips longer: to a replica, on to the primary, the votes, the checkpoint, and back.
+/// The wait before a complaint is longer by this many round trips: to a replica, on to the primary, the votes, the
+/// checkpoint, and back.
 const ROUND_TRIPS: u32 = 4;
 
 /// Sends our envelopes to replicas until they are executed here.
@@ -29,7 +30,7 @@ pub(super) struct Relaying {
     underway: VecDeque<Envelope>,
     /// When we last sent the pending envelopes to replicas.
     told_at: Option<Instant>,
-    /// How long after that we complain.
+    /// How long after `told_at` we complain to all replicas.
     patience: Duration,
 }
 
@@ -54,7 +55,8 @@ impl Relaying {
         self.restart_timer();
     }
 
-    /// Sends to f + 1 replicas, or to two of three, so one is correct and running. Learners start at different ones, which spreads the load, and avoid slow ones.
+    /// Sends a message to f + 1 replicas, or to two of three, so that at least one is correct and running. Learners
+    /// start at different replicas, which spreads the load, and avoid slow ones.
     fn tell_contacts(&self, message: &Message, members: &Membership) {
         let start = self.me.0 as usize % members.size().max(1);
         let mut contacts: Vec<NodeId> = members.members.iter().map(|member| member.node).collect();
@@ -90,7 +92,8 @@ impl Relaying {
         self.told_at = Some(Instant::now());
     }
 
-    /// The ledger expects this incarnation and number from us next.
+    /// Drops the envelopes that have been executed. `next` is the incarnation and number that the ledger expects from
+    /// us next.
     pub(super) fn on_executed(&mut self, next: (u64, u64)) {
         let before = self.underway.len();
         self.underway.retain(|envelope| (envelope.header.incarnation, envelope.header.number) >= next);

@@ -73,7 +73,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) outdated_until_ms: u64,
     /// Notified after each stable checkpoint.
     pub(crate) stable: mpsc::UnboundedSender<LedgerId>,
-    /// A set for this replica alone. Stopping it stops the replica.
+    /// The group of tasks for this replica alone. Stopping the group stops the replica.
     pub(crate) tasks: Tasks,
 }
 
@@ -83,17 +83,17 @@ pub enum StartError {
     /// The ledger cannot be opened or replayed.
     #[error("ledger {ledger}: {reason}")]
     Ledger {
-        /// The ledger.
+        /// The ledger that cannot be opened or replayed.
         ledger: LedgerId,
-        /// The reason.
+        /// The error from the archive, the journal or the replay.
         reason: String,
     },
     /// The core refuses its configuration or what the journal holds.
     #[error("ledger {ledger}: the replica cannot start: {reason}")]
     Core {
-        /// The ledger.
+        /// The ledger whose core does not start.
         ledger: LedgerId,
-        /// The reason.
+        /// The reason that the core gave.
         reason: String,
     },
 }
@@ -110,7 +110,7 @@ pub(crate) fn start(parts: ReplicaParts) -> Result<ReplicaHandle, StartError> {
 pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHandle), StartError> {
     let replayed = contain_now("replica", || open_and_replay(&parts));
     let is_replayed = replayed.is_ok();
-    // What the archive holds can still be read.
+    // After a panic in the replay, open the ledger without replaying, so that its archived blocks can still be read.
     let (partition, reader) = replayed.unwrap_or_else(|_| open(&parts))?;
     let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, busy_partitions, .. } = parts;
     let ledger = config.ledger;

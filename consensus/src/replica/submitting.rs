@@ -1,4 +1,6 @@
-//! Our node's own entries: groups them into signed envelopes, paces these, and answers the submitters.
+//! Submits our node's own entries.
+//!
+//! It groups them into signed envelopes, paces the envelopes, and tells the submitters the outcomes.
 
 use super::refill::{self, Refill};
 use super::turns::Turn;
@@ -28,10 +30,12 @@ const ENTRIES_MAX: usize = 1024;
 const LARGE_BYTES_MAX: usize = 64 << 10;
 /// At this many outstanding envelopes, submissions wait in their queue.
 const ENVELOPES_OUTSTANDING_MAX: usize = 8;
-/// Far from the replicas, the outstanding envelopes are spread over so many round trips, which is as long as one takes to execute.
-/// Sent as they come, they would all be out early in that time, and everything else would wait until its end.
+/// When the replicas are far away, the outstanding envelopes are spread over this many round trips, which is how long
+/// one envelope takes to execute. If they were sent as they came, all would go out early in that time, and later
+/// entries would wait until its end.
 const ROUND_TRIPS: u32 = 2;
-/// So many are not spread, so that a batch does not wait behind a report of the connector.
+/// Up to this many outstanding envelopes are not spread, so that a batch does not wait behind a report of the
+/// connector.
 const UNSPREAD_MAX: usize = 2;
 
 /// Builds envelopes, and tracks the callers that wait for outcomes.
@@ -100,8 +104,8 @@ impl Submitting {
         }
     }
 
-    /// Starts a turn, in which the next envelope may be sent. `own_delay` is how long work waits in this node, and `round_trip` is
-    /// that to a quorum of the replicas.
+    /// Starts a turn, in which the next envelope may be sent. `own_delay` is how long work waits in this node, and
+    /// `round_trip` is the round trip to a quorum of the replicas.
     pub(super) fn begin_turn(&mut self, turn: Turn, own_delay: Duration, round_trip: Duration) {
         self.spread_to = Instant::now() + round_trip * ROUND_TRIPS / ENVELOPES_OUTSTANDING_MAX as u32;
         self.turn = Some((turn, Instant::now() + (own_delay * TURN_DELAYS).clamp(TURN, TURN_MAX)));
@@ -133,7 +137,7 @@ impl Submitting {
         Some(self.waiters.envelope(submissions, |preimage| self.identity.sign_as(&self.known_as, preimage)))
     }
 
-    /// Gives up what the lost replicas have not ordered, and returns the envelope of the takeover.
+    /// Abandons the entries that the lost replicas have not sequenced, and returns the envelope of the takeover.
     pub(super) fn begin_anew(&mut self, takeover: Box<Takeover>, changes: Vec<NetworkChange>) -> Envelope {
         self.waiters.give_up();
         self.known_as = takeover.successor.key;
@@ -154,7 +158,8 @@ impl Submitting {
         }
     }
 
-    /// Blocks were skipped, after which the ledger expects this incarnation and number from us. Earlier outcomes will never be known.
+    /// Abandons the envelopes that were in skipped blocks, since their outcomes will never be known. `next` is the
+    /// incarnation and number that the ledger now expects from us.
     pub(super) fn on_skipped(&mut self, next: (u64, u64)) {
         self.waiters.give_up_before(next);
     }

@@ -1,7 +1,7 @@
-//! The task of one partition: waits for events, and routes them between the roles of a replica.
+//! The task of one partition waits for events, and routes them between the roles of a replica.
 //!
-//! Each role is a struct in a module of its own, with private fields, and does not know the other roles. The task tells it what
-//! has happened and passes its answer on. Events that concern several roles have their routes in these modules:
+//! Each role is a struct with private fields in a module of its own, and does not know the other roles. The task tells
+//! a role what has happened, and passes its answer on. Events that concern several roles are routed in these modules:
 //!
 //! | module | routes |
 //! |---|---|
@@ -58,7 +58,7 @@ pub(super) struct Channels {
     pub(super) submissions: mpsc::Receiver<Submission>,
     pub(super) wake: mpsc::UnboundedReceiver<Wake>,
     pub(super) turns: TurnQueue,
-    /// The replica's own set: this task and its jobs.
+    /// The replica's own group of tasks: this task and its jobs.
     pub(super) tasks: Tasks,
 }
 
@@ -82,20 +82,21 @@ pub(super) struct Task {
     pub(super) deferring: Deferring,
     pub(super) clock: Clock,
     pub(super) progress: watch::Sender<Progress>,
-    /// One more than the number, or 0.
+    /// The number of our oldest unexecuted envelope plus one, or 0 if there is no such envelope.
     pub(super) oldest_unanswered: Arc<AtomicU64>,
     /// The core's outputs from startup. Empty between turns.
     pub(super) outputs: Vec<Output>,
 }
 
 impl Task {
-    /// Runs until the replica halts or is told to stop. Dropping the roles and channels then answers all who wait, and
-    /// gives back the turn and the peers' budgets.
+    /// Runs until the replica halts or is told to stop. Dropping the roles and channels then answers all waiting
+    /// callers, and releases the turn and the peers' budgets.
     ///
-    /// It is boxed, since a future keeps its arguments twice.
+    /// The task is boxed, since a future stores its arguments twice.
     pub(super) async fn drive(mut self: Box<Self>, mut channels: Channels) {
         if contain("replica", self.run(&mut channels)).await.is_err() {
-            // The roles may be half changed, so nothing of theirs is published or written to the journal any more.
+            // The roles may be in an inconsistent state, so none of their state is published or written to the journal
+            // any more.
             self.report_halt("its task has panicked");
             self.announcing.tell_node_of_halt();
         }
@@ -136,7 +137,8 @@ impl Task {
             }
             self.note_growth();
             self.turn();
-            // The journal writes small records at once, and votes are waiting for that.
+            // Check for wakes again, because the journal writes small records at once, and votes are waiting for those
+            // writes.
             if !self.has_halted()
                 && let Ok(wake) = channels.wake.try_recv()
             {
@@ -207,7 +209,7 @@ impl Task {
         self.outputs = outputs;
     }
 
-    /// Whether an organisation may read whose nodes are all learners.
+    /// Whether any of the ledger's readers has no replica, so that all its nodes are learners.
     fn has_reader_without_replica(&self) -> bool {
         let members = &self.voting.config().membership.members;
         let has_replica = |org: &OrgId| members.iter().any(|member| member.org == *org);
@@ -255,7 +257,7 @@ impl Task {
     fn submit_gathered(&mut self) {
         let is_member = self.voting.is_member();
         if !is_member && !self.is_learner() {
-            // Nobody would order them. Dropping them notifies the submitters.
+            // Nobody would sequence these entries. Dropping them notifies the submitters.
             return drop(self.submitting.take_gathered());
         }
         // A member that lags behind the system ledger may be on older rules than the submitter assumed.
@@ -268,7 +270,7 @@ impl Task {
         }
     }
 
-    /// Publishes how far the replica is.
+    /// Publishes the replica's progress and role.
     fn note_progress(&self) {
         let ledger = self.execution.ledger();
         let executed = self.execution.height();

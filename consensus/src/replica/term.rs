@@ -1,4 +1,4 @@
-//! What a PBFT core needs to take part in an epoch: its configuration, and the key to sign with.
+//! Provides what a PBFT core needs to take part in an epoch: its configuration, and the key to sign with.
 
 use std::sync::Arc;
 use waybill_identity::Identity;

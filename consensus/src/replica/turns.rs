@@ -1,4 +1,4 @@
-//! A node's partitions take turns to send envelopes.
+//! Makes a node's partitions take turns to send envelopes.
 //!
 //! A block costs about the same whatever it holds. If hundreds of partitions sent each batch immediately, the node
 //! would do little but vote. While a partition waits for its turn its batches accumulate, so blocks grow with the load.
@@ -27,7 +27,7 @@ impl Turns {
     }
 }
 
-/// Lasts until it is dropped.
+/// A partition's turn to send an envelope. It lasts until it is dropped.
 pub(super) type Turn = OwnedSemaphorePermit;
 
 /// One partition's place in the queue for turns.

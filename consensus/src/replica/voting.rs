@@ -1,6 +1,6 @@
 //! Takes part in the current epoch: runs its PBFT core, queues the core's inputs, and sends its messages.
 //!
-//! There is a core only while this node is one of the epoch's replicas.
+//! A core exists only while this node is one of the epoch's replicas.
 
 use super::records::Recovered;
 use super::term::{Signer, Term};
@@ -22,7 +22,7 @@ pub(super) struct Voting {
     /// None while this node is not a replica.
     core: Option<Replica<Signer>>,
     core_number: CoreNumber,
-    /// Of the current epoch. Without a vote, `me` has no meaning.
+    /// The configuration of the current epoch. Without a vote, its field `me` has no meaning.
     config: pbft::Config,
     identity: Arc<Identity>,
     peers: Peers,
@@ -30,7 +30,7 @@ pub(super) struct Voting {
     failure_detector: Arc<Mutex<FailureDetector>>,
     /// Identifies the machine's boot.
     boot: [u8; 16],
-    /// Until then, an epoch that is new to us may be one that we have forgotten.
+    /// Until this time, an epoch that seems new to us may be one that we have voted in and forgotten.
     outdated_until_ms: u64,
     inputs: VecDeque<Input>,
     /// The records for the first core that starts.
@@ -99,15 +99,15 @@ impl Voting {
         Ok(())
     }
 
-    /// The core's epoch is over. Its envelopes that were not executed go to the front of the inputs.
+    /// Drops the core at the end of its epoch. Its unexecuted envelopes go to the front of the inputs.
     pub(super) fn end(&mut self) {
         let waiting = self.core.take().map(Replica::into_submissions).unwrap_or_default();
         waiting.into_iter().rev().for_each(|envelope| self.inputs.push_front(Input::Submit(envelope)));
         self.core_number += 1;
     }
 
-    /// Another epoch begins. Of the inputs only submissions still matter: all others are about blocks that the next core's
-    /// configuration already covers.
+    /// Switches to another epoch. Only submissions stay queued, because all other inputs concern blocks that the next
+    /// core's configuration already covers.
     pub(super) fn enter(&mut self, membership: Membership) {
         self.inputs.retain(|input| matches!(input, Input::Submit(_)));
         self.config.membership = membership;
@@ -176,28 +176,28 @@ impl Voting {
         self.inputs.extend(self.config.peers().map(|peer| Input::Reconnected { peer }));
     }
 
-    /// The link to a node has been established.
+    /// Tells the core that the link to a node has been established.
     pub(super) fn on_connected(&mut self, node: NodeId) {
         if let Some(index) = self.config.membership.index_of(node).filter(|_| self.core.is_some()) {
             self.tell(Input::Reconnected { peer: index as ReplicaIndex });
         }
     }
 
-    /// A node gives up its view.
+    /// Tells the core that a node gives up its view.
     pub(super) fn on_handed_over(&mut self, node: NodeId, epoch: Epoch, view: View) {
         if let Some(index) = self.config.membership.index_of(node).filter(|_| epoch == self.epoch()) {
             self.tell(Input::HandedOver { from: index as ReplicaIndex, view });
         }
     }
 
-    /// The owner's node asks for the view back.
+    /// Tells the core that the owner's node asks to be the primary again.
     pub(super) fn on_reclaimed(&mut self, node: NodeId, epoch: Epoch, view: View) {
         if let Some(index) = self.config.membership.index_of(node).filter(|_| epoch == self.epoch()) {
             self.tell(Input::Reclaimed { from: index as ReplicaIndex, view });
         }
     }
 
-    /// A record is in the journal, durable or only written.
+    /// Tells the core that one of its records is in the journal, either durable or only written.
     pub(super) fn on_recorded(&mut self, core: CoreNumber, id: PersistId, durable: bool) {
         if core == self.core_number {
             self.tell(if durable { Input::Persisted(id) } else { Input::Written(id) });

@@ -1,4 +1,4 @@
-//! Our envelopes in flight, and the callers that wait for their entries.
+//! Tracks our envelopes in flight, and the callers that wait for their entries.
 
 use super::{Deferral, Executed, Submission};
 use std::collections::VecDeque;
@@ -33,7 +33,7 @@ impl Waiters {
         self.outstanding.len()
     }
 
-    /// The number of the oldest of them.
+    /// The number of the oldest envelope in flight.
     pub(super) fn oldest(&self) -> Option<u64> {
         (!self.outstanding.is_empty()).then(|| self.next_number.saturating_sub(self.outstanding.len() as u64))
     }
@@ -46,8 +46,9 @@ impl Waiters {
         self.next_number = 0;
     }
 
-    /// The ledger has executed an envelope of ours with this incarnation. If a run whose clock was ahead has left it behind, replicas
-    /// ignore all of this run's, so we continue after it. Any other later incarnation is a clone's, and must not be overtaken.
+    /// Follows the incarnation of our last executed envelope if it lies in the future. An earlier run whose clock was
+    /// ahead has then left it behind, and replicas would ignore all of this run's envelopes, so we continue after it.
+    /// Any other later incarnation is a clone's, and must not be overtaken.
     pub(super) fn follow_incarnation(&mut self, executed: u64, now_ms: u64) {
         if self.incarnation <= now_ms && now_ms < executed {
             self.continue_after(executed);

@@ -1,4 +1,6 @@
-//! How background work reports its results to the replica's task: the journal's writer, flushes, and fetches from peers.
+//! Reports the results of background work to the replica's task.
+//!
+//! That work is done by the journal's writer, by flushes, and by fetches from peers.
 
 use super::fetching::FetchedSnapshot;
 use crate::replica::catch_up::Fetched;
@@ -34,7 +36,7 @@ pub(super) enum Wake {
     Flushed(Result<Flushed, String>),
     /// Certified blocks or a cut from a peer, or none if no peer had any.
     Fetched(Option<Fetched>),
-    /// The same, for a ledger that catches up while the replica votes ahead of it.
+    /// Like `Fetched`, for a ledger that catches up while the replica votes ahead of it.
     FetchedBehind(Option<Fetched>),
     FetchedSnapshot(Box<FetchedSnapshot>),
 }
@@ -50,7 +52,7 @@ impl Waker {
     }
 
     pub(super) fn wake(&self, wake: Wake) {
-        // The task may have ended meanwhile.
+        // The task may already have ended.
         let _ = self.0.send(wake);
     }
 }

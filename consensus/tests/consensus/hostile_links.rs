@@ -1,5 +1,5 @@
-//! A hostile peer or stranger on a node's links, over real TLS: the queues stay within their limits, and other peers'
-//! messages still arrive.
+//! Tests a node's links against a hostile peer or stranger, over real TLS. The queues stay within their limits, and
+//! other peers' messages still arrive.
 
 use crate::{network, raw};
 use bytes::Bytes;

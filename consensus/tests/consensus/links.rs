@@ -1,4 +1,5 @@
-//! Links between nodes over real TLS on loopback: who gets through, what arrives, what a restart of a peer looks like.
+//! Tests links between nodes over real TLS on loopback: which peers are accepted, which messages arrive, and how a
+//! peer's restart appears.
 
 use crate::network::{authority, issue, organisations};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Links and whole nodes over real sockets, in one binary.
+//! Tests links and whole nodes over real sockets, in one binary.
 //!
 //! The tests share a process, so none may install a global log subscriber or metrics recorder, or switch on a misdeed.
 

@@ -1,5 +1,5 @@
-//! Four nodes, one of which misbehaves on its links in every way that we can think of. The other three are real. They
-//! keep executing and certifying entries, and their queues to and from the fourth stay within their limits.
+//! Tests four nodes, one of which misbehaves on its links in every way that we can think of. The other three are real.
+//! They keep executing and certifying entries, and their queues to and from the fourth stay within their limits.
 
 use crate::{network, raw};
 use bytes::Bytes;

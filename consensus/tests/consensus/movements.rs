@@ -1,4 +1,4 @@
-//! Periodic work finds the replicas that have moved, and leaves the others alone.
+//! Tests that periodic work finds the replicas that have made progress, and leaves the others alone.
 
 use crate::story::{batch, eventually, in_time};
 use crate::world::{ORDERS, World};

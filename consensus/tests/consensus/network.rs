@@ -1,4 +1,4 @@
-//! Organisations with a throw-away CA and a node each, for tests over real links.
+//! Creates organisations for tests over real links, each with a throw-away CA and one node.
 
 use bytes::Bytes;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};

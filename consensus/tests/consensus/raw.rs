@@ -1,4 +1,4 @@
-//! Hand-made links, for doing what no correct node does.
+//! Builds links by hand, so that tests can do what no correct node does.
 
 use rustls::{ClientConfig, ServerConfig};
 use std::io;

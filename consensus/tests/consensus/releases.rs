@@ -1,5 +1,5 @@
-//! Nodes of different releases, over real TLS: each learns what the others run, and never sends a call that the peer
-//! would not understand.
+//! Tests nodes of different releases over real TLS. Each node learns what the others run, and never sends a call that
+//! the peer would not understand.
 
 use crate::{network, raw};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! What stories on real nodes send, and how they wait.
+//! Provides the batches that tests on real nodes send, and helpers with which they wait.
 
 use std::future::Future;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Nodes over real links, and a topic whose replicas change.
+//! Sets up nodes over real links, and a topic whose replicas a test can change.
 
 use crate::network;
 use crate::story::{batch, eventually, in_time};

@@ -1,4 +1,4 @@
-//! What commands and the web page share of exporting receipts with content.
+//! The export of receipts with content, shared by the command line's requests and the web page.
 
 use crate::missing_evidence::MissingEvidence;
 use std::collections::BTreeMap;
@@ -23,28 +23,28 @@ use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
 /// How long reading a few batches may take, and how long a new file may take to be certified.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a file's receipt waits for a witness.
+/// How long a file's receipt waits for a witness's countersignature.
 const COUNTERSIGNED_WITHIN: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Which file of a topic a user means.
 #[derive(Clone, Copy)]
 pub enum WhichFile<'a> {
-    /// The last that had this name.
+    /// The newest file with this name.
     Latest(&'a str),
-    /// The one whose manifest is at this offset. If a name is given, it must have that.
+    /// The file whose manifest is at this offset. If a name is given, the file must have that name.
     Version(Option<&'a str>, Offset),
 }
 
 /// The receipt of a file.
 pub struct FileReceipt {
-    /// Its bytes.
+    /// The encoded receipt.
     pub receipt: Vec<u8>,
-    /// What it has.
+    /// A summary of what the receipt contains.
     pub exported: Exported,
     /// The file's manifest.
     pub entry: Arc<BatchEntry>,
-    /// What it may lack.
+    /// The evidence that may still be missing from the receipt.
     pub missing: MissingEvidence,
 }
 
@@ -57,7 +57,7 @@ pub async fn export_file(
     receiver: Option<OrgId>,
 ) -> Result<FileReceipt, FileError> {
     let entry = Box::pin(find_file(broker, session, topic, which)).await?;
-    // A file's receipt waits for its own countersignature.
+    // Wait only for evidence here, since `prove_file` waits for the file's own countersignature.
     let missing = MissingEvidence::await_topic(&broker.ledgers.consensus, entry.ledger.topic, Awaited::Evidence).await;
     let begun = session.begin(Change::export("file", "receipt", topic).with("offset", entry.base_offset));
     let proved = Box::pin(prove_file(broker, &entry, topic, receiver)).await;
@@ -65,7 +65,8 @@ pub async fn export_file(
     proved.map(|(receipt, exported)| FileReceipt { receipt, exported, entry, missing })
 }
 
-/// A topic that is in use knows its newest files, and can pull their manifests. Otherwise only our own copies are searched.
+/// Finds a file's manifest. A topic that is in use knows its newest files and can pull their manifests, so it is tried
+/// first. Otherwise only our own copies are searched.
 async fn find_file(
     broker: &Broker,
     session: &Session,
@@ -86,7 +87,8 @@ async fn find_file(
     };
     let known = lookup::ever(&broker.naming, topic);
     let may = |operation| known.as_ref().is_some_and(|known| session.may_on_known(&known.topic, operation));
-    // A user who may only read must not be charged with a denial because the organisation may only write.
+    // Skip the attempt if the user may only read and the organisation may only write. It would fail, and count as a
+    // denial against the user.
     let is_tried = |named| {
         !may(AclOperation::Read)
             || [AclOperation::Read, AclOperation::Write].iter().any(|it| session.may_use(&named, *it))
@@ -147,13 +149,14 @@ async fn prove_file(
     }
 }
 
-/// Counts exported bytes as a fetch would, and waits as long as the user's quota asks for.
+/// Counts exported bytes as a fetch would, and waits for as long as the user's quota demands.
 pub(crate) async fn charge_read(broker: &Broker, session: &Session, topic: TopicId, bytes: usize) {
     session.count(Some(topic), Signal::ReadBytes, bytes as u64);
     sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
 }
 
-/// The receipt of the batch that has an offset, with all its records, if the organisation has sent or signed for it. It pulls nothing.
+/// Exports the receipt of the batch that contains an offset, with all its records, if the organisation has sent or
+/// signed for that batch. Nothing is pulled from partners.
 pub async fn export_own_batch(
     broker: &Broker,
     session: &Session,
@@ -197,7 +200,8 @@ fn one_batch(base_offset: Offset, read: Vec<Option<Opening>>) -> BTreeMap<Offset
     read.into_iter().flatten().map(|opening| (base_offset, opening)).collect()
 }
 
-/// The errors of files fit records too, except for a few words.
+/// Converts a failure to read a batch into a `FileError`. The errors of files also serve for records, with a few texts
+/// changed.
 pub fn unread(failure: impl Into<Failure>) -> FileError {
     let failure = failure.into();
     match failure.refusal {
@@ -212,7 +216,7 @@ pub fn unread(failure: impl Into<Failure>) -> FileError {
     }
 }
 
-/// Like [`unread`], and says so if a restored node withholds what it has received on this ledger.
+/// Like [`unread`], but explains when a restored node is withholding the batches that it has received on this ledger.
 pub fn unread_in(broker: &Broker, ledger: LedgerId, failure: impl Into<Failure>) -> FileError {
     let failure = failure.into();
     if failure.refusal == Refusal::StoreUnavailable && broker.restore_catch_up.withholds_received(ledger) {

@@ -15,9 +15,9 @@ pub struct Feed {
     pub expects: Option<Expectation>,
     /// Whether consumers get the header with the sender.
     pub sender_header: bool,
-    /// When its newest batch was ordered.
+    /// When the topic's newest batch was sequenced.
     pub last_batch: Option<String>,
-    /// The deadline that it has missed, if nothing has come since.
+    /// The deadline that the topic has missed, if no batch has arrived since.
     pub overdue_since: Option<String>,
     /// Why `last_batch` and `overdue_since` are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -25,7 +25,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// The topics with an expectation or the header, by name. It may read the disk.
+    /// Returns the topics that have an expectation or the sender's header, sorted by name. This may read the disk.
     pub(crate) fn all(ledgers: &Ledgers) -> Vec<Self> {
         let system = ledgers.system();
         let topics = feeds::all(ledgers).into_iter().filter_map(|id| system.topic(id));
@@ -54,12 +54,12 @@ impl Feed {
         }
     }
 
-    /// When its newest batch was ordered, or why there is no such time.
+    /// Returns when the newest batch was sequenced, or why there is no such time.
     pub fn last_batch_in_words(&self) -> &str {
         self.last_batch.as_deref().or(self.error.as_deref()).unwrap_or("none")
     }
 
-    /// What it expects and whether that is met, in words. Empty if it expects nothing.
+    /// Describes the expectation and whether it is met. The text is empty if nothing is expected.
     pub fn standing(&self) -> String {
         match (&self.expects, &self.overdue_since) {
             (Some(expects), Some(due)) => format!("SILENT since {due}: expects something {expects}"),
@@ -69,7 +69,8 @@ impl Feed {
     }
 }
 
-/// The name of a topic that does not depend on which plain names are bound.
+/// Returns a name for the topic that does not depend on our bindings: the plain name of our own topic, or the full name
+/// of a partner's.
 pub(crate) fn lasting_name(ledgers: &Ledgers, topic: &Topic) -> String {
     if topic.owner == ledgers.org { topic.name.clone() } else { format!("{}.{}", topic.owner, topic.name) }
 }

@@ -1,5 +1,6 @@
-//! What the web page and `waybill group` say about consumer groups and share groups. Every node can tell, and not only the
-//! coordinator. Callers leave out what their user may not see.
+//! Describes consumer groups and share groups, for the web page and `waybill group`.
+//!
+//! Every node can answer, not only the coordinator. Callers must filter out what their user may not see.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,31 +13,31 @@ use waybill_types::Offset;
 
 const LIST_WITHIN: Duration = Duration::from_secs(3);
 
-/// Every group by its name, with Kafka's name for its state. Only the coordinator's node knows that.
+/// Every group by its name, with Kafka's name for its state. The state is known only on the coordinator's node.
 pub type States = BTreeMap<String, Option<&'static str>>;
 
 /// A group, with its lag in the topics that the user may see.
 pub struct Group<'a> {
-    /// Its id.
+    /// The group's id.
     pub name: &'a str,
-    /// From the [`States`].
+    /// The group's state from [`States`], if this node coordinates it.
     pub live_state: Option<&'static str>,
-    /// One for each topic.
+    /// The group's backlog in each topic.
     pub backlogs: Vec<Arc<Backlog>>,
 }
 
-/// A partition for which the group has committed, or that one of its members has.
+/// A partition for which the group has committed an offset, or that is assigned to one of its members.
 #[derive(Default)]
 pub struct Place<'a> {
-    /// For a share group, its start offset.
+    /// The committed offset or, for a share group, the start offset.
     pub committed: Option<Offset>,
-    /// `None` without a commit.
+    /// The lag in this partition, or `None` if the group has not committed.
     pub backlog: Option<PartitionBacklog>,
-    /// Several only in a share group.
+    /// The members that the partition is assigned to. Only a share group can have several.
     pub members: Vec<&'a str>,
 }
 
-/// Asks the coordinator, if that is this node.
+/// Lists all groups, with their states if this node is the coordinator.
 pub async fn states(broker: &Broker) -> States {
     // The groups themselves come from the ledger. If the coordinator cannot answer, only their states are unknown.
     let live = match timeout(LIST_WITHIN, broker.groups.list()).await {
@@ -51,7 +52,7 @@ pub async fn states(broker: &Broker) -> States {
     states
 }
 
-/// The groups that pass the filter, in the order of their names, each with its own among the backlogs.
+/// Returns the groups that `sees` accepts, sorted by name, each with those of `backlogs` that belong to it.
 pub fn all(states: &States, sees: impl Fn(&str) -> bool, backlogs: Vec<Arc<Backlog>>) -> Vec<Group<'_>> {
     let visible = states.iter().filter(|(name, _)| sees(name));
     let mut groups: Vec<_> =
@@ -67,27 +68,29 @@ pub fn all(states: &States, sees: impl Fn(&str) -> bool, backlogs: Vec<Arc<Backl
 }
 
 impl Group<'_> {
-    /// In records, over all its topics.
+    /// Returns the group's lag in records, summed over its topics.
     pub fn lag(&self) -> u64 {
         self.backlogs.iter().map(|backlog| backlog.records).sum()
     }
 
-    /// How long the oldest of those has been waiting.
+    /// Returns how long the oldest record of the backlog has been waiting.
     pub fn age_ms(&self, now_ms: u64) -> u64 {
         self.backlogs.iter().map(|backlog| backlog.age(now_ms).as_millis() as u64).max().unwrap_or(0)
     }
 
-    /// Kafka's name for its state. Away from the coordinator, a group with members is only known to be `Active`.
+    /// Returns Kafka's name for the group's state. A node other than the coordinator can only report `Empty` or
+    /// `Active`.
     pub fn state(&self, broker: &Broker) -> &'static str {
         self.live_state.unwrap_or_else(|| if self.member_count(broker) == 0 { "Empty" } else { "Active" })
     }
 
-    /// As of its last rebalance.
+    /// Returns the number of members at the group's last rebalance.
     pub fn member_count(&self, broker: &Broker) -> u64 {
         broker.groups.saved_members(self.name).len() as u64
     }
 
-    /// Its members, with the topics for which `usual_name` has a name: a member may use another than the backlogs do.
+    /// Returns the group's members. A member may know a topic by a different name than the backlogs do, so `usual_name`
+    /// translates each assigned topic. Topics for which it returns `None` are left out.
     pub fn members(&self, broker: &Broker, usual_name: impl Fn(&str) -> Option<String>) -> Vec<SavedMember> {
         let mut all = broker.groups.saved_members(self.name);
         for member in &mut all {
@@ -96,7 +99,7 @@ impl Group<'_> {
         all
     }
 
-    /// By topic and partition.
+    /// Returns the group's partitions, keyed by topic and partition index.
     pub fn places<'a>(&'a self, broker: &Broker, members: &'a [SavedMember]) -> BTreeMap<(&'a str, u32), Place<'a>> {
         let committed = broker.ledgers.organisation().committed_all(self.name).into_iter();
         let committed: BTreeMap<_, _> = committed.map(|(topic, index, it)| ((topic, index), it.offset)).collect();

@@ -24,7 +24,7 @@
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
-// `codec_struct!` names it.
+// The code that `codec_struct!` generates refers to `alloc`.
 extern crate alloc;
 
 pub mod content;

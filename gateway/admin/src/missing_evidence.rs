@@ -1,5 +1,6 @@
-//! Tells whoever reads evidence which of it may still be missing. That goes into headers, so that receipts, audits,
-//! statements and backups keep their formats.
+//! Warns a caller who reads evidence that some of it may still be missing.
+//!
+//! The warnings go into response headers, so that receipts, audits, statements and backups keep their formats.
 
 use axum::http::HeaderValue;
 use axum::response::Response;
@@ -21,7 +22,7 @@ impl MissingEvidence {
         MissingEvidence(hurrying::warnings(node, outstanding))
     }
 
-    /// Waits for a topic's evidence.
+    /// Waits for a topic's evidence, and returns warnings about whatever has not arrived.
     pub async fn await_topic(node: &Node, topic: TopicId, awaited: Awaited) -> Self {
         Self::of(node, &hurrying::before_reading(node, &Scope::Topic(topic), awaited).await)
     }
@@ -29,7 +30,7 @@ impl MissingEvidence {
     /// Adds the warnings to the response that has the evidence.
     pub fn attach(&self, mut response: Response) -> Response {
         for warning in &self.0 {
-            // The text of an error may have any character, and a header may not.
+            // A warning may quote an error with any characters in it, but a header allows only printable ASCII.
             let printable = warning.replace(|character: char| !(' '..='~').contains(&character), "?");
             if let Ok(value) = HeaderValue::try_from(printable) {
                 response.headers_mut().append(MISSING_EVIDENCE_HEADER, value);

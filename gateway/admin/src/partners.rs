@@ -1,4 +1,6 @@
-//! What we have answered each organisation, and what it takes of this node: for `waybill partner`, `status` and the web page.
+//! Reports whether we accept each other organisation, and how much of this node it uses.
+//!
+//! `waybill partner`, `waybill status` and the web page show these reports.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -12,10 +14,10 @@ use waybill_types::OrgId;
 use waybill_types::acceptance::Response;
 use waybill_types::access::PartnerOperation;
 
-/// Another organisation.
+/// Another organisation, with our response to its grants and its use of its budget.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Partner {
-    /// Its name.
+    /// The organisation's name.
     pub organisation: String,
     /// Whether it is no longer in the network.
     pub removed: bool,
@@ -23,40 +25,42 @@ pub struct Partner {
     pub state: String,
     /// Why it is accepted or declined.
     pub reason: Option<String>,
-    /// How much of its batches this node stores. `None` at a node without a connector.
+    /// The bytes of its batches that this node stores. `None` on a node without a connector.
     pub bytes: Option<u64>,
-    /// Its budget for that. `None` before rules 0.4.
+    /// The organisation's budget of bytes. `None` before rules 0.4.
     pub bytes_limit: Option<u64>,
     /// Whether its budget or the disk has no room for more.
     pub full: bool,
     /// The partitions that count against its budget.
     pub partitions: usize,
-    /// That budget.
+    /// The organisation's budget of partitions.
     pub partitions_limit: u32,
-    /// The partitions of its topics that run at this node, whether they count or not.
+    /// The partitions of its topics that run on this node, whether or not they count against the budget.
     pub replicas: usize,
-    /// Its topics that are `unanswered`, `dormant`, or `accepted` or `declined` by themselves, by their full names.
+    /// The states of some of its topics, by full name: `unanswered`, `dormant`, or `accepted` or `declined` if we have
+    /// responded to that topic individually.
     pub topics: BTreeMap<String, String>,
 }
 
-/// What one organisation grants us, and we have neither accepted nor declined.
+/// The topics that one organisation grants us, and that we have neither accepted nor declined.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Unanswered {
-    /// The organisation.
+    /// The organisation that owns the topics.
     pub owner: String,
     /// The topics' full names, sorted.
     pub topics: Vec<String>,
 }
 
 impl Partner {
-    /// The other organisations, by name. A removed one is listed while it takes something. Reads only memory.
+    /// Returns the other organisations, sorted by name. A removed one is listed for as long as this node has its bytes
+    /// or replicas. This does not read the disk.
     pub fn all(broker: &Broker) -> Vec<Self> {
         let mut all = Self::matching(broker, |_| true);
         all.retain(|partner| !partner.removed || partner.bytes > Some(0) || partner.replicas > 0);
         all
     }
 
-    /// Some of the other organisations that the network has or had, by name.
+    /// Returns the other organisations, past or present, that `is_meant` accepts, sorted by name.
     pub(crate) fn matching(broker: &Broker, is_meant: impl Fn(&OrgId) -> bool) -> Vec<Self> {
         let Ledgers { org, consensus: node, .. } = &broker.ledgers;
         let system = broker.ledgers.system();
@@ -93,7 +97,7 @@ impl Partner {
         system.roster().organisations_ever().filter(|other| *other != org && is_meant(other)).map(describe).collect()
     }
 
-    /// Its state, its bytes and its partitions, as cells of a table.
+    /// Formats the partner's state, bytes and partitions as cells of a table.
     pub fn cells(&self) -> [String; 3] {
         let reason = self.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
         let limit = self.bytes_limit.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
@@ -105,7 +109,7 @@ impl Partner {
     }
 }
 
-/// By the owners' names.
+/// Returns the grants that we have neither accepted nor declined, sorted by owner.
 pub fn unanswered(ledgers: &Ledgers) -> Vec<Unanswered> {
     let system = ledgers.system();
     let mut by_owner = BTreeMap::<String, Vec<String>>::new();
@@ -133,7 +137,7 @@ fn reason(response: Response) -> &'static str {
     }
 }
 
-/// What a partner asks to do, as operators write it.
+/// Returns the word that operators use for a partner's operation.
 pub fn verb(operation: PartnerOperation) -> &'static str {
     match operation {
         PartnerOperation::Read => "read",

@@ -1,4 +1,6 @@
-//! All that this node knows of one partner: for `waybill partner show` and the partner's page.
+//! Gathers everything that this node knows about one partner.
+//!
+//! `waybill partner show` and the partner's web page display the result.
 
 use crate::feeds::Feed;
 use crate::partners::{Partner, verb};
@@ -21,31 +23,31 @@ use waybill_types::{OrgId, TopicId};
 const DAY_MS: u64 = 24 * 3_600_000;
 const MONTHS_MAX: usize = 12;
 
-/// One other organisation.
+/// The report on one other organisation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Profile {
-    /// What we have answered it, and what it takes of this node.
+    /// Our response to the partner's grants, and how much of this node it uses.
     #[serde(flatten)]
     pub partner: Partner,
     /// `core`, `member` or `voter`. `None` if it has left.
     pub role: Option<String>,
-    /// Whether it is our organisation that has left. All others then count as removed.
+    /// Whether our own organisation has left the network. All others then count as removed.
     pub we_have_left: bool,
-    /// That of its root, in hexadecimal. `None` if it has left.
+    /// The fingerprint of the partner's root, in hexadecimal. `None` if it has left.
     pub root_fingerprint: Option<String>,
-    /// What it says of itself.
+    /// The partner's card, if it has published one.
     pub card: Option<Stated>,
     /// Whether one of its nodes is connected to this one.
     pub connected: bool,
-    /// When this node last noted that.
+    /// When this node last saw one of the partner's nodes connected.
     pub last_seen: Option<String>,
     /// The topics in which we can send to it.
     pub to_it: Vec<Feed>,
     /// The topics in which it can send to us.
     pub from_it: Vec<Feed>,
-    /// What waits for us, in words.
+    /// The things that are waiting for us to act, in words.
     pub waits_for_us: Vec<String>,
-    /// What waits for it.
+    /// The things that are waiting for the partner to act, in words.
     pub waits_for_it: Vec<String>,
     /// The alerts about it that are not marked as expected, newest first.
     pub alerts: Vec<Noted>,
@@ -55,16 +57,16 @@ pub struct Profile {
     pub sees: Vec<String>,
 }
 
-/// What an organisation says of itself.
+/// The contents of an organisation's card.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Stated {
     /// How many cards it has published.
     pub revision: u64,
-    /// Its name in law.
+    /// The organisation's legal name.
     pub legal_name: String,
-    /// Its postal address.
+    /// The organisation's postal address.
     pub address: String,
-    /// Empty if it has none.
+    /// The organisation's register number, or an empty string if it has none.
     pub register_number: String,
 }
 
@@ -86,22 +88,22 @@ impl std::fmt::Display for Stated {
     }
 }
 
-/// An alert.
+/// The summary of an alert about the partner.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Noted {
-    /// Its number.
+    /// The alert's number.
     pub alert: u64,
-    /// Its kind.
+    /// The name of the alert's kind.
     pub kind: String,
-    /// Its topic, if it has one.
+    /// The topic that the alert concerns, if any.
     pub topic: Option<String>,
     /// When it was last raised.
     pub last: String,
-    /// One sentence.
+    /// What was found, in one sentence.
     pub summary: String,
 }
 
-/// Us and a partner, at one moment.
+/// The relationship between our organisation and one partner, at one moment.
 struct Relation<'a> {
     broker: &'a Broker,
     system: &'a SystemState,
@@ -113,12 +115,13 @@ struct Relation<'a> {
 }
 
 impl Profile {
-    /// Its role, or why it has none.
+    /// Returns the partner's role, or the reason why it has none.
     pub fn standing(&self) -> &str {
         self.role.as_deref().unwrap_or(if self.we_have_left { "in a network that we have left" } else { "removed" })
     }
 
-    /// `None` unless the network has or had this other organisation. It may read the disk.
+    /// Builds the profile, or returns `None` if `name` is not a past or present other organisation of the network. This
+    /// may read the disk.
     pub fn of(
         broker: &Broker,
         name: &str,
@@ -160,7 +163,7 @@ impl Relation<'_> {
         topics.filter(|topic| described_by(&topic.name).is_none() && (self.is_visible)(topic.id))
     }
 
-    /// The topics of one of the two in which the other takes part.
+    /// Returns our topics that are granted to the partner, and the partner's topics that are granted to us.
     fn shared(&self) -> impl Iterator<Item = &Topic> {
         let is_between = |topic: &Topic, owner: &OrgId, other: &OrgId| {
             topic.owner == *owner && topic.grantees().any(|org| org == other)
@@ -170,7 +173,8 @@ impl Relation<'_> {
     }
 
     fn feeds(&self, sender: &OrgId, reader: &OrgId) -> Vec<Feed> {
-        // An owner can read and write all its topics, which says nothing of their direction.
+        // Go by the grants. An owner can read and write all of its topics, so its own access says nothing about their
+        // direction.
         let is_meant = |topic: &&Topic| match &topic.owner {
             owner if owner == sender => topic.grants(reader, Read, self.now_ms),
             _ => topic.grants(sender, Write, self.now_ms),
@@ -238,7 +242,8 @@ impl Relation<'_> {
         all.filter(|alert| alert.expected.is_none() && is_about(alert) && sees_alert(alert)).map(noted).collect()
     }
 
-    /// Statements also cover topics whose grants have ended, so these count from the first topic that may have been one.
+    /// Returns the months that may have a statement. Statements also cover topics whose grants have ended, so the
+    /// months start with the oldest topic that may ever have been shared.
     fn months(&self) -> Vec<String> {
         let may_have_been = |topic: &&Topic| {
             !topic.is_at_home() && [self.us, self.them].iter().all(|org| self.system.shows_topic(org, topic.id))

@@ -18,7 +18,7 @@ use waybill_broker::broker::Broker;
 use waybill_http::{Closing, Protocol};
 use waybill_kafka::server::handover::{Handler, Handover};
 
-/// What serves the commands that reach a node's Kafka listeners.
+/// Returns the handler for the connections that a node's Kafka listeners hand over.
 pub fn handler(broker: Arc<Broker>) -> Handler {
     Arc::new(move |handover| Box::pin(serve(broker.clone(), handover)))
 }
@@ -56,7 +56,8 @@ async fn answer(broker: Arc<Broker>, session: Session, login: Arc<Login>, reques
 
 /// Keeps anonymous commands on other machines from the operations that the HTTP port serves too.
 fn admit(route: &Route, call: &Call) -> Result<(), Refused> {
-    // Whatever has no ACL is allowed by default, and a listener without logins is often open to the whole company.
+    // Require a login from other machines. A resource without ACLs is open by default, and a listener without logins is
+    // often reachable by the whole company.
     if route.is_at_port() && call.session.context.principal.logged_in().is_none() && !call.connection.is_local() {
         let reason = "from another machine this command needs a login: give --command-config a file with one";
         call.session.note_refusal("", "", reason);

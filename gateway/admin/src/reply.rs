@@ -1,4 +1,4 @@
-//! Responses of the HTTP port, and to commands that have logged in.
+//! Builds the responses of the HTTP port, and the responses to commands that have logged in.
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -33,7 +33,7 @@ impl Refused {
         Refused(StatusCode::FORBIDDEN, reason.to_string())
     }
 
-    /// The gate has said no.
+    /// Converts a denial by the gate into status 403.
     pub fn denied(failure: Failure) -> Self {
         Refused::forbidden(failure.explain())
     }
@@ -77,7 +77,7 @@ impl From<FileError> for Refused {
         let status = match error {
             FileError::NoTopic(_) | FileError::NoFile => StatusCode::NOT_FOUND,
             FileError::Denied(_) => StatusCode::FORBIDDEN,
-            // The command then begins another upload.
+            // A missing upload counts as temporary, so that the command begins a new one.
             FileError::Unavailable(_) | FileError::NoUpload => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::CONFLICT,
         };
@@ -85,7 +85,8 @@ impl From<FileError> for Refused {
     }
 }
 
-/// A refusal as it is told to a command: in its own words, or else as Kafka's error.
+/// Converts a failure into a response for a command. A failure without a reason gets a stock text, or the name of
+/// Kafka's error.
 pub(crate) fn refused(Failure { refusal, reason }: Failure) -> Refused {
     let status = match refusal {
         Refusal::TopicDenied | Refusal::GroupDenied | Refusal::ClusterDenied => StatusCode::FORBIDDEN,
@@ -120,7 +121,8 @@ pub(crate) fn typed(content_type: &'static str, body: impl Into<Body>) -> Reply 
     Ok(response)
 }
 
-/// Refuses partitions whose blocks are not all here, because only the topic's parties get them, or only those and the core.
+/// Refuses a request for partitions of which this node lacks blocks, because those go only to the topic's parties, or
+/// to its parties and the core.
 pub(crate) fn check_not_withheld(ledgers: &Ledgers, name: &str, partition: Option<u32>) -> Result<(), Refused> {
     let global = ledgers.consensus.global();
     let Some(known) = global.topic(name) else { return Ok(()) };

@@ -1,4 +1,6 @@
-//! Who is connected, and what waits for whom: what `waybill status` and the web page show.
+//! The report that `waybill status` and the web page show.
+//!
+//! It says which nodes are connected, what is wrong, and which changes are waiting for whom.
 
 use crate::partners::{Unanswered, unanswered};
 use serde::{Deserialize, Serialize};
@@ -15,20 +17,21 @@ use waybill_types::network::Role;
 /// How long a used or expired invitation is still shown.
 const SHOWN_FOR_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// A running node's view.
+/// A running node's view of itself and of the network.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Status {
-    /// Its organisation.
+    /// The node's organisation.
     pub organisation: String,
-    /// Its number.
+    /// The node's number.
     pub node: u32,
     /// `core`, `member` or `voter`. `None` if the organisation has left.
     pub role: Option<String>,
     /// The network's name.
     pub network: String,
-    /// How many organisations that has.
+    /// The number of organisations in the network.
     pub organisations: usize,
-    /// Whether members see only the core and the parties of their topics. At a member, only those are counted.
+    /// Whether members see only the core and the parties of their topics. A hidden member then counts only those in
+    /// `organisations`.
     #[serde(default)]
     pub hides_members: bool,
     /// Whether `/readyz` answers 200.
@@ -52,13 +55,13 @@ pub struct Status {
     pub upgrade: Option<Upgrade>,
     /// What `/readyz` reports, apart from links.
     pub problems: Vec<Problem>,
-    /// The plain names under which writes reach a partner, although no operator has said so.
+    /// The plain names under which writes reach a partner, although no operator has bound them.
     #[serde(default)]
     pub outgoing_names: Vec<OutgoingName>,
     /// What the loss of one disk would cost.
     #[serde(default)]
     pub disk_loss: Option<String>,
-    /// What to do because no other node has the system ledger.
+    /// Advice for the operator, if no other node has the system ledger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system_ledger: Option<String>,
     /// This node's last backup.
@@ -72,26 +75,27 @@ pub struct Status {
 /// A finished backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LastBackup {
-    /// The moment that it shows.
+    /// The point in time that the backup captures.
     pub time: String,
-    /// How long ago that is.
+    /// The backup's age in seconds.
     pub age_s: u64,
-    /// Its folder or bucket.
+    /// The folder or bucket that holds the backup.
     pub destination: String,
 }
 
-/// Another node.
+/// The state of the link to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Link {
-    /// Its organisation.
+    /// The other node's organisation.
     pub organisation: String,
-    /// Its number.
+    /// The other node's number.
     pub node: u32,
-    /// Its organisation's role.
+    /// The role of the other node's organisation.
     pub role: String,
     /// Whether the link is up, and the node responds.
     pub connected: bool,
-    /// Whether the network needs it: it is of the core, a voter, or our own. Members may be off.
+    /// Whether the network needs this node, because it belongs to the core, to a voter or to us. Members' nodes may be
+    /// switched off.
     pub needed: bool,
     /// Why it is not connected.
     pub reason: Option<String>,
@@ -104,19 +108,19 @@ pub struct Approval {
     pub organisation: String,
     /// What it does.
     pub change: String,
-    /// To compare with that organisation.
+    /// The words that the operator compares with that organisation's.
     pub words: String,
     /// The organisation that has proposed it.
     pub proposed_by: String,
-    /// When it did.
+    /// When the change was proposed.
     pub proposed: String,
     /// What it waits for.
     pub waits_for: String,
-    /// Whether this organisation is asked.
+    /// Whether this organisation is asked to sign.
     pub needs_us: bool,
 }
 
-/// A code.
+/// An invitation that this node has issued.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Invited {
     /// Who is invited.
@@ -125,7 +129,7 @@ pub struct Invited {
     pub state: String,
     /// When it expires, was used or has expired.
     pub time: String,
-    /// To compare with the guest.
+    /// The words that the operator compares with the guest's.
     pub words: String,
 }
 
@@ -136,15 +140,15 @@ pub struct Request {
     pub partner: String,
     /// Whose topics they are.
     pub owner: String,
-    /// The topics.
+    /// The requested topics, as a name or a pattern.
     pub topics: String,
     /// Whether it asks to write.
     pub write: bool,
-    /// What for.
+    /// What the access is needed for.
     pub purpose: String,
 }
 
-/// A grant, revocation or hold on its way.
+/// A grant, revocation or hold that is not yet in force everywhere.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PendingGrant {
     /// What it does.
@@ -165,7 +169,7 @@ pub struct Upgrade {
 /// A plain name that leads writes to a partner.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OutgoingName {
-    /// The name.
+    /// The plain name that our clients use.
     pub name: String,
     /// The full name of the partner's topic.
     pub topic: String,
@@ -176,7 +180,7 @@ pub struct OutgoingName {
 /// Something that is wrong.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Problem {
-    /// Its name in metrics and the log.
+    /// The name of the problem's kind, as in metrics and the log.
     pub kind: String,
     /// Whether it makes this node unready.
     pub fault: bool,
@@ -185,7 +189,7 @@ pub struct Problem {
 }
 
 impl Status {
-    /// Reads only memory, so it has no weaknesses.
+    /// Builds the status from memory alone. `weaknesses` is left empty, for the caller to fill in.
     pub(crate) fn of(broker: &Broker) -> Self {
         let ledgers = &broker.ledgers;
         let health = broker.health.check();

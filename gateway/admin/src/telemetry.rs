@@ -1,4 +1,4 @@
-//! The metrics of the process.
+//! Sets up the process's metrics recorder, and renders its metrics for Prometheus.
 
 mod page;
 mod reference;
@@ -8,7 +8,8 @@ pub use page::Page;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 use waybill_kafka::server::connection::REQUEST_SECONDS;
 
-/// From a fast commit between nearby nodes up to a client's time-out.
+/// The buckets for the durations of requests. They range from a fast commit between nearby nodes up to a client's
+/// time-out.
 const REQUEST_SECONDS_BUCKETS: [f64; 16] =
     [0.0005, 0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0];
 

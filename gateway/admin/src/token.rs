@@ -1,5 +1,7 @@
-//! The token of the HTTP port. Other users of a machine, sidecars and forwarded ports all come from loopback, but only the
-//! node's operators can read its files.
+//! The token that protects the HTTP port.
+//!
+//! A loopback address alone proves little: other users of the machine, sidecars and forwarded ports all connect from
+//! it. Only the node's operators can read the file with the token.
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
@@ -7,14 +9,15 @@ use ring::hmac;
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, hex};
 
-/// Only its hash is kept, so the time that a comparison takes tells nothing about it.
+/// The HTTP port's token. Only its hash is kept, so the duration of a comparison reveals nothing about the token.
 #[derive(Clone, Debug)]
 pub struct Token(Digest);
 
 impl Token {
-    /// The header of a request to `/livez` with random text, by which a command makes sure whom it gives the token.
+    /// The header in which a command sends random text to `/livez`. The answer shows that the server knows the token,
+    /// before the command reveals it.
     pub const CHALLENGE: &str = "waybill-challenge";
-    /// The header of the response, with the [proof](Self::prove).
+    /// The response header that carries the [proof](Self::prove).
     pub const PROOF: &str = "waybill-proof";
 
     /// The token with this text.
@@ -22,13 +25,13 @@ impl Token {
         Token(Hasher::digest(b"waybill-http-token", text.as_bytes()))
     }
 
-    /// What only those who know the token can answer to a challenge.
+    /// Answers a challenge with an HMAC that only a holder of the token can compute.
     pub fn prove(&self, challenge: &[u8]) -> String {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0.0), challenge);
         hex::encode(tag.as_ref())
     }
 
-    /// Whether a request shows it as a bearer token (RFC 6750).
+    /// Whether a request presents this token as a bearer token (RFC 6750).
     pub(crate) fn is_in(&self, headers: &HeaderMap) -> bool {
         let shown = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
         shown.is_some_and(|(scheme, text)| scheme.eq_ignore_ascii_case("Bearer") && Token::new(text.trim()).0 == self.0)

@@ -1,4 +1,4 @@
-//! What the web page and `waybill topic` say about a topic. All of it comes from this node's ledgers.
+//! Describes a topic for the web page and `waybill topic`, from this node's ledgers.
 
 use std::collections::BTreeSet;
 use waybill_broker::broker::Broker;
@@ -12,29 +12,30 @@ use waybill_types::{LedgerId, OrgId};
 /// Throughput is the mean over this many seconds.
 pub const RECENT_SECONDS: u64 = 60;
 
-/// From the ledgers, so it covers all writers, and is the same at every node.
+/// The size and recent throughput of partitions. The figures come from the ledgers, so they cover all writers and are
+/// the same on every node.
 #[derive(Default)]
 pub struct Usage {
-    /// Of the batches that are retained, wherever they are.
+    /// The size of the retained batches, wherever they are stored.
     pub stored_bytes: u64,
-    /// Within [`RECENT_SECONDS`].
+    /// The bytes written in the last [`RECENT_SECONDS`].
     pub recent_bytes: u64,
-    /// Likewise.
+    /// The records written in the same period as `recent_bytes`.
     pub recent_records: u64,
     /// Whether a ledger cannot be read, so that the other figures are too low.
     pub is_unreadable: bool,
 }
 
-/// What a producer of our organisation with `acks=all` would meet at this node.
+/// Whether a producer of our organisation with `acks=all` could write to a partition at this node.
 #[derive(PartialEq, Eq)]
 pub enum Writability {
-    /// Its batches are taken.
+    /// The producer's batches would be accepted.
     Writable,
     /// The owner does not let us write.
     ReadOnly,
     /// The node has no replica of the partition.
     NotHere,
-    /// With the reason.
+    /// A failure or a hold prevents writing, and the text says which.
     Blocked(String),
 }
 
@@ -71,7 +72,7 @@ pub fn stored_size(bytes: u64, is_unreadable: bool) -> String {
 }
 
 impl Writability {
-    /// Of one of a topic's partitions.
+    /// Determines whether one of a topic's partitions can be written.
     pub fn of(broker: &Broker, topic: &Topic, ledger: LedgerId, in_sync: &InSync) -> Self {
         let Broker { ledgers, reconciler, .. } = broker;
         let Some(replica) = ledgers.consensus.replica(ledger) else { return Writability::NotHere };
@@ -90,7 +91,7 @@ impl Writability {
         })
     }
 
-    /// In a few words.
+    /// Describes the state in a few words.
     pub fn name(&self) -> &'static str {
         match self {
             Writability::Writable => "writable",
@@ -106,7 +107,7 @@ impl Writability {
     }
 }
 
-/// The organisations besides the owner that are granted this now.
+/// Returns the organisations besides the owner that are currently granted `operation`.
 pub fn partners<'a>(
     system: &'a SystemState,
     topic: &'a Topic,
@@ -116,7 +117,7 @@ pub fn partners<'a>(
     system.roster().organisations().filter(move |org| **org != topic.owner && topic.grants(org, operation, now_ms))
 }
 
-/// The setting, and who really sequences.
+/// Describes the topic's ordering setting, and who actually sequences the topic.
 pub fn ordering(ledgers: &Ledgers, topic: &Topic) -> String {
     let global = ledgers.consensus.global();
     let system = ledgers.system();

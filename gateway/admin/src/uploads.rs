@@ -10,25 +10,25 @@ use waybill_types::Offset;
 pub(crate) struct Uploads {
     /// The file that the command is sending.
     pub writer: Mutex<Option<Writer>>,
-    /// The files that it has sent, and not yet submitted.
+    /// The files that the command has staged, but not yet submitted.
     pub staged: Mutex<Option<Vec<Staged>>>,
 }
 
 /// A file that waits for its turn.
 pub(crate) enum Staged {
-    /// It lacks only its manifest.
+    /// The file's bytes are written, and only its manifest remains to be submitted.
     Prepared(Box<Prepared>),
-    /// The topic has it already, or does not take it.
+    /// The outcome is already known: the topic has the file, or has refused it.
     Decided(Result<Sent, FileError>),
 }
 
-/// A file is in its topic.
+/// The result for a file that is now in its topic.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Sent {
     /// Its version.
     pub offset: Offset,
-    /// It was there before.
+    /// Whether the topic already had this file, so that nothing was sent.
     pub is_unchanged: bool,
-    /// The topic's contract quarantines it.
+    /// Whether the topic's contract has quarantined the file.
     pub is_held: bool,
 }

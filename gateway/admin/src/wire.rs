@@ -1,4 +1,4 @@
-//! Signed values in JSON.
+//! Carries binary values through JSON in their canonical encoding, so that their signatures stay valid.
 
 use bytes::Bytes;
 use serde::de::Error;

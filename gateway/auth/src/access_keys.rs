@@ -1,7 +1,8 @@
-//! Makes, revokes and reads the access keys of the S3 endpoint. Callers decide who may.
+//! This module creates, revokes and reads the access keys of the S3 endpoint. Its callers must authorise the user.
 //!
-//! Once the organisation has a key, each node puts the public half of its `s3.key` on the organisation's ledger. Any node that can
-//! read a secret encrypts it to those that cannot, with the cipher of backups.
+//! Once the organisation has an access key, each node puts the public half of its `s3.key` on the organisation's
+//! ledger. Any node that can read a secret then encrypts it for the nodes that cannot, with the same cipher as backups
+//! use.
 
 use super::{Authenticated, Mechanism, Principal};
 use base64::Engine;
@@ -27,14 +28,14 @@ use waybill_node::ledgers::{Changes, Ledgers};
 use waybill_tasks::{Backoff, blocking};
 use waybill_types::{NodeId, PublicKey, hex};
 
-/// How long a new key waits for the other nodes that are up to be able to read it.
+/// How long the creation of a key waits until the other running nodes can read its secret.
 const SHARED_WITHIN: Duration = Duration::from_secs(5);
 const SHARED_AT_ONCE: usize = 32;
 
 /// Why a key cannot be made or used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// It never existed, was revoked, or has gone with its user.
+    /// The key never existed, was revoked, or was removed together with its user.
     #[error("there is no such access key")]
     Unknown,
     /// A key's user must exist.
@@ -43,7 +44,8 @@ pub enum KeyError {
     /// A limit is reached.
     #[error("a user can have {KEYS_PER_USER_MAX} access keys, and an organisation {KEYS_MAX}: revoke one")]
     TooMany,
-    /// Nodes of earlier releases could not read the ledger.
+    /// The network does not follow the required rules yet. Nodes of earlier releases could not read a ledger that has
+    /// access keys.
     #[error("access keys need rules 0.3: `waybill network rules` shows who has yet to upgrade")]
     OldRules,
     /// Trying again later may succeed.
@@ -54,7 +56,7 @@ pub enum KeyError {
 /// The organisation's access keys, as this node can read them.
 pub struct AccessKeys {
     ledgers: Ledgers,
-    /// `None` for a node whose other keys are only in memory, too.
+    /// The path of this node's `s3.key`, or `None` for a node that keeps all its keys only in memory.
     file: Option<PathBuf>,
     own: OnceCell<(Recipient, RootOpener)>,
     /// Decrypted secrets by their keys' ids.
@@ -68,7 +70,7 @@ impl AccessKeys {
         Arc::new(AccessKeys { ledgers, file, own: OnceCell::new(), opened: Mutex::default() })
     }
 
-    /// Returns the id and the secret, which are as long as those of AWS.
+    /// Creates an access key for a user. Returns its id and its secret, which have the same lengths as those of AWS.
     pub async fn create(&self, user: &str) -> Result<(String, String), KeyError> {
         let id = format!("WB{}", hex::encode(&random()?[..9]).to_ascii_uppercase());
         // Without punctuation it needs no quoting in shells and URLs.
@@ -91,26 +93,26 @@ impl AccessKeys {
         self.write(KeyChange::Revoke(id.to_owned())).await
     }
 
-    /// What a signature is checked with.
+    /// Returns the secret against which a request's signature is checked.
     pub async fn secret(&self, id: &str) -> Result<String, KeyError> {
         if let Ok(secret) = self.open(id).await {
             return Ok(secret);
         }
-        // Another node may just have made it.
+        // Catch up with the organisation's ledger and try again, because another node may have just created the key.
         let _ = self.ledgers.organisation_loaded().await;
         self.open(id).await
     }
 
-    /// Whose a request is, once its signature was found right.
+    /// Returns the user to whom a key belongs. Call it only after the request's signature has been verified.
     pub fn principal(&self, id: &str) -> Result<Principal, KeyError> {
         Ok(match self.list().keys.get(id).ok_or(KeyError::Unknown)?.user.as_str() {
             ANONYMOUS => Principal::Anonymous,
-            // Only Kafka's logins are counted by their mechanism.
+            // The mechanism is arbitrary here, because only Kafka's logins are counted by their mechanism.
             user => Principal::User(Authenticated::with_password(user, Mechanism::Plain)),
         })
     }
 
-    /// Asks for the secrets, and passes them on to the organisation's other nodes.
+    /// Enrols this node to receive the secrets, and passes the secrets on to the organisation's other nodes.
     pub async fn follow(self: Arc<Self>) {
         let mut changes = Changes::of(&self.ledgers);
         let mut done = (Arc::default(), Vec::new());
@@ -132,7 +134,8 @@ impl AccessKeys {
         }
     }
 
-    /// Takes one step. Its change of the list leads to the next.
+    /// Takes the next step: enrols this node, or shares some secrets. The step changes the list of keys, which triggers
+    /// the step after it.
     async fn share(&self, list: &KeyList) -> Result<(), KeyError> {
         let node = self.ledgers.node;
         let own = self.own().await?.0;
@@ -161,7 +164,8 @@ impl AccessKeys {
         consensus.roster().nodes_of(org).iter().map(|other| other.id).filter(|other| other != node).collect()
     }
 
-    /// A dismissed node is none.
+    /// Returns the public keys for which secrets are encrypted: our own, and those of the other nodes in the roster. A
+    /// dismissed node is left out.
     async fn recipients(&self, list: &KeyList) -> Result<BTreeSet<Recipient>, KeyError> {
         let own = self.own().await?.0;
         Ok(self.others().iter().filter_map(|node| list.recipients.get(node).copied()).chain([own]).collect())

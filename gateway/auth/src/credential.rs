@@ -1,4 +1,4 @@
-//! Derives SCRAM credentials from a password (RFC 5802, section 3), using `ring`.
+//! This module derives SCRAM credentials from a password (RFC 5802, section 3), using `ring`.
 
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};

@@ -1,5 +1,5 @@
-//! Reads certificates and private keys from an operator's files. Errors say what the file has instead, and how to convert it; the
-//! caller adds the file's name.
+//! This module reads certificates and private keys from an operator's files. An error says what the file contains
+//! instead, and how to convert it. The caller adds the file's name.
 
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -66,7 +66,7 @@ fn pem(path: &Path) -> Result<String, String> {
     Ok(text)
 }
 
-/// PEM as its parser wants it.
+/// Normalises a file's text into the form that the PEM parser accepts.
 pub(super) fn tidy(bytes: &[u8]) -> String {
     // Text around the sections, such as the names that OpenSSL prints, may be in any encoding.
     let text = text_file::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());

@@ -62,16 +62,17 @@ use waybill_ledger::organisation::{ScramMechanism, USER_NAME_BYTES_MAX};
 /// `connection.failed.authentication.delay.ms`.
 pub const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
-/// Why [`is_anonymous`] names get no password.
+/// The message that explains why [`is_anonymous`] names cannot have a password.
 pub const NO_LOGIN: &str =
     "ANONYMOUS stands for clients that do not log in, so it cannot have a password: choose another name";
 
-/// Whether a host name or an address leads every machine to itself.
+/// Whether a host name or an address means the local machine.
 pub fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }
 
-/// Whether this is the name of clients that do not log in. No login has it: it is often a super user, for a listener on loopback.
+/// Whether this is the name of clients that do not log in. No login may have that name, because it is often made a
+/// super user for a listener on loopback.
 pub fn is_anonymous(name: &str) -> bool {
     name == Principal::Anonymous.user()
 }
@@ -90,16 +91,16 @@ pub enum Mechanism {
     Scram(ScramMechanism),
     /// A token from the provider (RFC 7628).
     OAuthBearer,
-    /// A certificate in the TLS handshake. It is no mechanism of SASL.
+    /// A client certificate in the TLS handshake. This is not a SASL mechanism.
     Certificate,
 }
 
 impl Mechanism {
-    /// Those that need a user on the organisation's ledger.
+    /// The mechanisms that check a password, and so need a user on the organisation's ledger.
     pub const PASSWORDS: [Mechanism; 3] =
         [Mechanism::Plain, Mechanism::Scram(ScramMechanism::Sha256), Mechanism::Scram(ScramMechanism::Sha512)];
 
-    /// Its name in the registry of SASL mechanisms, or `SSL`.
+    /// Returns the mechanism's name in the registry of SASL mechanisms, or `SSL` for a certificate.
     pub const fn name(self) -> &'static str {
         match self {
             Mechanism::Plain => "PLAIN",

@@ -1,4 +1,5 @@
-//! The ways to log in at one node, and the one place where each login at a Kafka listener ends.
+//! This module holds the ways to log in at one node. Every login at a Kafka listener ends here, where it is counted and
+//! logged.
 
 use super::certificates::{ClientAuth, Examination, Trust};
 use super::oidc::{self, Provider};
@@ -28,7 +29,7 @@ impl Default for LoginSettings {
     }
 }
 
-/// What checks passwords, tokens and certificates.
+/// The node's means of checking passwords, tokens and certificates.
 pub struct Logins {
     /// The settings for SASL.
     pub settings: LoginSettings,
@@ -39,7 +40,7 @@ pub struct Logins {
     on_login: OnLogin,
 }
 
-/// Is told of every login, for the audit log.
+/// A callback that is told of every login, so that it can write the audit log.
 pub type OnLogin = Box<dyn Fn(&Attempt<'_>) + Send + Sync>;
 
 /// A login at a Kafka listener that has succeeded or failed. It holds no secret.
@@ -70,13 +71,13 @@ impl Logins {
         self.trust.borrow().clone()
     }
 
-    /// Applies to open connections too.
+    /// Replaces the accepted authorities and revocation lists. Open connections are checked against the new ones too.
     pub fn replace_trust(&self, trust: Arc<Trust>) {
         metrics::gauge!("waybill_crl_renewal_timestamp_seconds").set(trust.renewal_unix_s().unwrap_or(0) as f64);
         self.trust.send_replace(trust);
     }
 
-    /// Has the provider's keys fetched within seconds.
+    /// Asks for the provider's keys to be fetched again, which happens within seconds.
     pub fn refresh_keys(&self) {
         self.provider.iter().for_each(|provider| provider.keys.ask_again());
     }

@@ -1,4 +1,4 @@
-//! PLAIN (RFC 4616): `[authzid] NUL authcid NUL passwd`.
+//! This module parses the token of the PLAIN mechanism (RFC 4616): `[authzid] NUL authcid NUL passwd`.
 
 use waybill_ledger::organisation::USER_NAME_BYTES_MAX;
 

@@ -1,8 +1,8 @@
-//! A cache of successful password checks, so that returning clients need no hashing.
+//! This module caches successful password checks, so that returning clients need no hashing.
 //!
-//! It holds no passwords and is never written to disk. Each entry is a MAC over user, password and credentials, under a
-//! random key that never leaves this process. Changing a password changes the credentials, so the old entry no longer
-//! matches.
+//! The cache holds no passwords and is never written to disk. Each entry is a MAC over the user, the password and the
+//! credentials, under a random key that never leaves this process. Changing a password changes the credentials, so the
+//! old entry no longer matches.
 
 use parking_lot::Mutex;
 use ring::hmac;

@@ -1,7 +1,8 @@
-//! One connection's SASL dialogue: the client chooses a mechanism and tokens are exchanged, until there is an
-//! [`Authenticated`] or the connection is closed.
+//! This module runs one connection's SASL dialogue. The client chooses a mechanism, and tokens are exchanged until
+//! there is an [`Authenticated`] or the connection is closed.
 //!
-//! The same dialogue handles re-authentication on the connection (KIP-368), with the same user and mechanism.
+//! The same dialogue handles re-authentication on the connection (KIP-368), which must keep the same user and
+//! mechanism.
 
 use super::oidc::{Checked, TokenError};
 use super::plain::PlainToken;
@@ -29,7 +30,7 @@ pub enum AuthenticationError {
     /// A mechanism that is not offered.
     #[error("the requested mechanism is not enabled")]
     UnsupportedMechanism,
-    /// A handshake within an exchange, a token without a handshake.
+    /// A handshake arrived in the middle of an exchange, or a token arrived without a handshake.
     #[error("a SASL message arrived out of order")]
     OutOfTurn,
     /// The user, password, proof or token is wrong. The client is deliberately not told which.
@@ -41,10 +42,10 @@ pub enum AuthenticationError {
     /// The right password or token, but asking to act as another user.
     #[error("a user asked to act as another one")]
     OtherIdentity,
-    /// Another user than before, on the same connection.
+    /// The client re-authenticated as a different user.
     #[error("re-authentication as another user")]
     OtherUser,
-    /// Another mechanism than before, on the same connection.
+    /// The client re-authenticated with a different mechanism.
     #[error("re-authentication with {asked} instead of {before}")]
     OtherMechanism {
         /// The mechanism at first.
@@ -135,7 +136,8 @@ impl Dialogue {
         &self.logins.settings.mechanisms
     }
 
-    /// From when on the client may do nothing but log in again. That is now, once a bearer token was refused.
+    /// Returns the time from which the client may do nothing but log in again. Once a bearer token has been refused,
+    /// that time is now.
     pub fn session_end(&self) -> Option<Instant> {
         match self.state {
             State::Refused { .. } => Some(Instant::now()),

@@ -1,4 +1,5 @@
-//! The server's side of SCRAM (RFC 5802), without channel binding: two messages in, two out, no I/O.
+//! This module is the server's side of SCRAM (RFC 5802), without channel binding. It takes two messages, returns two,
+//! and does no I/O.
 //!
 //! ```text
 //! client-first  n,,n=USER,r=CLIENT                     AwaitingFirst -> AwaitingFinal
@@ -7,8 +8,8 @@
 //! server-final  v=SIGNATURE
 //! ```
 //!
-//! Kafka's own server is more lenient (about a wrong channel binding, and reserved extensions). We follow the RFC, as
-//! Kafka's clients do.
+//! Kafka's own server is more lenient about a wrong channel binding and about reserved extensions. We follow the RFC,
+//! as Kafka's clients do.
 
 use super::credential::{hash, keyed};
 use base64::Engine;

@@ -1,4 +1,4 @@
-//! The client's side of SCRAM (RFC 5802), for Waybill's commands.
+//! This module is the client's side of SCRAM (RFC 5802), with which Waybill's commands log in.
 
 use super::credential::{NoRandomness, hash, keyed, salted_password};
 use base64::Engine;
@@ -15,7 +15,7 @@ pub struct ScramClient {
 }
 
 impl ScramClient {
-    /// Also returns the first message.
+    /// Begins a login, and returns its state together with the client's first message.
     pub fn begin(mechanism: ScramMechanism, user: &str) -> Result<(Self, String), NoRandomness> {
         let nonce = STANDARD.encode(generate::<[u8; 32]>(&SystemRandom::new()).map_err(|_| NoRandomness)?.expose());
         let bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
@@ -23,7 +23,8 @@ impl ScramClient {
         Ok((ScramClient { mechanism, nonce, bare }, first))
     }
 
-    /// The final message, and the answer of a server that knows the user. `None` if the challenge is malformed or too weak.
+    /// Returns the client's final message, and the reply to expect from a server that really knows the user. Returns
+    /// `None` if the challenge is malformed or too weak.
     pub fn prove(self, password: &str, challenge: &[u8]) -> Option<(String, String)> {
         let mechanism = self.mechanism;
         let challenge = str::from_utf8(challenge).ok()?;

@@ -1,4 +1,4 @@
-//! TLS for clients: 1.3 and, for older Java and Node clients, 1.2. TLS between nodes is in
+//! This module sets up TLS for clients: version 1.3 and, for older Java and Node clients, 1.2. TLS between nodes is in
 //! [`waybill_identity`].
 
 use super::keystore;
@@ -28,7 +28,7 @@ pub enum TlsError {
     /// A file that cannot be read, or is not PEM.
     #[error("{path}: {reason}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: String,
         /// What is wrong with it.
         reason: String,

@@ -1,5 +1,5 @@
-//! A FIFO lock per key. A caller that makes a thousand requests queues behind itself, and so holds only one place in
-//! the shared queue that follows.
+//! This module provides a FIFO lock for each key. A caller that makes a thousand requests queues behind itself, and so
+//! holds only one place in the shared queue that follows.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;

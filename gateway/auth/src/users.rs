@@ -1,4 +1,4 @@
-//! Looks up the organisation's users for authentication.
+//! This module looks up the organisation's users, and checks their passwords.
 //!
 //! A user who does not exist gets a decoy credential, with a fixed salt for that name and keys that no one knows. So
 //! neither the responses nor their timing reveal which users exist. (SCRAM sends the salt and iteration count to anyone
@@ -6,7 +6,7 @@
 //! told from a decoy.)
 //!
 //! Only PLAIN makes this node hash passwords. Wrong passwords must not delay correct ones, so a password that was
-//! verified before is not hashed again, and the others are queued fairly:
+//! verified before is not hashed again. All other attempts pass through three queues, which makes the wait fair:
 //!
 //! ```text
 //! those of one user at one host -> those of one host -> those of all hosts, some at a time -> hashed
@@ -62,7 +62,8 @@ impl Users {
         }
     }
 
-    /// Whether a user has a password. A name that has none stays out of logs: people type their passwords where it belongs.
+    /// Whether a user has a password. A name without one must stay out of logs, because people sometimes type their
+    /// password in place of their name.
     pub fn has(organisation: &Organisation, user: &str) -> bool {
         ScramMechanism::ALL.iter().any(|mechanism| organisation.credential(user, *mechanism).is_some())
     }

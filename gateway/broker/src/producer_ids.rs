@@ -1,4 +1,4 @@
-//! Ids for idempotent producers, which the organisation's ledger gives out in ranges.
+//! This module gives out ids for idempotent producers. A node reserves them from the organisation's ledger in ranges.
 
 use std::ops::Range;
 use tokio::sync::Mutex;
@@ -24,8 +24,9 @@ impl ProducerIds {
         ProducerIds { ledgers, left: Mutex::new(0..0), skipped_in: Mutex::new(None) }
     }
 
-    /// To be called before any id is given out. A node that was reset does not know which ids it has given out since, and partitions
-    /// would take the batches of a new producer with such an id for retries.
+    /// Skips the ids that may have been given out before a reset, and must be called before any id is given out. A node
+    /// that was reset has forgotten those ids, and partitions would mistake the batches of a new producer with such an
+    /// id for retries.
     pub async fn skip_forgotten(&self) -> Result<(), Refusal> {
         let mut skipped_in = self.skipped_in.lock().await;
         let run = Some(self.ledgers.consensus.history().run());

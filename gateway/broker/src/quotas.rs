@@ -1,6 +1,7 @@
-//! Enforces the organisation's byte-rate quotas (KIP-13). A client above its quota gets its response at once, with a
-//! throttle time, and its connection is not read until that has passed (KIP-219). As in Kafka, each broker counts
-//! separately.
+//! This module enforces the organisation's byte-rate quotas (KIP-13).
+//!
+//! A client above its quota gets its response at once, with a throttle time, and its connection is not read until that
+//! time has passed (KIP-219). As in Kafka, each broker counts separately.
 
 use crate::session::Context;
 use parking_lot::Mutex;

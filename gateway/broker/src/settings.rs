@@ -1,4 +1,4 @@
-//! A gateway's settings.
+//! This module defines a gateway's settings, and their defaults.
 
 use crate::access::Permissions;
 use crate::audit;
@@ -40,8 +40,8 @@ pub struct Settings {
     pub retention_check_interval: Duration,
     /// How often the cleaner looks for partitions to compact: Kafka's `log.cleaner.backoff.ms`.
     pub cleaner_backoff: Duration,
-    /// How long this node keeps the blocks of deleted batches, counted from when they were ordered. `None` means
-    /// forever.
+    /// How long this node keeps the blocks of deleted batches, counted from when they were sequenced. `None` means for
+    /// ever.
     pub ledger_retention: Option<Duration>,
     /// `evidence.retention`. `None` keeps our own evidence for ever.
     pub evidence_retention: Option<Duration>,
@@ -51,13 +51,13 @@ pub struct Settings {
     pub schema_registry: Option<crate::schemas::Source>,
     /// The detector of unusual behaviour.
     pub detector: detector::Settings,
-    /// How work avoids slow nodes.
+    /// The policy by which partitions' leaders move away from slow nodes.
     pub load_policy: Policy,
     /// Which partners' topics clients can use by their plain names.
     pub plain_names: PlainNames,
     /// The organisation that invited ours, which is therefore accepted.
     pub inviter: Option<OrgId>,
-    /// Whether this node votes that members do not see each other, and admits no guest before that is decided.
+    /// Whether this node votes for hiding members from each other, and admits no guest before that vote is decided.
     pub hides_members: bool,
     /// Authorisation settings that apply alongside the organisation's ACLs.
     pub permissions: Permissions,
@@ -89,14 +89,14 @@ pub struct Settings {
 
 /// A configuration that can be asked what is unsafe about it.
 pub trait Review: Debug + Send + Sync {
-    /// Looks at files, so the answer follows their changes.
+    /// Returns the current weaknesses. It reads the files on each call, so the answer reflects changes to them.
     fn weaknesses(&self) -> Vec<Weakness>;
 }
 
 /// Something that is unsafe in production, although the node works.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Weakness {
-    /// Its name, for programs.
+    /// A name for the kind of weakness, which programs can match on.
     pub kind: String,
     /// What is unsafe.
     pub text: String,

@@ -1,4 +1,6 @@
-//! What the detector costs: on the request path, and on its own thread when it is full. Run it with `--release`.
+//! This example measures what the detector costs on the request path, and on its own thread when it is full.
+//!
+//! Run it with `--release`.
 
 use std::hint::black_box;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Measures the detector on real traffic: the series of the Numenta Anomaly Benchmark that count something, with its authors' labels.
+//! This example measures the detector on real traffic.
 //!
-//! The argument is a checkout of <https://github.com/numenta/NAB> (MIT licence; Ahmad, Lavin, Purdy and Agha, 2017). Each counted
-//! thing stands for a record of 1 KiB from a partner.
+//! It uses those series of the Numenta Anomaly Benchmark that count something, with the labels of the benchmark's
+//! authors. The argument is a checkout of <https://github.com/numenta/NAB> (MIT licence; Ahmad, Lavin, Purdy and Agha,
+//! 2017). Each counted thing stands for a record of 1 KiB from a partner.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -1,4 +1,6 @@
-//! Where the request path adds its amounts. This is all that a fetch or produce does for the detector.
+//! This module holds the counters to which the request path adds its amounts.
+//!
+//! Adding to a counter is the only work that a Fetch or Produce request does for the detector.
 
 use crate::{SERIES_MAX, Series, Tally};
 use parking_lot::Mutex;
@@ -10,7 +12,8 @@ const SHARDS: usize = 16;
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    /// Shards go by thread and not by series, so that one busy user does not make threads wait for each other.
+    /// This thread's shard. Shards are chosen by thread and not by series, so that one busy user does not make threads
+    /// wait for each other.
     static SHARD: usize = NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % SHARDS;
 }
 
@@ -21,7 +24,7 @@ pub struct Counters {
     dropped: AtomicU64,
 }
 
-/// On a cache line of its own.
+/// One shard of the counters, aligned so that it has a cache line to itself.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Shard(Mutex<HashMap<Series, Tally>>);
@@ -37,7 +40,7 @@ impl Counters {
         }
     }
 
-    /// Takes all amounts, each series once.
+    /// Returns the total of each series over all shards, and resets the counters.
     pub fn take(&self) -> Vec<(Series, Tally)> {
         let mut all = HashMap::<Series, Tally>::new();
         for shard in &self.shards {

@@ -1,4 +1,6 @@
-//! All series of an organisation.
+//! This module holds the `Detector`, which follows all series of one organisation.
+//!
+//! Its caller adds amounts to the current hour and advances the time, and gets the anomalies in return.
 
 use crate::history::History;
 use crate::outlook::Context;
@@ -20,43 +22,46 @@ pub struct Detector {
     watches: BTreeMap<Series, Watch>,
 }
 
-/// Something unusual.
+/// An unusual value that the detector has found.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Anomaly {
-    /// Where.
+    /// The series that had the unusual value.
     pub series: Series,
-    /// The start of its hour, in milliseconds since 1970.
+    /// The start of the hour in which it occurred, in milliseconds since 1970.
     pub hour_ms: u64,
     /// The value, and what is usual.
     pub excess: Excess,
 }
 
-/// How a series stands in the current hour.
+/// A series' amounts in the current hour, with the range that is usual for that hour.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Standing {
-    /// Which.
+    /// The series that is described.
     pub series: Series,
-    /// Its amounts so far.
+    /// The amounts of the current hour so far.
     pub tally: Tally,
-    /// For the whole hour. None while it has too little history.
+    /// The usual range for the whole hour, or `None` while the series has too little history.
     pub usual: Option<Range>,
-    /// How long its history is.
+    /// The length of the series' history, in hours.
     pub history_hours: usize,
 }
 
-/// The detector follows [`SERIES_MAX`] series already.
+/// The error for a new series when the detector already follows [`SERIES_MAX`] series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Full;
 
 impl Detector {
-    /// One that knows nothing. A higher threshold gives fewer alerts: see [`THRESHOLD`](crate::THRESHOLD).
+    /// Creates a detector without any history. A higher threshold gives fewer alerts: see
+    /// [`THRESHOLD`](crate::THRESHOLD).
     pub fn new(threshold: f64, now_ms: u64) -> Self {
         let (gathered_hours, watches) = Default::default();
         Detector { threshold, hour: now_ms / HOUR_MS, hours_learned: 0, gathered_hours, watches }
     }
 
-    /// Learns from `(time_ms, series, value)`, each the value of one hour. Hours that are left out had nothing, up to now. Signals that
-    /// are left out start to learn now.
+    /// Creates a detector from past values, given as `(time_ms, series, value)` with one value per hour.
+    ///
+    /// Hours that are missing up to `now_ms` count as hours without activity. Signals that do not occur at all start to
+    /// learn now.
     pub fn from_history(threshold: f64, mut values: Vec<(u64, Series, u64)>, now_ms: u64) -> Result<Self, Full> {
         let oldest_ms = now_ms.saturating_sub(crate::HISTORY_HOURS as u64 * HOUR_MS);
         values.retain(|(time_ms, ..)| (oldest_ms..=now_ms).contains(time_ms));
@@ -76,7 +81,7 @@ impl Detector {
         Ok(detector)
     }
 
-    /// Adds amounts to the current hour.
+    /// Adds amounts to a series' current hour, and returns an anomaly if the new sum must be reported.
     pub fn observe(&mut self, series: &Series, tally: Tally) -> Result<Option<Anomaly>, Full> {
         let context = self.context(series);
         if !self.watches.contains_key(series) {
@@ -86,19 +91,21 @@ impl Detector {
         Ok(excess.map(|excess| Anomaly { series: series.clone(), hour_ms: self.hour * HOUR_MS, excess }))
     }
 
-    /// Makes a series learn from the start, because what it has measured so far says nothing about what is to come.
+    /// Discards a series' history, so that it learns from scratch. Use this when its past says nothing about what is to
+    /// come.
     pub fn restart(&mut self, series: &Series) -> Result<(), Full> {
         self.watches.remove(series);
         self.begin(series, 0)
     }
 
-    /// Moves on to the hour of `now_ms`, and returns the means that were unusual in the hour that has ended. Hours in between
-    /// count as unknown, so call this at least once an hour.
+    /// Moves on to the hour of `now_ms`, and returns the means that were unusual in the hour that has ended. Any hours
+    /// in between count as unknown, so call this at least once an hour.
     pub fn advance(&mut self, now_ms: u64) -> Vec<Anomaly> {
         let ended = self.hour;
         let hour = now_ms / HOUR_MS;
         let mut anomalies = Vec::new();
-        // A node that takes over may have a clock that is a little behind.
+        // Tolerate a time in the previous hour, because a node that takes over may have a clock that is a little
+        // behind.
         if hour == ended || hour + 1 == ended {
             return anomalies;
         }
@@ -131,7 +138,7 @@ impl Detector {
         feeds.filter_map(|(series, watch)| Some((series, shortfall::find(&watch.history)?)))
     }
 
-    /// Learns that what was reported about a series between these times is expected. False if it knew that.
+    /// Marks what was reported about a series between these times as expected. Returns false if that changes nothing.
     pub fn expect(&mut self, series: &Series, first_ms: u64, last_ms: u64) -> bool {
         // A mean is reported in the hour after its own.
         let first = (first_ms / HOUR_MS).saturating_sub(series.signal.shape().is_mean().into());
@@ -144,12 +151,12 @@ impl Detector {
         self.watches.retain(|series, _| keep(series));
     }
 
-    /// How many hours it has seen end, ever.
+    /// Returns how many hours the detector has completed in its whole life.
     pub fn hours_learned(&self) -> u64 {
         self.hours_learned
     }
 
-    /// Every series, in order.
+    /// Returns the current state of every series, sorted by series.
     pub fn standings(&self) -> impl Iterator<Item = Standing> {
         self.watches.iter().map(|(series, watch)| Standing {
             series: series.clone(),
@@ -159,14 +166,14 @@ impl Detector {
         })
     }
 
-    /// Appends all that it knows.
+    /// Appends the detector's state, without its threshold, to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         (self.hour, self.hours_learned).encode(out);
         self.gathered_hours.encode(out);
         self.watches.encode(out);
     }
 
-    /// Reads what [`Detector::encode`] has written. The threshold may differ from what it was.
+    /// Reads what [`Detector::encode`] has written. The threshold is not stored, so it may differ from the earlier one.
     pub fn decode(input: &mut Reader, threshold: f64) -> Result<Self, DecodeError> {
         let (hour, hours_learned): (u64, _) = Codec::decode(input)?;
         let (gathered_hours, mut watches): (_, BTreeMap<Series, Watch>) = Codec::decode(input)?;
@@ -187,8 +194,10 @@ impl Detector {
         Ok(())
     }
 
-    /// For how long a new series is known to have been zero. A new topic or user has to be learned first, but it is unusual at once
-    /// if a known user or any partner turns to a known topic.
+    /// Returns for how many hours a new series is known to have been zero.
+    ///
+    /// A new topic or user has no such history and must be learned first. But if a known user or any partner starts to
+    /// use a known topic, that can be reported as unusual at once.
     fn quiet_hours(&self, new: &Series) -> usize {
         if new.signal.shape().is_mean() {
             return 0;

@@ -1,21 +1,22 @@
-//! Five weeks of one series, an hour at a time, and their medians.
+//! This module stores five weeks of one series' hourly values, and computes their medians.
 
 use std::collections::VecDeque;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 
 pub(crate) const DAY_HOURS: usize = 24;
 pub(crate) const WEEK_HOURS: usize = 7 * DAY_HOURS;
-/// The median of five weeks ignores two odd ones.
+/// How many weeks are compared. The median of five weeks is not affected by two odd ones.
 const WEEKS: usize = 5;
-/// With one week, a single odd hour would be the standard.
+/// The fewest weeks from which a median is taken. With only one, a single odd hour would become the standard.
 const WEEKS_MIN: usize = 2;
 pub(crate) const HOURS_MAX: usize = WEEKS * WEEK_HOURS + DAY_HOURS;
-/// So many hours before and after count as the same time: a job may be late just when the clocks have changed.
+/// How many hours before and after an hour count as the same time of the week. A job may be late just when the clocks
+/// have changed.
 const SLACK_HOURS: usize = 2;
 
 /// A value is stored as `ln(1 + value)`, in steps of 0.1 %.
 const STEPS_PER_UNIT: f64 = 1024.0;
-/// An hour in which no detector ran, or a mean that had too few amounts.
+/// The marker for an hour in which no detector ran, or whose mean had too few amounts.
 const UNKNOWN: u16 = u16::MAX;
 
 /// The values of past hours, the newest last.
@@ -31,7 +32,7 @@ pub(crate) struct Extremes {
 }
 
 impl History {
-    /// So many hours in which nothing happened.
+    /// Creates a history of this many hours in which nothing happened.
     pub fn of_zeros(hours: usize) -> Self {
         History(vec![0; hours.min(HOURS_MAX)].into())
     }
@@ -40,7 +41,8 @@ impl History {
         self.0.len()
     }
 
-    /// Whether it is full, and nothing has happened in it.
+    /// Returns whether the history has its full length and shows no activity at all, so that the series can be
+    /// forgotten.
     pub fn has_lapsed(&self) -> bool {
         self.hours() == HOURS_MAX && self.0.iter().rev().all(|step| matches!(*step, 0 | UNKNOWN))
     }
@@ -64,7 +66,8 @@ impl History {
         median(|ago| (ago - SLACK_HOURS..=ago + SLACK_HOURS).filter_map(|ago| self.step(ago)).max().map(value))
     }
 
-    /// The same for the sum of the 24 hours that end with the coming one, with an hour more at each end.
+    /// Returns the typical sum of the 24 hours that end with the coming one, widened by one hour at each end. It is
+    /// `None` while there are too few weeks.
     pub fn typical_day(&self) -> Option<f64> {
         median(|ago| {
             let known = (ago - 1..=ago + DAY_HOURS).filter_map(|ago| self.step(ago));
@@ -73,7 +76,8 @@ impl History {
         })
     }
 
-    /// Of the weeks that ended at the last midnight, which was so many hours ago.
+    /// Returns the extremes of a typical week, from the weeks that ended at the last midnight, `since_midnight` hours
+    /// ago.
     pub fn extremes(&self, since_midnight: usize) -> Option<Extremes> {
         let known =
             |ago: usize, hours: usize| (0..hours).filter_map(move |hour| self.step(since_midnight + ago - hour));
@@ -98,7 +102,7 @@ impl History {
         (1..=self.hours()).map(|ago| self.step(ago).map(value))
     }
 
-    /// 1 is the newest hour.
+    /// Returns the stored value from `ago` hours back, if it is known. The newest hour is 1.
     fn step(&self, ago: usize) -> Option<u16> {
         self.0.get(self.hours().checked_sub(ago)?).copied().filter(|step| *step != UNKNOWN)
     }
@@ -108,7 +112,8 @@ fn value(step: u16) -> f64 {
     (f64::from(step) / STEPS_PER_UNIT).exp_m1()
 }
 
-/// Over the weeks that have a value, each given by how many hours ago it began. Of two middle values the higher is taken.
+/// Returns the median over the past weeks for which `of_week` has a value. `of_week` is given the number of hours since
+/// a week began. Of two middle values, the higher is taken.
 fn median(of_week: impl Fn(usize) -> Option<f64>) -> Option<f64> {
     let mut values = [0.0; WEEKS];
     let mut weeks = 0;

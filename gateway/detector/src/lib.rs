@@ -1,26 +1,26 @@
-//! Learns what is usual in an organisation's exchange, and finds what is not.
+//! This crate learns what is usual in an organisation's exchange of data, and reports what is not.
 //!
 //! ```text
 //! requests, pulls, ledgers -> Counters -> (Series, Tally) -> Detector -> Anomaly
 //! ```
 //!
-//! The model is a robust seasonal median: an hour is compared with the same hour of the last five weeks. `docs/concepts/detector.md` says
-//! why.
+//! The model is a robust seasonal median: an hour is compared with the same hour of the last five weeks.
+//! `docs/concepts/detector.md` explains the choice.
 //!
 //! # Invariants
-//! - **No I/O and no clock.** The caller says what time it is.
+//! - **The crate has no I/O and no clock.** The caller says what time it is.
 //! - **Only amounts come in.** No type here can carry a payload.
-//! - **Memory is bounded**: at most [`SERIES_MAX`] series, each of a bounded size.
-//! - **Nothing is judged before it has two weeks of history.**
+//! - **Memory is bounded.** There are at most [`SERIES_MAX`] series, each of a bounded size.
+//! - **A series is not judged before it has two weeks of history.**
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
 //! | `signal` | what is measured, and about whom |
-//! | `counters` | where the request path adds its amounts |
+//! | `counters` | the counters to which the request path adds its amounts |
 //! | `history` | five weeks of one series, and their medians |
-//! | `outlook` | the model: from these medians to usual ranges |
-//! | `shortfall` | the model for too little: a regular feed that stops |
+//! | `outlook` | the model that turns these medians into usual ranges |
+//! | `shortfall` | the model for too little traffic: a regular feed that stops |
 //! | `watch` | one series: its current hour, and what operators have marked as expected |
 //! | `detector` | all series of an organisation |
 #![forbid(unsafe_code)]
@@ -46,11 +46,13 @@ pub use shortfall::Shortfall;
 pub use signal::{Series, Shape, Signal, Subject, Tally};
 pub use watch::{Excess, Window};
 
-/// The most series that a detector follows: six for each of a hub's 5,000 topics. At 2 KB each, its state fits one call between nodes.
+/// The maximum number of series that a detector follows, which allows six for each of a hub's 5,000 topics. At 2 KB per
+/// series, the detector's state fits into one call between nodes.
 pub const SERIES_MAX: usize = 30_000;
-/// Scales the margins above what is typical. This value gives one false alarm a week on the generator's tuning seeds.
+/// The factor that scales the margins above the typical amount. This value gives one false alarm a week on the traffic
+/// generator's tuning seeds.
 pub const THRESHOLD: f64 = 2.65;
-/// The unit in which the detector learns.
+/// One hour in milliseconds. The detector learns and judges amounts hour by hour.
 pub const HOUR_MS: u64 = 3_600_000;
 /// How many hours of history the detector keeps.
 pub const HISTORY_HOURS: usize = history::HOURS_MAX;

@@ -1,25 +1,27 @@
-//! The model: from a series' history to the ranges that are usual in the coming hour. Its constants are from the tuning seeds.
+//! This module is the detector's model: it derives the usual ranges of the coming hour from a series' history.
+//!
+//! Its constants were chosen on the traffic generator's tuning seeds.
 
 use crate::history::{DAY_HOURS, Extremes, History};
 use crate::{Shape, Signal};
 
-/// A margin grows with what is typical at this time and with the week's peak, in equal parts. The peak leaves room for a reader that
-/// catches up, or a job that runs at another time.
+/// The weight of the week's peak in an hour's margin. The rest of the weight goes to what is typical at this time.
+/// Counting the peak leaves room for a reader that catches up, or a job that runs at another time.
 const PEAK_SHARE: f64 = 0.5;
-/// Days vary less than hours.
+/// The factor for a day's margin, which is smaller because days vary less than hours.
 const DAY_MARGIN: f64 = 1.0 / 3.0;
 const DAY_FLOORS: f64 = 4.0;
-/// Sizes vary far less, and not with the time.
+/// The factor for the margin of a size. Sizes vary far less than sums, and do not depend on the time.
 const SIZE_MARGIN: f64 = 0.05;
 
 /// Usual values, in the signal's unit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Range {
-    /// The lowest. It is 0 but for sizes.
+    /// The lowest usual value. It is 0 for every signal except sizes.
     pub low: f64,
-    /// The highest.
+    /// The highest usual value.
     pub high: f64,
-    /// What the past weeks had. The rest of the range is margin.
+    /// The typical value in past weeks. The rest of the range is margin.
     pub typical: f64,
 }
 
@@ -32,13 +34,15 @@ pub(crate) struct Context {
     pub threshold: f64,
 }
 
-/// A range is missing while the history is too short for it.
+/// The usual ranges of one series for the current hour and day. A range is `None` while the history is too short for
+/// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Outlook {
     pub hour: Option<Range>,
-    /// Only volumes have one.
+    /// The usual range of the sum over 24 hours. Only volumes have one.
     pub day: Option<Range>,
-    /// With the day for which they hold, since finding them takes a walk over the whole history.
+    /// The history's extremes, cached with the day for which they hold, since finding them takes a walk over the whole
+    /// history.
     extremes: Option<(u64, Option<Extremes>)>,
 }
 

@@ -1,33 +1,34 @@
-//! Finds a regular feed that has stopped, or has fallen far below its usual level.
+//! This module finds a regular feed that has stopped, or has fallen far below its usual level.
 //!
-//! The last hours are compared with the same hours of earlier weeks. So is every earlier hour, and how much those comparisons scatter
-//! says whether the feed is regular enough for a lull to mean anything.
+//! The last hours are compared with the same hours of earlier weeks. Earlier stretches of the history are compared in
+//! the same way, and the scatter of those comparisons shows whether the feed is regular enough for a lull to mean
+//! anything.
 
 use crate::history::{DAY_HOURS, History, WEEK_HOURS};
 
-/// Each has the hours in which something usually comes, and as many hours of slack before and after them: a job may be early or
-/// late, as when the clocks change.
+/// The windows in which a shortfall is sought. Each has a number of hours in which something usually arrives, and
+/// further hours of slack before and after them, because a job may be early or late, as when the clocks change.
 const WINDOWS: [Window; 3] =
     [Window { hours: 1, slack: 1 }, Window { hours: 4, slack: 2 }, Window { hours: 24, slack: 2 }];
 /// A shortfall is below this share of the usual amount.
 const SHARE_MAX: f64 = 1.0 / 3.0;
-/// It is also this many times as far below the median as the lowest tenth of all comparisons. That is measured between square
-/// roots, which scatter alike for few and for many batches.
+/// A shortfall must also lie this many times as far below the median as the lowest tenth of all comparisons does. The
+/// distances are measured between square roots, which scatter alike for few and for many batches.
 const SCATTERS: f64 = 5.5;
 /// Quiet times are not judged: those that usually have less than this share of the feed's mean.
 const BUSY_SHARE: f64 = 0.5;
 const COMPARISONS_MIN: usize = 12;
-/// An earlier hour is compared with at least two other weeks.
+/// The shortest history in which shortfalls are sought. An earlier hour must be compared with at least two other weeks.
 const HOURS_MIN: usize = 3 * WEEK_HOURS;
 
-/// Too little within the last hours.
+/// A finding that a feed has delivered too little in the last hours.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Shortfall {
-    /// How many hours those are.
+    /// The number of hours that the finding covers.
     pub hours: usize,
-    /// What has come in them, in the signal's unit.
+    /// The amount that arrived in those hours, in the signal's unit.
     pub value: f64,
-    /// What usually does.
+    /// The amount that usually arrives in those hours.
     pub typical: f64,
 }
 
@@ -46,7 +47,8 @@ impl Window {
 /// Running totals of a history's values and of its unknown hours, from the newest hour back.
 struct Totals(Vec<(f64, usize)>);
 
-/// The shortfall that has shown with the newest hour, if the day before it was not one already.
+/// Returns the shortfall that ends with the newest hour, if there is one. It is not reported if the day before it was
+/// already that low.
 pub(crate) fn find(history: &History) -> Option<Shortfall> {
     if history.hours() < HOURS_MIN {
         return None;
@@ -83,14 +85,14 @@ impl Totals {
         is_short.then_some(Shortfall { hours: window.span(), value, typical: median * usual })
     }
 
-    /// What came in the window that ended so many hours ago, and the median of the other weeks without the slack. `None` at a quiet
-    /// time, or if too little is known.
+    /// Returns the amount in the window that ended `ago` hours back, and the median of the same window, without its
+    /// slack, in the other weeks. Returns `None` if that time is usually quiet, or if too little is known.
     fn compare(&self, ago: usize, window: Window) -> Option<(f64, f64)> {
         let value = self.sum(ago, window.span())?;
         let weeks = (ago % WEEK_HOURS..self.hours()).step_by(WEEK_HOURS).filter(|other| *other != ago);
         let mut others: Vec<f64> = weeks.filter_map(|other| self.sum(other + window.slack, window.hours)).collect();
         others.sort_unstable_by(f64::total_cmp);
-        // Of two middle values the lower, so that one busy week does not become the standard.
+        // Take the lower of two middle values, so that one busy week does not become the standard.
         let usual = *others.get(others.len().saturating_sub(1) / 2).filter(|_| others.len() >= 2)?;
         let (total, unknown) = self.0[self.hours()];
         let mean = total / (self.hours() - unknown) as f64 * window.hours as f64;

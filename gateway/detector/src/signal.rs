@@ -1,15 +1,15 @@
-//! What is measured, and about whom.
+//! This module defines what the detector measures, and about whom.
 
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{NodeId, OrgId, TopicId, codec_enum, codec_struct};
 
-/// One thing that is followed over time.
+/// A quantity that the detector follows over time: one signal of one subject, possibly in one topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Series {
     /// Whose behaviour it is.
     pub subject: Subject,
-    /// None if the signal is about no single topic.
+    /// The topic, or `None` if the signal is not about a single topic.
     pub topic: Option<TopicId>,
     /// What is measured.
     pub signal: Signal,
@@ -58,7 +58,7 @@ impl Codec for Subject {
 pub enum Shape {
     /// A sum that can be too high.
     Count,
-    /// The same, and the sum of 24 hours can be too high as well.
+    /// A sum that can be too high, either for one hour or over 24 hours.
     Volume,
     /// A mean that can be too high.
     Delay,
@@ -86,7 +86,7 @@ macro_rules! signals {
             /// Every signal.
             pub const ALL: &[Signal] = &[$(Signal::$variant),*];
 
-            /// Its name in alerts.
+            /// Returns the signal's name as it appears in alerts.
             pub fn name(self) -> &'static str {
                 match self { $(Signal::$variant => $name,)* }
             }
@@ -101,7 +101,8 @@ macro_rules! signals {
                 match self { $(Signal::$variant => Shape::$shape,)* }
             }
 
-            /// Differences below this do not matter, so that a step from nothing to a little is not unusual.
+            /// Returns the smallest difference that matters for this signal. It keeps a step from nothing to a little
+            /// from being unusual.
             pub fn floor(self) -> f64 {
                 match self { $(Signal::$variant => $floor,)* }
             }
@@ -141,15 +142,15 @@ impl Signal {
 /// Amounts that were added up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Their sum.
+    /// The sum of the amounts.
     pub sum: u64,
-    /// What a mean divides the sum by.
+    /// The number by which the sum is divided to get a mean.
     pub count: u64,
 }
 codec_struct!(Tally { sum, count });
 
 impl Tally {
-    /// A mean of fewer amounts says too little.
+    /// The fewest amounts from which a mean is taken. A mean of fewer says too little.
     pub const MEAN_COUNT_MIN: u64 = 5;
 
     /// One amount.

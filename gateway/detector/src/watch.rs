@@ -1,4 +1,6 @@
-//! One series: what is usual for it in this hour, and what operators have marked as expected.
+//! This module follows a single series.
+//!
+//! It knows what is usual for the series in the current hour, and what operators have marked as expected.
 
 use crate::history::{DAY_HOURS, HOURS_MAX, History};
 use crate::outlook::{Context, Outlook, Range};
@@ -6,7 +8,7 @@ use crate::{Shape, Signal, Tally};
 use std::ops::RangeInclusive;
 use waybill_types::codec_struct;
 
-/// What was marked as expected may come again this much larger.
+/// The factor by which a value that was marked as expected may be exceeded when it comes again.
 const EXPECTED_MARGIN: f64 = 1.5;
 /// How many unusual hours are remembered.
 const UNUSUAL_HOURS_MAX: usize = 48;
@@ -36,15 +38,16 @@ pub(crate) struct Watch {
     pub history: History,
     /// The current hour so far.
     pub current: Tally,
-    /// What a volume's last 23 hours count towards the day.
+    /// For a volume, how much each of the last 23 hours contributes to the day's sum.
     recent: Vec<u64>,
-    /// In order of time.
+    /// The remembered unusual hours, oldest first.
     unusual: Vec<UnusualHour>,
     /// The current hour's value when it was last reported.
     reported: u64,
-    /// These two are derived from the rest by [`Watch::prepare`].
+    /// The ranges that follow from the history alone. [`Watch::prepare`] derives this field and the next from the
+    /// others.
     learned: Outlook,
-    /// What is learned, widened by what is expected.
+    /// The learned ranges, widened by what operators have marked as expected.
     usual: Outlook,
 }
 codec_struct!(Watch { history, current, reported, recent, unusual; ..Watch::default() });
@@ -69,7 +72,8 @@ impl Watch {
         self.usual.hour
     }
 
-    /// A sum is reported as soon as it is too high for the whole hour, and again each time it has doubled.
+    /// Adds amounts to the current hour. A sum is reported as soon as it is too high for the whole hour, and again each
+    /// time it has doubled.
     pub fn add(&mut self, tally: Tally, context: Context) -> Option<Excess> {
         self.current.add(tally);
         if context.signal.shape().is_mean() || tally.sum == 0 || self.current.sum / 2 < self.reported {
@@ -80,7 +84,8 @@ impl Watch {
         Some(excess)
     }
 
-    /// Learns the current hour. [`Watch::prepare`] must follow.
+    /// Ends the current hour and adds it to the history. Returns an excess if the hour's mean was unusual.
+    /// [`Watch::prepare`] must be called next.
     pub fn close(&mut self, context: Context) -> Option<Excess> {
         let shape = context.signal.shape();
         let value = self.current.value(shape);
@@ -130,7 +135,7 @@ impl Watch {
 
     fn judge(&mut self, value: f64, context: Context) -> Option<Excess> {
         let last = self.unusual.last().filter(|last| last.hour == context.hour);
-        // What an operator has marked while it goes on may run to the end of its hour.
+        // If an operator has marked the current hour as expected, do not report anything more until the hour ends.
         if last.is_some_and(|last| last.is_expected) {
             return None;
         }
@@ -151,7 +156,8 @@ impl Watch {
         Some(excess)
     }
 
-    /// Notes the final value of an unusual hour. An expected one carries over to the next hour while it goes on, but cannot grow so.
+    /// Records the final value of an unusual hour. If an expected excess continues, its mark carries over to the next
+    /// hour, but with the original value, so that the allowance cannot creep upwards.
     fn follow_unusual(&mut self, value: f64, context: Context) {
         let day_value = self.day_value(value) as u64;
         let goes_on = self.learned.hour.is_some_and(|learned| value > learned.high);
@@ -178,8 +184,10 @@ impl Watch {
         self.recent.iter().map(|hour| *hour as f64).sum::<f64>() + self.share_of_day(value)
     }
 
-    /// A burst has an alert of its own, and counts as a typical hour, so that it is not reported again for a whole day. Other hours
-    /// count up to half of their margin, so that it takes several high ones.
+    /// Returns how much an hour with this value contributes to the day's sum.
+    ///
+    /// A burst has an alert of its own, and counts only as a typical hour, so that it is not reported again for a whole
+    /// day. Other hours count up to half of their margin, so that it takes several high hours to make a day unusual.
     fn share_of_day(&self, value: f64) -> f64 {
         match self.learned.hour {
             Some(Range { high, typical, .. }) if value > high => typical,

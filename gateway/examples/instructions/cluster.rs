@@ -1,4 +1,4 @@
-//! Four PBFT cores with their ledgers, in one thread.
+//! Runs four PBFT cores with their ledgers in one thread, so that their instructions can be counted.
 
 use std::collections::VecDeque;
 use waybill_ledger::partition::{Partition, Reader};

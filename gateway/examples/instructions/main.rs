@@ -1,7 +1,9 @@
-//! Counts the instructions of the hot paths with Valgrind, and fails if one has grown by more than 10 % over `baseline.json`.
+//! Counts the instructions of the hot paths with Valgrind, and fails if one has grown by more than 10 % over
+//! `baseline.json`.
 //!
-//! `just instructions` compares; `just instructions --record` writes a new baseline, to be committed with the change that needs it.
-//! The counts are of the test build, which CI has anyway: they show work that was added, not what the optimiser makes of it.
+//! `just instructions` makes the comparison. `just instructions --record` writes a new baseline, which should be
+//! committed with the change that needs it. The counts come from the test build, which CI has anyway, so they show work
+//! that was added, and not what the optimiser makes of it.
 
 mod cluster;
 mod paths;

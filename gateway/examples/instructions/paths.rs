@@ -1,4 +1,4 @@
-//! The hot paths, each for batches of 16 KiB, without sockets and disks.
+//! Defines the hot paths that are counted. Each handles batches of 16 KiB, without sockets or disks.
 
 use crate::cluster::Cluster;
 use bytes::{BufMut, Bytes, BytesMut};

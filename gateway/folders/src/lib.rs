@@ -1,12 +1,16 @@
-//! Sources and sinks: folders and buckets as the two ends of a topic of files. The receipt archive writes to them too.
+//! Connects topics of files to folders and buckets.
+//!
+//! A *source* sends the files that appear in a folder or bucket, and a *sink* writes a topic's files to one. The
+//! receipt archive is here too, since it writes to the same kinds of destination.
 //!
 //! # Invariants
-//! - **A name stays below its root.** Each step of a path is opened by itself, and none may be a link.
-//! - **No name is stored or logged.** The state has keyed hashes, and errors are made without paths.
-//! - **Failing is like being killed.** A source or sink that cannot go on starts again from its state and the ledger.
+//! - **A name stays below its root.** Each component of a path is opened separately, and none may be a link.
+//! - **No file's name is stored or logged.** The state holds keyed hashes instead, and errors contain no paths.
+//! - **A failure is handled like a crash.** A source or sink that cannot continue starts again from its state and the
+//!   ledger.
 //!
 //! # Layout
-//! A module uses only those below it.
+//! A module uses only the modules below it in this table.
 //!
 //! | module | holds |
 //! |---|---|
@@ -16,12 +20,12 @@
 //! | `receipts` | the receipt archive |
 //! | `originals` | reading chunks for the connector |
 //! | `session` | opening a topic, pausing, and alerts |
-//! | `state` | what outlives the process |
-//! | `settings` | what the configuration says |
-//! | `medium` | folders and buckets, read in one way |
-//! | `root` | other people's names below a folder |
+//! | `state` | the state that survives a restart |
+//! | `settings` | the configuration's settings |
+//! | `medium` | one interface for reading folders and buckets |
+//! | `root` | resolving untrusted names safely below a folder |
 //! | `patterns` | patterns for names |
-//! | `mounts`, `system` | what the operating system knows of mounts, open files and users |
+//! | `mounts`, `system` | queries to the operating system about mounts, open files and users |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

@@ -1,11 +1,11 @@
-//! Mount points. All calls block.
+//! Checks mount points, so that an empty mount point is not mistaken for its disk. All calls block.
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Fails unless something is mounted there.
+/// Fails unless something is mounted at this path.
 pub(crate) fn require(point: &Path) -> io::Result<()> {
     if is_mount_point(point) {
         return Ok(());
@@ -16,19 +16,19 @@ pub(crate) fn require(point: &Path) -> io::Result<()> {
     )))
 }
 
-/// Also true of a bind mount within one file system.
+/// Whether something is mounted at this path, including a bind mount within one file system.
 pub(crate) fn is_mount_point(path: &Path) -> bool {
     let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
     found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) || begins_file_system(path)
 }
 
-/// Whether a folder is on another file system than the one above it, or has none above it.
+/// Whether a folder is on a different file system from its parent, or has no parent.
 pub(crate) fn begins_file_system(path: &Path) -> bool {
     let both = path.metadata().ok().zip(path.join("..").metadata().ok());
     both.is_some_and(|(here, above)| here.dev() != above.dev() || here.ino() == above.ino())
 }
 
-/// A mount point at or above a path that `/etc/fstab` has, and at which nothing is mounted.
+/// Returns a mount point at or above `path` that `/etc/fstab` lists but at which nothing is mounted.
 pub(crate) fn missing_above(path: &Path) -> Option<PathBuf> {
     missing_in(&String::from_utf8_lossy(&std::fs::read("/etc/fstab").unwrap_or_default()), path)
 }

@@ -1,4 +1,5 @@
-//! Reads chunks for the connector, from where their originals are or have been moved to.
+//! Reads the chunks of files that are sent in place, on the connector's behalf. It looks for each original in its
+//! source, and wherever the source may have moved it.
 
 use crate::medium::aside::Aside;
 use crate::medium::{Medium, Stamp, is_disconnected};
@@ -17,10 +18,12 @@ use tokio::sync::Notify;
 use waybill_connector::{Extent, Originals};
 use waybill_types::{Codec, TopicId, codec_struct};
 
-/// Further ones are noted when their readers ask again.
+/// The maximum number of suspect originals that a source remembers. Further ones are noted later, when their readers
+/// ask again.
 const SUSPECTS_MAX: usize = 1024;
 
-/// What the connector stores with each chunk. It has no path, so a source's folder can move.
+/// The reference to an original that the connector stores with each chunk. It does not contain the source's path, so a
+/// source's folder can move.
 pub(crate) struct Original {
     pub topic: TopicId,
     pub name: String,
@@ -28,16 +31,16 @@ pub(crate) struct Original {
 }
 codec_struct!(Original { topic, name, stamp });
 
-/// One source, as far as the connector's reads concern it.
+/// The state that one source shares with the connector's reads.
 pub(crate) struct Origin {
     pub settings: SourceSettings,
-    /// `None` until it has opened its topic.
+    /// The id of the source's topic, or `None` until the source has opened it.
     pub topic: Mutex<Option<TopicId>>,
     /// The originals whose bytes did not match. A stamp misses some writes, such as those through a memory map.
     pub suspects: Mutex<HashMap<String, Stamp>>,
-    /// Asks for a scan.
+    /// Wakes the source for a scan.
     pub changed: Notify,
-    /// Whether the last scan has succeeded. Otherwise a missing original may be on a disk that is not mounted.
+    /// Whether the last scan succeeded. If it did not, a missing original may just be on a disk that is not mounted.
     pub is_readable: AtomicBool,
 }
 
@@ -46,7 +49,7 @@ pub(crate) struct Origin {
 pub(crate) struct Sources(Mutex<Vec<Arc<Origin>>>);
 
 impl Sources {
-    /// Makes these the sources, and returns those that are new.
+    /// Replaces the list of sources, and returns the sources that are new or whose settings have changed.
     pub fn replace(&self, settings: &[SourceSettings]) -> Vec<Arc<Origin>> {
         let mut origins = self.0.lock();
         origins.retain(|origin| settings.contains(&origin.settings));
@@ -75,7 +78,8 @@ impl Originals for Sources {
         let range = extent.position..extent.position + u64::from(extent.size_bytes);
         let read = |medium: &Medium, name: &str| medium.clone().read(name.into(), range.clone()).boxed();
 
-        // In the order in which an original passes them, so that one which moves meanwhile is found.
+        // Try the places in the order in which an original moves through them, so that it is found even if it moves
+        // during the search.
         let mut places = vec![read(&origin.settings.medium, &name)];
         if let Medium::Folder(folder) = origin.settings.medium.clone() {
             let name = name.clone();
@@ -90,7 +94,8 @@ impl Originals for Sources {
         let reads = stream::iter(places).enumerate().then(|(place, reading)| async move {
             match reading.await {
                 Ok((bytes, _)) => Some(Ok(bytes)),
-                // A reader waits for what is unavailable before it takes later files, so that is only said of a whole source.
+                // A reader waits for an unavailable file before it takes later files, so we only report an error that
+                // affects the whole source.
                 Err(error) => (place == 0 && concerns_whole_source(&error)).then(|| Err(error.to_string())),
             }
         });
@@ -107,7 +112,7 @@ impl Originals for Sources {
     }
 }
 
-/// A bucket that does not answer gives errors of no particular kind.
+/// Whether an error affects the whole source. A bucket that does not answer gives errors of the kind `Other`.
 fn concerns_whole_source(error: &io::Error) -> bool {
     is_disconnected(error) || error.kind() == ErrorKind::Other
 }

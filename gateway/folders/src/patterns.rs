@@ -1,11 +1,11 @@
-//! Patterns for the names of files.
+//! Matches files' names against shell patterns, and relates trigger files to their data.
 
 use glob::{MatchOptions, Pattern};
 
-/// The name and value by which a sender marks a file as a trigger.
+/// The metadata key and value by which a sender marks a file as a trigger.
 pub const TRIGGER_METADATA: (&str, &str) = ("waybill-trigger", "true");
 
-/// Windows programs write `ORDERS.CSV` as readily as `orders.csv`.
+/// Patterns ignore case, because Windows programs write `ORDERS.CSV` as readily as `orders.csv`.
 const OPTIONS: MatchOptions =
     MatchOptions { case_sensitive: false, require_literal_separator: true, require_literal_leading_dot: false };
 
@@ -23,7 +23,8 @@ const WELL_KNOWN: &[&str] = &[
     "#recycle, @Recycle, $RECYCLE.BIN, .Trash-*, .Trashes, System Volume Information",
 ];
 
-/// Shell patterns. One with a `/` is for the whole name, and any other for its last part.
+/// A list of shell patterns. A pattern with a `/` must match the whole name, and any other pattern the name's last
+/// component.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Patterns(Vec<Pattern>);
 
@@ -44,7 +45,7 @@ impl Patterns {
         texts.map(parse).collect::<Result<_, _>>().map(Patterns)
     }
 
-    /// What sources leave out by default.
+    /// Returns the patterns of the names that sources leave out by default.
     pub fn well_known() -> Self {
         Patterns::parse(&WELL_KNOWN.join(",")).expect("the patterns are valid")
     }
@@ -66,7 +67,7 @@ impl Patterns {
     }
 }
 
-/// A name up to and with its last `/`.
+/// Returns a name up to and including its last `/`.
 pub(crate) fn folder_of(name: &str) -> &str {
     &name[..name.rfind('/').map_or(0, |slash| slash + 1)]
 }
@@ -76,18 +77,18 @@ pub(crate) fn is_data_of(name: &str, trigger: &str) -> bool {
     name.starts_with(folder_of(trigger))
 }
 
-/// Whether a trigger is named after a file, as `a.done` and `a.csv.done` are after `a.csv`.
+/// Whether a trigger is named after a file. For example, `a.done` and `a.csv.done` are both named after `a.csv`.
 pub(crate) fn is_named_after(trigger: &str, name: &str) -> bool {
     let own = split_extension(trigger).0;
     name.starts_with(own) && stems_of(name).any(|stem| stem == own)
 }
 
-/// What a trigger that is named after this file can have before its extension.
+/// Returns the stems that a trigger named after this file can have before its extension.
 pub fn stems_of(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices(['.', '/']).map(|(end, _)| &name[..end]).chain([name])
 }
 
-/// A name without its extension, and that with its dot.
+/// Splits a name into its stem and its extension. The extension includes the dot.
 pub fn split_extension(name: &str) -> (&str, &str) {
     name.split_at(name.rfind('.').filter(|dot| *dot > folder_of(name).len()).unwrap_or(name.len()))
 }

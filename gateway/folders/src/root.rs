@@ -1,6 +1,7 @@
-//! Other people's names below a folder. All calls block, and no error has a name in it.
+//! Resolves names that other people have chosen, without ever leaving a folder. All calls block, and no error contains
+//! a name.
 //!
-//! A path is walked one descriptor at a time, so a link that appears during the walk is not followed either.
+//! A path is walked one descriptor at a time, so not even a link that appears during the walk is followed.
 
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
@@ -9,14 +10,14 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What the names of unfinished files begin with. Sources skip them, and no partner's file can have such a name.
+/// The prefix of unfinished files' names. Sources skip such files, and no partner's file can have such a name.
 pub const TEMPORARY_PREFIX: &str = ".waybill-";
 
 const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
 
 /// Fails with [`ErrorKind::InvalidFilename`] unless a name is a plain relative path.
 pub fn check_name(name: &str) -> io::Result<()> {
-    // Windows shares take a backslash for a separator.
+    // Windows shares treat a backslash as a separator.
     let reason = if name.split(['/', '\\']).any(|step| ["", ".", ".."].contains(&step)) {
         "its name is absolute, or has a part that is empty, `.` or `..`"
     } else if is_temporary(name) {
@@ -39,32 +40,34 @@ type SetUp<'a> = &'a dyn Fn(&Root) -> io::Result<()>;
 pub struct Root(pub(crate) Arc<File>);
 
 impl Root {
-    /// The path is the user's own, so links in it are followed.
+    /// Opens a folder. The path comes from the user and not from a partner, so links in it are followed.
     pub fn open(path: &Path) -> io::Result<Self> {
         Ok(Root(Arc::new(rustix::fs::open(path, FOLDER, Mode::empty())?.into())))
     }
 
-    /// Where a name belongs. Fails with [`ErrorKind::NotADirectory`] if a link or a file is on the way.
+    /// Returns the place of a name below this folder. Fails with [`ErrorKind::NotADirectory`] if the path leads through
+    /// a link or a file.
     pub fn find(&self, name: &str) -> io::Result<Place> {
         self.walk(name, None)
     }
 
-    /// The same, and creates the folders on the way.
+    /// Like `find`, but creates missing folders along the path.
     pub fn make_way(&self, name: &str) -> io::Result<Place> {
         self.make_way_with(name, &|_| Ok(()))
     }
 
-    /// The same, and calls `set_up` for each new folder. One for which that fails is removed again.
+    /// Like `make_way`, but calls `set_up` for each new folder. If `set_up` fails, that folder is removed again.
     pub(crate) fn make_way_with(&self, name: &str, set_up: SetUp) -> io::Result<Place> {
         self.walk(name, Some(set_up))
     }
 
-    /// A place in this folder for an unfinished file. `tag` is the caller's own text.
+    /// Returns a place in this folder for an unfinished file. `tag` is not checked, so it must be the caller's own
+    /// text.
     pub fn temporary(&self, tag: &str) -> Place {
         Place { folder: self.clone(), leaf: format!("{TEMPORARY_PREFIX}{tag}") }
     }
 
-    /// Makes its entries durable.
+    /// Makes the folder's entries durable.
     pub fn sync(&self) -> io::Result<()> {
         // Some network file systems cannot sync a folder.
         self.0.sync_all().or_else(|error| if error.kind() == ErrorKind::InvalidInput { Ok(()) } else { Err(error) })
@@ -74,7 +77,7 @@ impl Root {
         Ok(Root(Arc::new(rustix::fs::openat(&self.0, step, FOLDER | OFlags::NOFOLLOW, Mode::empty())?.into())))
     }
 
-    /// Enters each step of a path that a listing has given.
+    /// Enters each component of a path that came from a listing.
     pub(crate) fn descend(&self, path: &str) -> io::Result<Root> {
         path.split_terminator('/').try_fold(self.clone(), |folder, step| folder.enter(step))
     }
@@ -83,7 +86,7 @@ impl Root {
     pub(crate) fn make_folder(&self, step: &str, set_up: SetUp) -> io::Result<Root> {
         match rustix::fs::mkdirat(&self.0, step, Mode::from(0o777)) {
             Ok(()) => set_up(&self.enter(step)?).inspect_err(|_| _ = self.remove_folder(step))?,
-            // sshfs has no error of its own for a folder that exists.
+            // sshfs has no specific error for a folder that already exists, so try to enter it after any error.
             Err(error) => {
                 return self.enter(step).map_err(|other| if error == Errno::EXIST { other } else { error.into() });
             }
@@ -91,12 +94,12 @@ impl Root {
         self.enter(step)
     }
 
-    /// Fails unless it is empty.
+    /// Removes a subfolder, and fails unless it is empty.
     pub(crate) fn remove_folder(&self, step: &str) -> io::Result<()> {
         Ok(rustix::fs::unlinkat(&self.0, step, AtFlags::REMOVEDIR)?)
     }
 
-    /// Those of its entries that are UTF-8.
+    /// Returns the names of the folder's entries, leaving out names that are not UTF-8.
     pub(crate) fn entries(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in Dir::read_from(&self.0)? {
@@ -132,7 +135,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// What is there.
+    /// Returns the entry's metadata, without following a link.
     pub fn metadata(&self) -> io::Result<Metadata> {
         self.open_with(OFlags::PATH)?.metadata()
     }
@@ -172,7 +175,7 @@ impl Place {
     /// Renames it atomically, or fails with [`ErrorKind::AlreadyExists`]. The file system decides which spellings are one name.
     pub fn rename_new(&self, to: &Place) -> io::Result<()> {
         match rustix::fs::renameat_with(&self.folder.0, &self.leaf, &to.folder.0, &to.leaf, RenameFlags::NOREPLACE) {
-            // NFS lacks the flag.
+            // NFS does not support `NOREPLACE`, so check for the target first.
             Err(Errno::INVAL | Errno::NOSYS) => match to.metadata() {
                 Ok(_) => Err(Errno::EXIST.into()),
                 Err(error) if error.kind() == ErrorKind::NotFound => self.rename_over(to),

@@ -1,4 +1,4 @@
-//! Keeps the sources, the sinks and the receipt archive running that the configuration has.
+//! Starts and stops the sources, the sinks and the receipt archive, to match the configuration.
 
 use crate::originals::{Origin, Sources};
 use crate::settings::{ReceiptArchiveSettings, Settings, SinkSettings};
@@ -17,7 +17,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub struct Folders(watch::Sender<Settings>);
 
 impl Folders {
-    /// Starts them. Sources need a connector in this process.
+    /// Starts the configured sources, sinks and receipt archive. Sources need a connector in this process.
     pub fn start(broker: &Arc<Broker>, settings: &Settings, tasks: &Tasks) -> Self {
         let folders = Folders(watch::Sender::new(settings.clone()));
         let running = Running {
@@ -32,7 +32,8 @@ impl Folders {
         folders
     }
 
-    /// Stops those that have changed or gone, and starts the new ones. The others go on undisturbed.
+    /// Applies new settings. Stops whatever has changed or been removed, and starts what is new. Everything else keeps
+    /// running.
     pub fn reload(&self, settings: Settings) {
         self.0.send_replace(settings);
     }
@@ -106,7 +107,7 @@ impl Running {
         }
     }
 
-    /// Our nodes would otherwise keep payloads for the sinks and archives that this one no longer has.
+    /// Reports the sinks and archives that this node no longer has. Our nodes would otherwise keep payloads for them.
     async fn report_removed(&self) {
         let node = &self.broker.ledgers.consensus;
         kept_files::await_reports(node).await;
@@ -117,7 +118,8 @@ impl Running {
             }
         }
         let running = self.receipt_archive.as_ref().map(|(settings, _)| (node.id(), settings.id()));
-        // One that has moved is reported first, so that nothing goes in between.
+        // If the archive has moved, wait until the new one is reported before withdrawing the old one, so that no
+        // payload is released in between.
         while running.is_some_and(|id| !node.organisation().receipt_archives().contains_key(&id)) {
             tick(RETRY_PAUSE).await;
         }

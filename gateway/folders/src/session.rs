@@ -1,4 +1,5 @@
-//! What sources and sinks share: opening their topic and their state, and telling operators when they pause.
+//! Holds what sources and sinks have in common: opening their topic and their state, and telling operators when they
+//! pause.
 
 use crate::medium::Medium;
 use crate::state::State;
@@ -21,16 +22,16 @@ use waybill_types::{LedgerId, Offset};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const CLOSED_POLL: Duration = Duration::from_millis(50);
-/// A topic is often unavailable for a moment, as when its leader changes.
+/// How long a topic may be unavailable before an alert. Short outages are common, for example when its leader changes.
 const ALERT_AFTER: Duration = Duration::from_secs(15);
-/// Each repeat of an alert costs the organisation's nodes a sync.
+/// The interval at which an alert is repeated. Each repeat costs the organisation's nodes a sync.
 pub(crate) const ALERT_EVERY: Duration = Duration::from_secs(60);
 
-/// Why some work has failed. No message has a file's name.
+/// Why some work has failed. No message contains a file's name.
 #[derive(Debug, derive_more::Display)]
 pub(crate) enum Failure {
     Topic(FileError),
-    /// The folder, the bucket or the state.
+    /// The folder, the bucket or the state has failed.
     Storage(io::Error),
 }
 
@@ -52,7 +53,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// One source, sink or receipt archive, over all its sessions.
+/// Tracks and reports whether one source, sink or receipt archive is paused. It outlives their sessions.
 pub(crate) struct Status {
     pub broker: Arc<Broker>,
     /// Which alert a pause raises.
@@ -80,7 +81,8 @@ impl Status {
         Arc::new(Status { broker, paused, topic, path, gauge, alert_at: Mutex::default(), opened: Mutex::default() })
     }
 
-    /// Opens the state that has this name among those of the topic.
+    /// Begins a session with a topic, and opens its state. `name` distinguishes that state from others of the same
+    /// topic.
     pub async fn begin(self: &Arc<Self>, topic: FileTopic, name: &str) -> Result<Session, Failure> {
         let id = waybill_types::hex::encode(&topic.ledger().topic.0);
         let dir = self.broker.dir.join("folders").join(format!("{id}-{name}"));
@@ -88,11 +90,12 @@ impl Status {
         Ok(Session { status: self.clone(), topic, state: open_state(dir).await? })
     }
 
-    /// Reports why a session has ended or not begun, and waits until the next is due.
+    /// Reports why a session has ended or could not begin, and waits until the next attempt is due. Removes the state
+    /// if the topic was deleted.
     pub async fn end(&self, failure: Failure) {
         match failure {
             Failure::Storage(_) | Failure::Topic(FileError::NotOfFiles(_)) => self.pause(&failure),
-            // Its sender may create it any day.
+            // A missing topic raises no alert for a sink, since the sender may create it at any time.
             Failure::Topic(FileError::NoTopic(_)) if self.paused == Check::SinkPaused => {
                 *self.wait(&failure, ALERT_AFTER) = Instant::now() + ALERT_AFTER;
             }
@@ -108,7 +111,7 @@ impl Status {
         }
     }
 
-    /// Whether it has had a session with a topic that is not deleted.
+    /// Whether there has been a session with a topic that is not known to be deleted.
     pub fn has_opened(&self) -> bool {
         self.opened.lock().is_some()
     }
@@ -126,12 +129,13 @@ impl Status {
         }
     }
 
-    /// `file` is a number by which operators can find it.
+    /// Raises an alert. `file` is a labelled number, such as an offset or a size, by which operators can find the file.
     pub fn alert(&self, check: Check, reason: &dyn Display, file: Option<(&str, u64)>) {
         self.broker.alerts.raise(self.finding(check, reason, file));
     }
 
-    /// An alert about `count` files that survives a crash. It comes before the step that loses a version or gives up the order.
+    /// Raises an alert about `count` files, which survives a crash. Call this before the step that loses a version or
+    /// gives up the order.
     pub async fn record(&self, check: Check, reason: &str, file: Option<(&str, u64)>, count: u64) {
         let finding = self.finding(check, &reason, file);
         alerts::record(&self.broker.naming, finding, count).await;
@@ -167,13 +171,14 @@ impl Status {
 }
 
 impl Drop for Status {
-    /// One that a reload has removed is not paused.
+    /// Clears the gauge, so that a source or sink that a reload has removed does not show as paused.
     fn drop(&mut self) {
         self.gauge.set(0.0);
     }
 }
 
-/// A thread of the last session may still be at work, as after a reload, so this waits for it.
+/// Opens the state in a directory. It first waits for the last session to close it, since one of that session's threads
+/// may still be working, for example after a reload.
 pub(crate) async fn open_state(dir: PathBuf) -> io::Result<Arc<State>> {
     let began = Instant::now();
     while Table::is_open(&dir) && began.elapsed() < ALERT_AFTER {
@@ -182,7 +187,8 @@ pub(crate) async fn open_state(dir: PathBuf) -> io::Result<Arc<State>> {
     blocking(move || State::open(&dir)).await
 }
 
-/// From opening a topic until the first failure that leaves the state in doubt.
+/// One session of a source or sink, which lasts from opening the topic until the first failure that leaves the state in
+/// doubt.
 pub(crate) struct Session {
     pub status: Arc<Status>,
     pub topic: FileTopic,
@@ -190,12 +196,12 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Something that has happened to a file just now.
+    /// Creates an event for a file's log, with the current time.
     pub fn event(&self, stage: Stage, reason: impl Display) -> Event {
         Event { time_ms: self.status.broker.ledgers.now_ms(), stage, reason: reason.to_string() }
     }
 
-    /// `None` if the ledger is cut there.
+    /// Returns the entry that begins at this offset, or `None` if the ledger has been cut there.
     pub fn manifest(&self, offset: Offset) -> Result<Option<Arc<BatchEntry>>, Failure> {
         Ok(self.reader()?.entry_at(offset)?.filter(|entry| entry.base_offset == offset))
     }

@@ -1,4 +1,4 @@
-//! What the configuration says of sources, sinks and the receipt archive.
+//! Defines the settings of sources, sinks and the receipt archive, as they come from the configuration.
 
 use crate::medium::Medium;
 use crate::patterns::Patterns;
@@ -10,11 +10,11 @@ use waybill_types::digest::Hasher;
 /// A node's sources and sinks.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// At most one for each topic.
+    /// The sources, of which each topic has at most one.
     pub sources: Vec<SourceSettings>,
-    /// Any number for each topic.
+    /// The sinks, of which each topic may have any number.
     pub sinks: Vec<SinkSettings>,
-    /// If the node has one.
+    /// The receipt archive, if the node has one.
     pub receipt_archive: Option<ReceiptArchiveSettings>,
 }
 
@@ -27,23 +27,23 @@ pub struct ReceiptArchiveSettings {
     pub medium: Medium,
     /// The node's genesis file, of which the archive gets a copy.
     pub genesis: PathBuf,
-    /// Unless there are none, only the topics with these names are archived.
+    /// The names of the topics to archive. If there are no patterns, all topics are archived.
     pub topics: Patterns,
-    /// Whether receipts have their records, and files are written beside them.
+    /// Whether receipts include their records, and files are written beside them.
     pub has_content: bool,
-    /// Whether that includes what is sealed.
+    /// Whether the content of sealed batches is included too.
     pub has_sealed: bool,
     /// The time between two rounds.
     pub interval: Duration,
-    /// What must be mounted.
+    /// A mount point at which something must be mounted before the archive is written.
     pub mount: Option<PathBuf>,
-    /// Who gives time stamps. The address may have a password.
+    /// The address of the time-stamping authority. It may contain a password.
     #[debug(skip)]
     pub authority: Option<Url>,
 }
 
 impl ReceiptArchiveSettings {
-    /// Tells it from the archives that the node has had at other paths.
+    /// Returns an id that distinguishes this archive from the archives that the node has had at other paths.
     pub(crate) fn id(&self) -> u64 {
         u64::from_be_bytes(short_hash(self.path.trim_end_matches('/')))
     }
@@ -52,7 +52,7 @@ impl ReceiptArchiveSettings {
 /// A folder or a bucket's prefix whose files are sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SourceSettings {
-    /// As the organisation's clients call it.
+    /// The topic's name, as the organisation's clients know it.
     pub topic: String,
     /// Where the originals are.
     pub medium: Medium,
@@ -60,34 +60,35 @@ pub struct SourceSettings {
     pub settle: Duration,
     /// The pause between two scans, unless the system reports a change.
     pub scan_every: Duration,
-    /// What becomes of an original.
+    /// What happens to an original after its delivery.
     pub after: AfterDelivery,
-    /// Unless there are none, only these files and the triggers are sent.
+    /// If there are any patterns here, only the matching files and the triggers are sent.
     pub include: Patterns,
     /// Files and folders that are left out.
     pub exclude: Patterns,
-    /// [Well-known](Patterns::well_known) ones that are left out too, or none.
+    /// The [well-known](Patterns::well_known) patterns, whose matches are left out too. Empty if they are switched off.
     pub well_known: Patterns,
-    /// Files that wait for their data without a time limit.
+    /// The names of triggers, which are files that wait for their data without a time limit.
     pub trigger: Patterns,
     /// Whether a file that is written again with the same content is sent again.
     pub resends: bool,
     /// Whether the connector stores the bytes, so that an original may change before it is delivered.
     pub copies: bool,
-    /// How long an original lies aside before it goes, where the system cannot tell that it is closed.
+    /// How long an original is set aside and watched before it is moved or deleted, where the system cannot tell that
+    /// it is closed.
     pub watch: Duration,
     /// How long a file may stay unfinished without an alert.
     pub open_alert_after: Duration,
     /// How long a stuck file holds up later ones. With zero, no order is kept.
     pub order_timeout: Duration,
-    /// What must be mounted.
+    /// A mount point at which something must be mounted before the source reads its folder.
     pub mount: Option<PathBuf>,
 }
 
 /// What becomes of an original when every reader has signed for it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AfterDelivery {
-    /// Nothing.
+    /// It stays where it is.
     Keep,
     /// It is moved to another folder, or to another prefix of its bucket.
     Move(Medium),
@@ -98,35 +99,36 @@ pub enum AfterDelivery {
 /// A folder or a bucket's prefix that gets a topic's files.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SinkSettings {
-    /// As the organisation's clients call it.
+    /// The topic's name, as the organisation's clients know it.
     pub topic: String,
     /// The path as it is written in the configuration. With the topic, it identifies the sink.
     pub path: String,
     /// Where the files go.
     pub medium: Medium,
-    /// What happens when a name has a file.
+    /// What happens when a file of the same name already exists.
     pub on_existing: OnExisting,
     /// Files and folders that are left out.
     pub exclude: Patterns,
-    /// Files that wait for their data without a time limit, besides those that their senders have marked.
+    /// The names of triggers, which wait for their data without a time limit. Files that their senders have marked are
+    /// triggers too.
     pub trigger: Patterns,
     /// How long a stuck file holds up later ones. With zero, no order is kept.
     pub order_timeout: Duration,
-    /// What must be mounted, instead of what the sink finds out.
+    /// A mount point at which something must be mounted. It overrides the mount points that the sink detects.
     pub mount: Option<PathBuf>,
     /// Where unfinished files are, if not in the root.
     pub temporary_dir: Option<PathBuf>,
-    /// Of new files and folders.
+    /// The modes and the group of new files and folders.
     pub permissions: Permissions,
 }
 
 impl SinkSettings {
-    /// Tells it from the topic's other sinks.
+    /// Returns a hash that distinguishes this sink from the topic's other sinks.
     pub(crate) fn path_hash(&self) -> [u8; 8] {
         short_hash(self.path.trim_end_matches('/'))
     }
 
-    /// Tells it from the node's other sinks.
+    /// Returns an id that distinguishes this sink from the node's other sinks.
     pub(crate) fn id(&self) -> u64 {
         u64::from_be_bytes(short_hash(&format!("{}/{}", self.topic, self.path.trim_end_matches('/'))))
     }
@@ -135,22 +137,23 @@ impl SinkSettings {
 /// What a sink does with a new version while a file of that name is there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnExisting {
-    /// It replaces the sink's own earlier version: the sink is a mirror.
+    /// The new version replaces the sink's own earlier version, so the sink is a mirror.
     Replace,
-    /// The same with an alert, since nobody has said that versions may be skipped.
+    /// Like `Replace`, but with an alert, since the operator has not said that versions may be skipped.
     ReplaceAndAlert,
-    /// It waits until the name is free.
+    /// The new version waits until the name is free.
     Wait,
-    /// It gets its version's number before its extension.
+    /// The new version is written with its version number before its extension.
     Number,
 }
 
-/// What is not set is as if the node had created the entry in its place.
+/// The modes and the group that a sink gives to new entries. An unset field leaves the entry as if the node had created
+/// it directly in its final folder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Permissions {
-    /// As for `chmod`.
+    /// The mode of new files, as for `chmod`.
     pub file_mode: Option<u32>,
-    /// The same.
+    /// The mode of new folders, as for `chmod`.
     pub folder_mode: Option<u32>,
     /// The group's number.
     pub group: Option<u32>,

@@ -1,6 +1,7 @@
-//! What a source or a sink remembers beyond its process, and beyond its topic's retention.
+//! Stores what a source or a sink must remember across restarts, and beyond its topic's retention.
 //!
-//! Names and contents appear only as keyed hashes. A crash loses the writes since the last [sync](State::sync), newest first.
+//! Names and contents appear only as keyed hashes. A crash can lose the writes since the last [sync](State::sync),
+//! newest first.
 
 use bytes::Bytes;
 use ring::hmac;
@@ -20,13 +21,14 @@ pub(crate) type Key = [u8; 16];
 /// Every stored key.
 #[derive(Clone, Copy)]
 pub(crate) enum Row {
-    /// The key of the hashes.
+    /// The secret key for the keyed hashes.
     Secret,
     /// The offset from which the other rows may lack files.
     Next,
     /// Which folder a source's path has led to.
     Mount,
-    /// What a source has sent under a name, until the original goes. What a sink has last written there, for good.
+    /// For a source, the file that it sent under a name, kept until the original is gone. For a sink, the file that it
+    /// last wrote under the name, kept for good.
     Name(Key),
     /// A manifest that a sink has yet to write, or to sign for.
     Pending(Offset),
@@ -34,7 +36,7 @@ pub(crate) enum Row {
     Attributes(Key),
     /// When a sink or the receipt archive began.
     Began,
-    /// What a sink has done with a manifest, until the log start passes that.
+    /// What a sink has done with a manifest. It is kept until the log start passes the manifest.
     Event(Offset),
     /// A manifest that a user wants written again.
     Again(Offset),
@@ -44,7 +46,7 @@ pub(crate) enum Row {
     TemporaryDir,
     /// Where the log ended when a sink last skipped a withdrawn file.
     Withdrawn,
-    /// How far the receipt archive has come in a ledger.
+    /// How far the receipt archive has got in a ledger.
     Archived(LedgerId),
 }
 codec_enum!(Row {
@@ -73,7 +75,7 @@ impl Row {
     }
 }
 
-/// It cannot be opened again while it lives.
+/// The open state of one source, sink or receipt archive. Its directory cannot be opened again until this is dropped.
 pub(crate) struct State {
     table: Table,
     secret: hmac::Key,
@@ -99,7 +101,7 @@ impl State {
         std::array::from_fn(|at| tag.as_ref()[at])
     }
 
-    /// Tells this source or sink from all others.
+    /// Returns an id that distinguishes this source or sink from all others.
     pub fn id(&self) -> String {
         waybill_types::hex::encode(&self.key(&[])[..8])
     }
@@ -108,7 +110,7 @@ impl State {
         read(&self.table, row)
     }
 
-    /// All rows of the same kind as this one, each by what is in its key.
+    /// Returns all rows of the same variant as `like`, each with the value inside its key.
     pub fn all<K: Codec, T: Codec>(&self, like: Row) -> impl Iterator<Item = io::Result<(K, T)>> {
         self.table.scan(&like.to_bytes()[..1]).map(|row| {
             let (key, value) = row.map_err(io::Error::other)?;
@@ -116,7 +118,7 @@ impl State {
         })
     }
 
-    /// These changes survive a crash together or not at all.
+    /// Writes changes atomically: they survive a crash together or not at all.
     pub fn write(&self, changes: impl IntoIterator<Item = Change>) {
         self.table.write(changes);
     }

@@ -1,4 +1,4 @@
-//! What the operating system knows of open files, file systems and users. All calls block.
+//! Asks the operating system about open files, file systems and groups. All calls block.
 #![expect(unsafe_code, reason = "neither the standard library nor rustix has these calls")]
 
 use std::ffi::{CString, c_int};
@@ -13,7 +13,7 @@ const F_SETSIG: c_int = 10;
 const LOCAL: [u32; 8] =
     [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0xca45_1a4e, 0x0102_1994, 0x794c_7630];
 const FUSE: u32 = 0x6573_5546;
-/// A group's entry lists all its members.
+/// The size of the buffer for a group's entry. It is large because the entry lists all members.
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
 /// Whether a program has a file open for writing.
@@ -25,7 +25,8 @@ pub(crate) enum Writers {
     Unknown,
 }
 
-/// Takes a file that is open only for reading. The kernel grants a read lease only while nobody writes.
+/// Finds out whether a file has writers, by taking a read lease, which the kernel grants only while there are none.
+/// `file` must be open only for reading.
 pub(crate) fn writers(file: File) -> Writers {
     let is_local = is_local(&file);
     // NFS and SMB also refuse a lease when their server has not delegated the file.
@@ -36,7 +37,8 @@ pub(crate) fn writers(file: File) -> Writers {
         // SAFETY: The descriptor is open, and these commands take an integer.
         checked(unsafe { libc::fcntl(file.as_raw_fd(), command, argument) })
     };
-    // A writer that comes during the lease causes a signal. SIGIO would end the process, and SIGURG is ignored.
+    // A writer that opens the file during the lease causes a signal. The default, SIGIO, would end the process, so use
+    // SIGURG, which is ignored.
     let leased = control(F_SETSIG, libc::SIGURG).and_then(|()| control(libc::F_SETLEASE, libc::F_RDLCK));
     match leased.and_then(|()| control(libc::F_SETLEASE, libc::F_UNLCK)) {
         Ok(()) if is_local => Writers::None,
@@ -50,7 +52,8 @@ pub(crate) fn is_local(file: &File) -> bool {
     kind(file).is_some_and(|kind| LOCAL.contains(&kind))
 }
 
-/// Network file systems may report a failed write only here, and dropping a file ignores that.
+/// Closes a file and returns any error. Network file systems may report a failed write only on close, and dropping a
+/// `File` ignores that error.
 pub(crate) fn close(file: File) -> io::Result<()> {
     // SAFETY: The descriptor is ours, and is not used again.
     checked(unsafe { libc::close(file.into_raw_fd()) })

@@ -1,4 +1,6 @@
-//! Per-group settings, as set with `kafka-configs --entity-type groups`.
+//! This module defines and validates the settings of individual groups.
+//!
+//! Operators set them with `kafka-configs --entity-type groups`.
 
 use crate::group::{Bounded, Limits};
 use waybill_ledger::state_machine::check_topic_name;
@@ -161,17 +163,17 @@ impl Timing {
 /// The settings of one share group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareSettings {
-    /// Of its members.
+    /// The session time-out and heartbeat interval of the group's members.
     pub timing: Timing,
-    /// How long a member has for a record.
+    /// How long a member's lock on a record lasts.
     pub lock_duration_ms: u64,
-    /// How often a record is delivered before the group gives it up.
+    /// How many times a record is delivered before the group gives it up.
     pub deliveries_max: u64,
     /// How many records of a partition can be locked. The last batch may exceed that.
     pub locks_max: u64,
     /// Where the group begins in a partition.
     pub offset_reset: OffsetReset,
-    /// Whether it gets no records of open and aborted transactions.
+    /// Whether the group reads with `read_committed`, and so gets no records of open or aborted transactions.
     pub reads_committed: bool,
     /// Whether members can renew their locks.
     pub may_renew: bool,
@@ -203,7 +205,8 @@ impl ShareSettings {
 pub struct DeadLetters<'a> {
     /// The topic's name.
     pub topic: &'a str,
-    /// Whether each has its record's key and value. Otherwise its headers only say which record it was.
+    /// Whether each dead letter carries its record's key and value. Otherwise it has only headers that identify the
+    /// record.
     pub copies_records: bool,
 }
 
@@ -220,11 +223,11 @@ impl<'a> DeadLetters<'a> {
 pub enum OffsetReset {
     /// The start of the log.
     Earliest,
-    /// Its end.
+    /// The end of the log.
     Latest,
     /// The first record that is no older than this (KIP-1106).
     ByDuration {
-        /// The age.
+        /// The maximum age in milliseconds.
         ms: u64,
     },
 }

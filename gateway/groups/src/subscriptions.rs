@@ -1,4 +1,6 @@
-//! Members' subscriptions, and the topics that they resolve to. Members with equal subscriptions share one entry.
+//! This module stores members' subscriptions, and the topics that they resolve to.
+//!
+//! Consumer groups of KIP-848 and share groups both use it. Members with equal subscriptions share one entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::{Codec, TopicId, codec_struct};
@@ -9,7 +11,7 @@ const REFRESH_EVERY_MS: u64 = 1000;
 /// A topic as clients know it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Topic {
-    /// Its name.
+    /// The name by which clients know the topic.
     pub name: String,
     /// The id that Metadata gives it under this name.
     pub id: TopicId,
@@ -74,7 +76,8 @@ impl Subscriptions {
         self.by_number.get(&number).map_or(&[], |entry| &entry.topics)
     }
 
-    /// Resolves again the subscriptions that this catalog can. Returns true if any changed.
+    /// Resolves the subscriptions again, and returns true if any has changed. It skips those that were resolved
+    /// recently, and those whose pattern belongs to a user other than the catalog's.
     pub fn refresh(&mut self, now_ms: u64, catalog: &dyn Catalog) -> bool {
         let mut has_changed = false;
         for Entry { interest, topics, refreshed_ms } in self.by_number.values_mut() {

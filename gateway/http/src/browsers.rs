@@ -1,15 +1,16 @@
 //! Keeps web sites from reading a listener that needs no login.
 //!
-//! A site can point its own name at the listener's address (DNS rebinding), and its scripts then share an origin with it. Such
-//! a request has no `Origin` and, without TLS, no `Sec-Fetch-*`. It does have the site's name as its `Host`. Scripts and probes use
-//! any name, so only browsers are held to the names that we know.
+//! A site can point its own name at the listener's address (DNS rebinding), and its scripts then share an origin with
+//! the listener. Such a request has no `Origin` and, without TLS, no `Sec-Fetch-*` header, but it does have the site's
+//! name as its `Host`. Command-line tools and probes may use any host name, so only browsers are restricted to the
+//! names that we know.
 
 use crate::request::host;
 use hyper::HeaderMap;
 use hyper::header::{ACCEPT_LANGUAGE, USER_AGENT};
 use std::net::IpAddr;
 
-/// Whether a browser asks under a name that a stranger may control. `hosts` are in lower case.
+/// Whether a browser has addressed us by a name that a stranger may control. `hosts` must be in lower case.
 pub fn may_be_rebound(headers: &HeaderMap, hosts: &[String]) -> bool {
     let is_known = |name: &str| {
         let name = name.strip_suffix('.').unwrap_or(name);
@@ -24,7 +25,8 @@ fn is_browser(headers: &HeaderMap) -> bool {
     let agent = headers.get(USER_AGENT).map(|agent| String::from_utf8_lossy(agent.as_bytes())).unwrap_or_default();
     // PowerShell and many monitors begin with `Mozilla/` too, but name no engine.
     let is_script = !agent.contains("Gecko") && (agent.contains("PowerShell/") || agent.contains("(compatible;"));
-    // Firefox lets a page choose the agent, but not remove the language. Node.js sends one too, with a header that no page can.
+    // Firefox lets a page choose its `User-Agent`, but not remove `Accept-Language`. Node.js sends a language too, but
+    // also `Sec-Fetch-Mode`, which no page can set.
     let has_language = headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode");
     agent.starts_with("Mozilla/") && !is_script || has_language
 }

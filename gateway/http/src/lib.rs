@@ -1,9 +1,12 @@
-//! The HTTP/1.1 server behind the HTTP port, the web page, the S3 endpoint, the schema registry, and the connections that commands
-//! hand over after a Kafka login. Each brings its handler and its limits.
+//! The HTTP/1.1 server that a node's HTTP interfaces share.
+//!
+//! It serves the HTTP port, the web page, the S3 endpoint, the schema registry, and the connections that commands hand
+//! over after a Kafka login. Each of these supplies its own handler and limits.
 //!
 //! # Invariants
-//! - **Connections are limited**, in total and for each host. A further one is closed without an answer, before any TLS.
-//! - **A client that sends no request loses its connection**, also in the middle of a handshake or of a request's head.
+//! - **Connections are limited**, in total and for each host. A connection beyond a limit is closed without an answer,
+//!   before the TLS handshake.
+//! - **A client that sends no request loses its connection**, even in the middle of a handshake or of a request's head.
 //! - **A panic in a request closes only its connection.**
 //!
 //! # Layout
@@ -14,8 +17,9 @@
 //! | `browsers` | the guard against DNS rebinding |
 //!
 //! # Deliberately absent
-//! Routes and logins, which are the handlers'. The connector's listener: it serves with the same [`Protocol`], but gets its connections from the
-//! peer port and by dialling back, and limits them by the organisation in the client's certificate.
+//! Routes and logins belong to the handlers. The connector's listener is elsewhere too. It serves with the same
+//! [`Protocol`], but it gets its connections from the peer port and by dialling back, and limits them by the
+//! organisation in the client's certificate.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

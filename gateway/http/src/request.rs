@@ -1,4 +1,4 @@
-//! Reading what a client sends: its `Host`, and bodies and fields within limits.
+//! Reads a request's `Host` header and its body, and sets the limit on its fields.
 
 use bytes::Bytes;
 use hyper::HeaderMap;
@@ -14,7 +14,7 @@ pub const FIELDS_MAX: usize = 256;
 /// The `Host` header.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Host {
-    /// In lower case, without a port or the brackets of an IPv6 address.
+    /// The host's name in lower case, without a port or the brackets of an IPv6 address.
     pub name: String,
     authority: Authority,
 }
@@ -40,8 +40,8 @@ pub fn host(headers: &HeaderMap) -> Option<Host> {
     Some(Host { name: authority.host().trim_matches(['[', ']']).to_ascii_lowercase(), authority })
 }
 
-/// Reads a whole body, or none if it is too long or cut off. Its pieces are copied as they come: kept apart, small ones would
-/// take many times their size.
+/// Reads a whole body, or returns `None` if it is too long or truncated. The pieces are copied into one buffer as they
+/// arrive, because small pieces kept separately would take many times their size in memory.
 pub async fn read_body(mut body: impl Body<Data = Bytes> + Unpin, bytes_max: usize) -> Option<Bytes> {
     let mut bytes = Vec::new();
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {

@@ -1,4 +1,4 @@
-//! Accepts a listener's connections, limits their number, and gives each a task.
+//! Accepts a listener's connections, limits their number, and runs each in a task of its own.
 
 use futures_util::FutureExt;
 use futures_util::future::select_all;
@@ -18,7 +18,8 @@ use waybill_transport::http::{Closing, Protocol, ResponseBody};
 use waybill_transport::{Socket, TcpListener, TcpStream, host_of};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// After a failed accept. File descriptors have most likely run out, and others need time to close.
+/// The pause after a failed accept. The process has most likely run out of file descriptors, and other connections need
+/// time to close.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers one request.
@@ -27,15 +28,15 @@ pub type Handler<B> = Arc<dyn Fn(&Connection, Request<Incoming>) -> BoxFuture<'s
 /// How one listener is served.
 #[derive(Debug)]
 pub struct Server {
-    /// Of the task that accepts.
+    /// The name of the task that accepts connections.
     pub name: &'static str,
-    /// Of each connection's task.
+    /// The name of each connection's task.
     pub connection_name: &'static str,
-    /// Without it the listener speaks plain HTTP.
+    /// The TLS configuration, or `None` for plain HTTP.
     pub tls: Option<Arc<ServerConfig>>,
     /// Which connections are taken.
     pub admission: Admission,
-    /// The limits of each.
+    /// The limits of each connection.
     pub protocol: Protocol,
     /// After this time the kernel ends a connection whose client has stopped reading, which frees its download's memory.
     pub tcp_user_timeout: Option<Duration>,
@@ -46,26 +47,27 @@ pub struct Server {
 /// The limits on a listener's connections. Further ones are closed without an answer.
 #[derive(Debug)]
 pub struct Admission {
-    /// On all its sockets together.
+    /// The limit for all of the listener's sockets together.
     pub connections_max: usize,
-    /// An IPv6 host has a whole /64.
+    /// The limit for one host. A whole IPv6 /64 counts as one host.
     pub connections_per_host_max: usize,
-    /// Whether each takes one of the file descriptors that clients share. Operators must get in when those are used up.
+    /// Whether each connection takes one of the file descriptors that clients share. Operators' listeners do not, so
+    /// that operators can still connect when those are used up.
     pub takes_client_descriptor: bool,
-    /// Counts a connection that there was no room for.
+    /// Called for each connection that is refused for lack of room, so that it can be counted.
     pub on_refused: fn(),
 }
 
 /// Where a request came from.
 #[derive(Clone, Debug)]
 pub struct Connection {
-    /// The client's.
+    /// The client's address.
     pub address: SocketAddr,
     closing: Arc<Notify>,
 }
 
 impl Connection {
-    /// For a connection that no [`Server`] has accepted, [`close`](Self::close) does nothing.
+    /// Describes a connection that no [`Server`] has accepted, on which [`close`](Self::close) does nothing.
     pub fn new(address: SocketAddr) -> Self {
         Connection { address, closing: Arc::default() }
     }
@@ -82,8 +84,9 @@ impl Connection {
 }
 
 impl Server {
-    /// The limits for applications, such as S3's clients. One host gets half of the connections, and a client may neither send nor
-    /// read for `idle_max`. `names` are those of the listener's task and of its connections'.
+    /// Returns a server with the limits for applications, such as S3's clients. One host may have half of the
+    /// connections, and a client is disconnected if it neither sends nor reads for `idle_max`. The tuple names the
+    /// listener's task and its connections' tasks.
     pub fn for_applications(
         (name, connection_name): (&'static str, &'static str),
         tls: Option<Arc<ServerConfig>>,
@@ -113,8 +116,8 @@ impl Server {
         }
     }
 
-    /// Starts serving on `sockets`, of which there must be at least one. When `tasks` stop, they and all their connections are
-    /// closed at once.
+    /// Starts serving on `sockets`, of which there must be at least one. When `tasks` stops, the sockets and all their
+    /// connections are closed at once.
     pub fn start<B: ResponseBody>(self, sockets: Vec<TcpListener>, handler: Handler<B>, tasks: &Tasks) {
         debug_assert!(!sockets.is_empty(), "{} has no socket", self.name);
         tasks.essential(self.name, Arc::new(self).accept(sockets, handler, tasks.clone()));
@@ -181,7 +184,8 @@ struct Place {
 }
 
 impl Admission {
-    /// A place for one more connection, beside `open` ones of which `from_host` are from the same host.
+    /// Reserves a place for a new connection, unless a limit is reached. `open` connections exist already, of which
+    /// `from_host` are from the same host.
     fn admit(&self, open: usize, from_host: usize) -> Option<Place> {
         if open >= self.connections_max || from_host >= self.connections_per_host_max {
             return None;

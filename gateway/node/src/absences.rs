@@ -1,8 +1,9 @@
-//! Keeps a receipt archive from writing records that were erased while its node was away. No file there is ever
-//! removed, so that would last.
+//! Keeps a receipt archive from writing records that were erased while its node was away.
 //!
-//! After a start, or after the process has hung, a ledger's content waits until the node knows of its erasures. It does
-//! if it has a block that was sequenced since. Otherwise it asks.
+//! An archive never removes a file, so such records would stay there for ever. After the node starts, or after its
+//! process has hung, the archive therefore writes no content of a ledger until the node knows of that ledger's
+//! erasures. The node knows of them once it has a block that was sequenced after its return, or once it has asked other
+//! nodes.
 
 use crate::erasure_news;
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A process that has not looked at its clock for this long has hung, or its machine was suspended.
 const HUNG_AFTER_MS: u64 = 5_000;
 
-/// When this node was last away, and what it has caught up on since.
+/// Tracks when this node last came back from an absence, and on which ledgers it has caught up since.
 pub struct Absences {
     node: Node,
     known: Mutex<Known>,
@@ -30,14 +31,14 @@ struct Known {
 }
 
 impl Absences {
-    /// For a node that has just started.
+    /// Creates the tracker for a node that has just started, and so has caught up on no ledger.
     pub fn new(node: Node) -> Self {
         let now_ms = wall_ms();
         let known = Known { looked_ms: now_ms, returned_ms: now_ms, caught_up: BTreeSet::new() };
         Absences { node, known: Mutex::new(known) }
     }
 
-    /// Keeps looking at the clock, so that a gap shows. Never returns.
+    /// Reads the clock every second, so that a longer gap reveals a hang. Never returns.
     pub async fn watch(&self) {
         loop {
             tick(LOOK_EVERY).await;
@@ -45,7 +46,7 @@ impl Absences {
         }
     }
 
-    /// False while some of a ledger's records may be erased without this node knowing.
+    /// Returns false while some of a ledger's records may have been erased without this node knowing.
     pub async fn knows_erasures(&self, ledger: LedgerId) -> bool {
         let returned_ms = self.returned_ms();
         if self.known.lock().caught_up.contains(&ledger) {

@@ -1,6 +1,7 @@
-//! Accepts partners for the reasons that only this node knows: an invitation, a setting, or a client's use of a full name.
+//! Accepts partners for the reasons that only this node knows.
 //!
-//! The system ledger knows the other reasons by itself. None of them undoes an operator's decline.
+//! Those reasons are an invitation, a setting, and a client's use of a full name. The system ledger applies the other
+//! reasons without the node's help. No reason overrides an operator who has declined a partner.
 
 use crate::joining::{Invitations, Usage};
 use crate::ledgers::Ledgers;
@@ -18,16 +19,17 @@ use waybill_types::OrgId;
 use waybill_types::acceptance::{Respond, Response};
 use waybill_types::entry::SystemChange;
 
-/// Each look goes over the topics of all unanswered partners, so changes gather for this long.
+/// The pause in which changes accumulate, because each pass goes over the topics of all unanswered partners.
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How long the request that accepts a partner waits for its topic. Clients retry after that.
 const USE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `inviter` is the organisation that invited ours, if it is known.
+/// Accepts partners as reasons to do so arise. `inviter` is the organisation that invited ours, if it is known.
 pub async fn follow(naming: &Naming, invitations: &Invitations, inviter: Option<&OrgId>) {
     let mut changes = naming.ledgers.consensus.system_changed();
-    // The roster whose guests are all accepted. A new guest changes the roster.
+    // The last roster for which we have accepted every organisation that we invited. A new one changes the roster when
+    // it joins.
     let mut settled: Option<Arc<Roster>> = None;
     loop {
         changes.borrow_and_update();
@@ -50,8 +52,10 @@ pub async fn follow(naming: &Naming, invitations: &Invitations, inviter: Option<
     }
 }
 
-/// Accepts the owner of a topic that is used under its full name, and waits a moment for its ledgers: a consumer would otherwise take
-/// them for empty. Does nothing for any other name.
+/// Accepts the owner of a topic that a client uses under its full name. Does nothing for any other name.
+///
+/// It then waits briefly for the topic's ledgers, because a consumer would otherwise conclude that the partitions are
+/// empty.
 pub async fn on_use(naming: &Naming, name: &str) -> Result<(), Failure> {
     let Some(topic) = naming.names().unanswered(name) else { return Ok(()) };
     let ledgers = &naming.ledgers;
@@ -90,7 +94,7 @@ fn due_for_topics(naming: &Naming, system: &SystemState) -> BTreeMap<OrgId, Resp
     due
 }
 
-/// The organisations that have joined with a code of this node.
+/// Returns the organisations that have joined with an invitation code issued by this node.
 fn guests<'a>(system: &'a SystemState, invitations: &Invitations) -> impl Iterator<Item = &'a OrgId> {
     // Another guest may have joined under the name that our code was for.
     invitations.all().into_iter().filter_map(|issued| match issued.usage {

@@ -1,4 +1,4 @@
-//! Partners' budgets: how much each can make this organisation's nodes hold without being asked.
+//! A partner's budgets limit how much it can make this organisation's nodes hold without being asked.
 //!
 //! | budget | enforced by | beyond it |
 //! |---|---|---|
@@ -19,21 +19,22 @@ use waybill_ledger::state_machine::Topic;
 use waybill_types::{Codec, OrgId, TopicId};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The organisation's ledger changes with every commit of a consumer group.
+/// The pause between passes. It is needed because the organisation ledger changes with every commit of a consumer
+/// group.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Why a change about partners was not made.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// Nodes of release 0.3 could not read it.
+    /// The network's rules are too old: nodes of release 0.3 could not read the change.
     #[error("this needs rules 0.4, which the network does not follow yet: see `waybill network rules`")]
     RulesTooOld,
-    /// It may still take effect.
+    /// The organisation ledger did not answer. The change may still take effect.
     #[error("the organisation's ledger does not answer ({0}): start most of our nodes, and try again")]
     Unavailable(String),
 }
 
-/// Orders a change on the organisation's ledger. This node has applied it when this returns.
+/// Sequences a change on the organisation ledger, and waits until this node has applied it.
 pub async fn change(node: &Node, change: PartnerChange) -> Result<(), ChangeError> {
     if !node.global().system().rules().know_acceptance() {
         return Err(ChangeError::RulesTooOld);
@@ -42,7 +43,8 @@ pub async fn change(node: &Node, change: PartnerChange) -> Result<(), ChangeErro
     written.map(drop).map_err(|error| ChangeError::Unavailable(error.to_string()))
 }
 
-/// A partner's budget of bytes. `None` while the default is not known: then only the disk limits it.
+/// Returns a partner's budget of bytes, or `None` while the default is not known yet. Until then, only the disk limits
+/// the partner.
 pub fn bytes_max(node: &Node, partner: &OrgId) -> Option<u64> {
     let partners = node.organisation().partners();
     let is_set = partners.limits.get(partner).is_some_and(|limit| limit.bytes.is_some());
@@ -54,7 +56,7 @@ pub(crate) fn owes_measurement(node: &Node) -> bool {
     !node.global().genesis().rules.know_acceptance() && !node.organisation().partners().measured.contains(&node.id())
 }
 
-/// The partners' topics that clients have used at this node, on their way to the organisation's ledger.
+/// Collects the partners' topics that clients have used at this node, until the organisation ledger has recorded them.
 #[derive(Default)]
 pub struct Uses {
     unrecorded: Mutex<BTreeSet<TopicId>>,
@@ -62,7 +64,7 @@ pub struct Uses {
 }
 
 impl Uses {
-    /// A client reads or writes a topic. If that is dormant, its replicas start within moments.
+    /// Notes that a client reads or writes a topic. If the topic is dormant, its replicas start within moments.
     pub fn note(&self, ledgers: &Ledgers, topic: &Topic) {
         if topic.owner != ledgers.org
             && !ledgers.organisation().partners().used.contains(&topic.id)
@@ -75,12 +77,13 @@ impl Uses {
 
     /// Whether a client has used a topic, as far as this node knows.
     pub fn contains(&self, ledgers: &Ledgers, topic: TopicId) -> bool {
-        // In this order, since a topic leaves the first set after it has entered the second.
+        // Check `unrecorded` first: a topic leaves it only after entering the ledger's set, so this order cannot miss
+        // it.
         let is_unrecorded = self.unrecorded.lock().contains(&topic);
         is_unrecorded || ledgers.organisation().partners().used.contains(&topic)
     }
 
-    /// Records them until the node stops.
+    /// Records the used topics on the organisation ledger, until the node stops.
     pub async fn follow(self: Arc<Self>, node: Node) {
         loop {
             let topics = self.unrecorded.lock().clone();
@@ -102,7 +105,7 @@ pub async fn follow(ledgers: Ledgers) {
     let mut organisation = Changes::of(&ledgers);
     let mut system = node.system_changed();
     let mut reported = BTreeMap::new();
-    // Until then a raised budget may not show.
+    // Until the organisation ledger is loaded, we may not see that a budget has been raised.
     while ledgers.organisation_loaded().await.is_err() {
         waybill_tasks::tick(PAUSE).await;
     }

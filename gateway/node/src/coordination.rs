@@ -1,4 +1,6 @@
-//! Which of an organisation's nodes does the work that only one may do: running groups, assigning leaders, collecting events.
+//! Says which of an organisation's nodes is the coordinator.
+//!
+//! The coordinator does the work that only one node may do: running groups, assigning leaders and collecting events.
 
 use waybill_types::NodeId;
 
@@ -9,8 +11,8 @@ pub enum CoordinatorState {
     Unknown,
     /// Another node is the coordinator.
     Elsewhere(NodeId),
-    /// This node will be, once the stored groups are loaded.
+    /// This node will be the coordinator once it has loaded the stored groups.
     Loading,
-    /// This node is, in this epoch.
+    /// This node is the coordinator, in the given epoch.
     Active(u64),
 }

@@ -1,7 +1,7 @@
-//! Checks of a node's data directory, before anything in it is opened.
+//! Checks a node's data directory before anything in it is opened.
 //!
-//! The ledgers know their network, too, but only the process that has them open can ask. The file `network` lets
-//! `waybill config check` find out while the node runs, and without changing anything.
+//! The ledgers know their network, but only the process that has them open can ask them. The file `network` repeats it,
+//! so that `waybill config check` can find out while the node runs, and without changing anything.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -40,8 +40,9 @@ pub fn check_unused(dir: &Path) -> Result<(), InUse> {
     Journal::holder_of(&journal(dir)).map_or(Ok(()), |process| Err(InUse { dir: dir.to_owned(), process }))
 }
 
-/// Keeps nodes from starting in the directory, and other runs of `waybill recover` out of it, until the lock is dropped. There is none
-/// if the directory does not exist, or its file system cannot lock directories.
+/// Locks the directory against nodes and other runs of `waybill recover`, until the lock is dropped.
+///
+/// Returns `None` if the directory does not exist, or its file system cannot lock directories.
 pub fn reserve(dir: &Path) -> Result<Option<FileLock>, BeingRecovered> {
     match File::open(dir).map_err(TryLockError::Error).and_then(|dir| FileLock::acquire(&dir)) {
         Err(TryLockError::WouldBlock) => Err(BeingRecovered(dir.to_owned())),

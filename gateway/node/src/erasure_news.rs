@@ -1,6 +1,6 @@
-//! Asks other nodes what has been erased or deleted on a ledger, for a node that may have missed its blocks.
+//! Asks other nodes what has been erased or deleted on a ledger whose blocks this node may have missed.
 //!
-//! Answers have proofs, so the worst that a node can do is to leave something out.
+//! Answers carry proofs, so the worst that another node can do is to leave something out.
 
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use waybill_types::{Codec, LedgerId, NodeId, Offset, OrgId};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Answers from our global ledger, also for deleted topics.
+/// Registers the service that answers such questions from our global ledger, even for deleted topics.
 pub(crate) fn answer_others(node: &Node) {
     let ours = node.clone();
     node.services().register_blocking(Service::Deletions, move |from, request| {
@@ -65,7 +65,8 @@ pub(crate) fn informants(node: &Node, ledger: LedgerId) -> BTreeSet<NodeId> {
     nodes
 }
 
-/// Asks one node, and returns what has been heard with its answer. `None` if it gives none, or none that is proved.
+/// Asks one node, and returns `before` extended by its answer. Returns `None` if the node gives no answer, or the
+/// answer is not proved.
 pub(crate) async fn ask(node: &Node, other: NodeId, wanted: &DeletionsWanted, before: Arc<Heard>) -> Option<Heard> {
     let answer = node.call(other, Service::Deletions, wanted.to_bytes(), ANSWER_TIMEOUT).await.ok()?;
     let global = node.global().clone();

@@ -1,6 +1,8 @@
-//! When deferred evidence must not wait: before somebody reads it, and before a party loses the means to put it on the
-//! ledger. Each occasion passes [the barrier](Node::await_evidence) with its own ledgers and patience, and passes on
-//! what is still missing: to the reader, or else to the log.
+//! Flushes deferred evidence when it must not wait any longer.
+//!
+//! That is before somebody reads the evidence, and before a party loses the means to put it on the ledger. Each
+//! occasion goes through [the barrier](Node::await_evidence) with its own ledgers and time limit. Evidence that is
+//! still missing afterwards is reported to the reader, or to the log if there is no reader.
 
 mod warnings;
 
@@ -45,8 +47,10 @@ pub async fn before_reading(node: &Node, scope: &Scope, awaited: Awaited) -> Out
     outstanding
 }
 
-/// Waits until the global ledger has our own evidence and the certified blocks of these ledgers, for as long as it
-/// keeps taking blocks. After a restore it has all of them to take.
+/// Waits until the global ledger has our own evidence and the certified blocks of these ledgers.
+///
+/// The wait goes on for as long as the global ledger keeps taking blocks, because after a restore it has to take all of
+/// them.
 pub async fn before_copying(node: &Node, ledgers: Vec<LedgerId>) -> Outstanding {
     let stored_blocks = |ledgers: &[LedgerId]| ledgers.iter().map(|it| node.global().whole_height(*it)).sum::<Height>();
     let certified: Vec<_> =
@@ -70,7 +74,8 @@ pub async fn before_stop(node: &Node) {
     log(node, &outstanding, "the node stops");
 }
 
-/// Has all parties put their evidence on ledgers that some of them are about to leave, and countersign it.
+/// Asks all parties to flush their evidence on ledgers that some of them are about to leave, and waits briefly until it
+/// is countersigned.
 pub(crate) async fn before_leaving(node: &Node, ledgers: Vec<LedgerId>) {
     let outstanding = node.await_evidence(ledgers, Awaited::Countersignature, Instant::now() + CHANGE_WAITS).await;
     log(node, &outstanding, "a change of access goes ahead");
@@ -83,7 +88,7 @@ pub(crate) fn log(node: &Node, outstanding: &Outstanding, consequence: &str) {
     }
 }
 
-/// The same for the ledgers that a change of ours makes somebody leave.
+/// Calls `before_leaving` for the ledgers to which some party loses access through a change of ours.
 pub(crate) async fn before_change(node: &Node, change: &SystemChange) {
     let ledgers = match change {
         SystemChange::ChangeNetwork(_) => all(node),

@@ -1,4 +1,6 @@
-//! Registers a node with its organisation's other nodes: its client addresses, and the key that hides group names.
+//! Registers a node with its organisation's other nodes.
+//!
+//! The node announces the addresses for its clients, and offers a key for hiding group names.
 
 use crate::listener::{Address, Listener};
 use bytes::Bytes;

@@ -1,5 +1,7 @@
-//! Files that are dropped or expired, and stay at the organisation's nodes until its sinks and its
-//! [receipt archives](crate::unarchived) have written them.
+//! Keeps dropped and expired files until they have been written out.
+//!
+//! Such files stay at the organisation's nodes until its sinks and its [receipt archives](crate::unarchived) have
+//! written them.
 
 use crate::unarchived;
 use std::sync::Arc;
@@ -35,7 +37,7 @@ impl KeptFiles {
         }
     }
 
-    /// For a node that does not know yet.
+    /// Keeps every file of a topic. This is for a node that does not know yet what the sinks have written.
     pub fn all(topic: TopicId) -> Self {
         KeptFiles { sinks: vec![Unwritten::new(topic, [].into(), 0)], archived: None }
     }
@@ -53,7 +55,7 @@ impl KeptFiles {
         entry.dropped.is_some_and(waits_for_sinks) && entry.file().is_some_and(|file| self.has_file(file))
     }
 
-    /// No batch before this offset stays for a sink.
+    /// Returns the lowest offset that may stay for a sink.
     pub fn first(&self) -> Offset {
         self.sinks.iter().map(Unwritten::first).min().unwrap_or(Offset::MAX)
     }
@@ -67,7 +69,7 @@ pub fn waits_for_sinks(reason: DropReason) -> bool {
     }
 }
 
-/// A dropped file's batch as the ledger checks permit it, if it is kept.
+/// If a dropped file's batch is kept, returns its entry in a form that the ledger checks allow to be read.
 pub fn readable(node: &Node, reader: &Reader, entry: &BatchEntry) -> Option<Arc<BatchEntry>> {
     let is_kept = entry.dropped.is_some()
         && KeptFiles::of(node, entry.ledger.topic).has(entry)
@@ -95,8 +97,10 @@ pub fn left_by_predecessor(node: &Node, sink: u64, topic: TopicId) -> Option<Unw
     earlier.map(|(_, unwritten)| unwritten).max_by_key(|unwritten| unwritten.first()).cloned()
 }
 
-/// Makes the reports of a lost node's sinks this node's, so that the restored files stay until its own sinks have started. Those that
-/// it does not have are withdrawn then. False if that has failed.
+/// Copies the reports of a lost node's sinks to this node, so that the restored files stay until its own sinks have
+/// started. Returns false on failure.
+///
+/// The reports of sinks that this node does not have are withdrawn when its sinks start.
 pub async fn inherit(node: &Node, predecessor: NodeId) -> bool {
     let sinks = node.organisation().sinks();
     let mut is_done = true;

@@ -1,4 +1,4 @@
-//! A node's access to its ledgers: reading their state, and submitting changes.
+//! Gives the rest of the node access to its ledgers, to read their state and to submit changes.
 
 use super::introduction;
 use crate::listener::{Address, Listener};
@@ -27,9 +27,9 @@ const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The network's ledgers and the organisation's own, as one node keeps them.
 #[derive(Clone)]
 pub struct Ledgers {
-    /// The organisation.
+    /// The organisation that runs this node.
     pub org: OrgId,
-    /// The node, and its Kafka broker id.
+    /// This node's id, which is also its Kafka broker id.
     pub node: NodeId,
     /// Whether the node stores payloads, or uses a connector that does. Otherwise it is only a witness.
     pub trades: bool,
@@ -44,9 +44,9 @@ pub struct Ledgers {
 /// A partition that this node serves.
 #[derive(Clone, Debug)]
 pub struct Partition {
-    /// Its topic.
+    /// The topic to which the partition belongs.
     pub topic: Arc<Topic>,
-    /// Our replica of it.
+    /// Our replica of the partition.
     pub replica: ReplicaHandle,
 }
 
@@ -99,7 +99,7 @@ impl Ledgers {
         self.consensus.time().removal_ms()
     }
 
-    /// The time by which access ends.
+    /// Returns the latest time that may be true, in milliseconds since 1970. The expiry of access is judged against it.
     pub fn access_ms(&self) -> u64 {
         self.consensus.time().latest_ms()
     }
@@ -153,7 +153,7 @@ impl Ledgers {
         preferred.or_else(next).unwrap_or(self.node)
     }
 
-    /// Orders a command on the organisation's own ledger. This node has applied it when this returns.
+    /// Sequences a command on the organisation ledger, and waits until this node has applied it.
     pub async fn write_organisation(&self, command: Command) -> Result<Answer, Refusal> {
         let answer = self.consensus.write_organisation(command.to_bytes(), ORGANISATION_TIMEOUT).await;
         let answer = answer.map_err(|error| {
@@ -214,12 +214,12 @@ impl Ledgers {
 pub struct Changes(StatusWatch);
 
 impl Changes {
-    /// Subscribes.
+    /// Subscribes to changes of the organisation ledger.
     pub fn of(ledgers: &Ledgers) -> Self {
         Changes(ledgers.consensus.organisation_status())
     }
 
-    /// Never resolves once the node has stopped.
+    /// Waits for the next possible change. Never resolves once the node has stopped.
     pub async fn next(&mut self) {
         if self.0.changed().await.is_none() {
             std::future::pending().await
@@ -251,12 +251,15 @@ pub async fn order(replica: &ReplicaHandle, entry: LedgerEntry) -> Result<Outcom
     replica.order(entry, Instant::now() + ORDERED_WITHIN).await
 }
 
-/// A ledger entry that changes nothing. Once it has executed, none that this node has submitted earlier can.
+/// A ledger entry that changes nothing. Once it has executed, no entry that this node submitted earlier can still
+/// execute.
 pub(crate) fn no_op() -> LedgerEntry {
     LedgerEntry::Advance(Advance { log_start: 0 })
 }
 
-/// Like [`order`], for callers to whom every outcome is as good, and who try again without one. Logs why `what` has none.
+/// Like [`order`], but returns only whether the entry was executed, whatever its outcome.
+///
+/// It is for callers that simply try again otherwise. `what` names the entry in the log if there is no outcome.
 pub async fn is_executed(replica: &ReplicaHandle, what: &'static str, entry: LedgerEntry) -> bool {
     let outcome = order(replica, entry).await;
     if let Err(error) = &outcome {

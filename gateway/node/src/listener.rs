@@ -1,4 +1,4 @@
-//! Listeners, and the addresses that each advertises to clients.
+//! Describes a node's Kafka listeners, and the addresses that each advertises to clients.
 
 use std::fmt;
 
@@ -44,7 +44,7 @@ impl SecurityProtocol {
 pub struct Address {
     /// A host name or IP address.
     pub host: String,
-    /// The port.
+    /// The TCP port.
     pub port: u16,
 }
 
@@ -67,9 +67,9 @@ impl fmt::Display for Address {
 /// organisation. On another listener they could not log in, or would send records unencrypted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, the same at all nodes of the organisation.
+    /// The listener's name, which is the same at all nodes of the organisation.
     pub name: String,
-    /// Its security protocol.
+    /// Whether the listener uses TLS, SASL, both or neither.
     pub protocol: SecurityProtocol,
     /// Where clients reach it at this node.
     pub address: Address,

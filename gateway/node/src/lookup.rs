@@ -1,4 +1,6 @@
-//! Which topic a command, a route or a page means. The gate and the handlers both ask here, so that they mean the same one.
+//! Finds the topic that a command, a route or a page means by a name.
+//!
+//! The permission check and the handler both ask here, so that they cannot mean different topics.
 
 use crate::names::{NamedTopic, Names, Naming};
 use std::sync::Arc;
@@ -8,7 +10,8 @@ use waybill_ledger::state_machine::{Topic, described_by};
 use waybill_storage::hint::Hint;
 use waybill_types::TopicId;
 
-/// The topic with ledgers that our clients know by this name. One of ours may also have our name before it, as lists print it.
+/// Returns the topic with ledgers that our clients know by this name. The name of one of our own topics may also begin
+/// with our organisation's name, as lists print it.
 pub fn current(naming: &Naming, name: &str) -> Option<NamedTopic> {
     let names = naming.names();
     let org = &naming.ledgers.org;
@@ -19,9 +22,10 @@ pub fn current(naming: &Naming, name: &str) -> Option<NamedTopic> {
     })
 }
 
-/// The same, or else a topic that is deleted, no longer shared, or only witnessed. The name may be an id.
+/// Like `current`, but also finds a topic that is deleted, no longer shared, or only witnessed. The name may be an id.
 ///
-/// Nobody can hide our evidence behind a later topic of the same name in which we have none.
+/// Among topics of the same name, one with our evidence is preferred, so that nobody can hide that evidence behind a
+/// later topic.
 pub fn ever(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {
     let global = naming.ledgers.consensus.global();
     if let Some(found) = current(naming, name) {
@@ -52,7 +56,8 @@ pub fn former(naming: &Naming) -> impl Iterator<Item = Arc<KnownTopic>> {
     gone.filter(|known| !known.topic.is_at_home() && has_evidence(naming, &known.topic))
 }
 
-/// A ledger that cannot be read counts, so that the export says what is wrong with it.
+/// Whether we have sent or signed for anything in a topic. An unreadable ledger counts as a yes, so that the export
+/// reports what is wrong with it.
 fn has_evidence(naming: &Naming, topic: &Topic) -> bool {
     let global = naming.ledgers.consensus.global();
     let org = &naming.ledgers.org;

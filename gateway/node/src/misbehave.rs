@@ -1,8 +1,9 @@
-//! Misbehaviour that tests can switch on. Never in a release build, and inactive unless a test asks for it.
+//! Lets tests make a node misbehave.
 //!
-//! `WAYBILL_MISBEHAVE` names a file that lists misdeeds. The file is polled, so a node can start misbehaving once it
-//! leads something, and become honest again, without a restart. A file that begins with `once` names a single attempt
-//! instead: the module `attempts` lists them. `panic NAME` makes the running tasks of that name panic.
+//! This module is never in a release build, and is inactive unless a test asks for it. `WAYBILL_MISBEHAVE` names a file
+//! that lists misdeeds. The file is polled, so without a restart a node can start misbehaving once it leads something,
+//! and become honest again. A file that begins with `once` names a single attempt instead, from those in the module
+//! `attempts`. `panic NAME` makes the running tasks of that name panic.
 
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");
@@ -63,14 +64,14 @@ pub(crate) fn compaction_removes(has_value: bool) -> Option<bool> {
     COMPACT_TOO_MUCH.is_on().then_some(true).or(DROP_TOMBSTONES.is_on().then_some(!has_value))
 }
 
-/// Confirms an erasure to its operator, and does not order it.
+/// Confirms an erasure to its operator, and does not submit it.
 const FEIGN_ERASURES: Misdeed = Misdeed("feign-erasures");
 
 pub(crate) fn feigns_erasures() -> bool {
     FEIGN_ERASURES.is_on()
 }
 
-/// Confirms a revocation to its operator, and does not order it.
+/// Confirms a revocation to its operator, and does not submit it.
 const FEIGN_REVOCATIONS: Misdeed = Misdeed("feign-revocations");
 
 pub(crate) fn feigns(change: &SystemChange) -> bool {

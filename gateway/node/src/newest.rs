@@ -1,4 +1,6 @@
-//! How far the network's ledgers are now. The core has that from Raft, and a member must ask.
+//! Finds out how far the network's ledgers have come.
+//!
+//! A node of the core learns that from Raft. A member's node must ask other nodes.
 
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -7,12 +9,14 @@ use waybill_consensus::node::Node;
 use waybill_types::membership::faults;
 use waybill_types::{Height, LedgerId};
 
-/// Whoever names a height and then sends nothing for this long may be lying, and is not waited for.
+/// How long we wait without progress. A node that names a height and then sends nothing for this long may be lying.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(30);
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits until this node has all that the network had of the system ledger at the time of the call, and in the core of every other.
-/// `None` if nobody tells within `timeout`, or the rest does not come.
+/// Waits until this node has all that the network had of the system ledger at the time of the call. In the core, that
+/// goes for every other ledger too.
+///
+/// Returns `None` if no node tells the position within `timeout`, or the missing blocks stop coming.
 pub(crate) async fn await_global(node: &Node, timeout: Duration) -> Option<()> {
     if node.roster().is_alone() {
         return Some(());
@@ -44,7 +48,8 @@ pub(crate) async fn height(node: &Node, ledger: LedgerId, timeout: Duration) -> 
     told.unwrap_or(0).max(node.global().height(ledger))
 }
 
-/// The greatest height that other nodes name, leaving out as many as may lie.
+/// Asks other nodes for a ledger's height. Returns the greatest answer after discarding as many of the highest as could
+/// be lies.
 async fn told(node: &Node, ledger: LedgerId, timeout: Duration) -> Option<Height> {
     let asked = node.sources(ledger).into_iter().filter(|other| node.responds(*other));
     let answers = join_all(asked.map(|other| node.height_at(other, ledger, timeout))).await;

@@ -1,6 +1,7 @@
-//! The batches that our organisation has sent or signed for. Its own copies of them need no grant, no partner and no replica, and only
-//! an erasure takes them away. The same holds for a batch that it has stored and can no longer pull, whose signature
-//! may be missing.
+//! Gives access to the batches that our organisation has sent or signed for.
+//!
+//! Reading our own copies of them needs no grant, no partner and no replica, and only an erasure takes them away. That
+//! also holds for a batch that we have stored and can no longer pull, even if our signature is missing.
 
 use std::ops::{RangeBounds, RangeInclusive};
 use std::sync::Arc;
@@ -41,7 +42,7 @@ pub fn entry_at(node: &Node, ledger: LedgerId, offset: Offset) -> Result<Option<
 pub struct Erased(Vec<Erasure>);
 
 impl Erased {
-    /// As they are now.
+    /// Collects the erasures within these offsets that are known now.
     pub fn within(node: &Node, ledger: LedgerId, offsets: RangeInclusive<Offset>) -> Result<Self, SourceError> {
         let mut all = node.global().erasures(ledger, offsets.clone())?;
         if let Some(replica) = node.replica(ledger) {
@@ -51,7 +52,7 @@ impl Erased {
         Ok(Erased(all))
     }
 
-    /// Whether there is none.
+    /// Whether nothing within the offsets is erased.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

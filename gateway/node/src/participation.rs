@@ -1,7 +1,8 @@
-//! What our organisation's part in a partition is now.
+//! Says whether our organisation currently reads a partition.
 //!
-//! The partition's configuration alone does not say. It begins with readers that may never accept the topic, only the owner changes it,
-//! and a node that stops following the ledger keeps the last one that it saw. So the directory must agree.
+//! The partition's configuration is not enough to tell. It begins with readers that may never accept the topic, only
+//! the owner changes it, and a node that stops following the ledger keeps the last configuration that it saw. So the
+//! system ledger's entry for the topic must agree.
 
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;

@@ -41,7 +41,7 @@ fn parse_ranges(listed: Option<&str>) -> Vec<RangeInclusive<Offset>> {
     listed.into_iter().flat_map(|list| list.split(',')).filter_map(parse).collect()
 }
 
-/// Adds to those, for all our nodes. Ranges before the log start are forgotten.
+/// Records for all our nodes that these lost batches are given up. Ranges before the log start are forgotten.
 pub(crate) async fn give_up(
     ledgers: &Ledgers,
     replica: &ReplicaHandle,

@@ -1,4 +1,4 @@
-//! When to try again what could not be finished, for example while a partner is down.
+//! Decides when to retry work that could not be finished, for example because a partner is down.
 
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,4 +1,4 @@
-//! The organisation's other nodes, as far as payloads are concerned: which store some, and which release they run.
+//! Says which of the organisation's other nodes store payloads, and whether their releases take copies.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use waybill_consensus::node::Node;
 use waybill_storage::files::{self, Readers};
 use waybill_types::NodeId;
 
-/// In the data directory of a node that has seen all of its organisation's nodes upgraded.
+/// The file in the data directory that marks a node which has seen all of its organisation's nodes upgraded.
 const UPGRADED_FILE: &str = "upgraded";
 
-/// Those that have a connector.
+/// Returns the organisation's other nodes that have a connector.
 pub fn connectors(node: &Node) -> Vec<NodeId> {
     let roster = node.roster();
     let others = roster.nodes_of(node.org()).iter().filter(|other| other.id != node.id());
     others.filter(|other| other.connector_address.is_some()).map(|other| other.id).collect()
 }
 
-/// Those of the [`connectors`] that are not [outdated](is_outdated).
+/// Returns the [`connectors`] that are not [outdated](is_outdated).
 pub fn upgraded_connectors(node: &Node) -> impl Iterator<Item = NodeId> {
     connectors(node).into_iter().filter(|other| !is_outdated(node, *other))
 }
@@ -31,7 +31,8 @@ pub fn is_outdated(node: &Node, other: NodeId) -> bool {
 #[derive(Clone)]
 pub struct CopyRule {
     node: Node,
-    /// After a restart we do not know the release of a node that is down.
+    /// The marker file, and whether it exists. It is needed because after a restart we do not know the release of a
+    /// node that is down.
     file: Arc<(PathBuf, AtomicBool)>,
 }
 
@@ -61,7 +62,8 @@ impl CopyRule {
         {
             tracing::warn!(%error, file = %file.display(), "after a restart, acks=all will wait for copies only once all nodes are up");
         }
-        // A new node may never have met one that is down. The majority that it has met can take the copies.
+        // A new node may never have met a node that is down. It is enough that the majority which it has met can take
+        // the copies.
         let upgraded = 1 + others().filter(|other| node.links().about(*other).is_some()).count();
         exists.load(Ordering::Relaxed) || 2 * upgraded > 1 + others().count()
     }

@@ -1,14 +1,16 @@
-//! What stays at the organisation's nodes until its receipt archives have written it. As for [sinks](crate::kept_files), the
-//! organisation's ledger tells all nodes how far each has come.
+//! Keeps payloads and blocks at the organisation's nodes until its receipt archives have written them.
+//!
+//! As for [sinks](crate::kept_files), the organisation ledger tells all nodes how far each archive has come.
 //!
 //! | what | waits until the archives have |
 //! |---|---|
 //! | removing deleted batches, files and topics | passed the deletion |
-//! | compacting our batches, and replacing our copies of partners' | written those batches |
+//! | compacting our batches, and replacing our copies of partners' batches | written those batches |
 //! | cutting a ledger | read its blocks |
 //! | erasure | (never waits) |
 //!
-//! Payloads wait only for an archive that takes content. A partner's count towards its budget meanwhile.
+//! Payloads wait only for an archive that takes content. While a partner's payloads wait, they still count towards its
+//! budget.
 
 use std::time::Duration;
 use waybill_connector::BatchCopy;
@@ -19,7 +21,8 @@ use waybill_ledger::organisation::sinks::{Archived, Mark, SinkId};
 use waybill_types::{Codec, LedgerId, NodeId};
 
 const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
-/// For this long after a start, the archives of dismissed nodes count too. A restored node takes over that of its predecessor by then.
+/// For this long after a start, the archives of dismissed nodes count too. By then a restored node has taken over its
+/// predecessor's archive.
 const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(60);
 
 /// How far all archives that take content have come in a ledger. `None` if there is none to wait for.
@@ -27,8 +30,9 @@ pub(crate) fn content_mark(node: &Node, ledger: LedgerId) -> Option<Mark> {
     mark(node, ledger, |archived| archived.has_content)
 }
 
-/// Whether a batch is before its log's start, and an archive has yet to take its content. One that was on its way is still signed for, so
-/// it must be stored too.
+/// Whether a batch is before its log's start, and an archive has yet to take its content.
+///
+/// A batch that was on its way when it was deleted is still signed for, so it must be stored too.
 pub(crate) fn awaits_deleted(node: &Node, copy: BatchCopy) -> bool {
     node.replica(copy.ledger).is_some_and(|replica| copy.last < replica.reader.log_start_offset())
         && content_mark(node, copy.ledger).is_some_and(|mark| mark.deleted_before <= copy.first)

@@ -1,4 +1,6 @@
-//! Finds out which of the organisation's nodes have batches in their stores, whatever the ledgers say of signatures.
+//! Finds out which of the organisation's nodes have a batch in their stores.
+//!
+//! It asks the stores themselves, regardless of what the ledgers say about signatures.
 
 use crate::{own_batches, siblings};
 use std::sync::Arc;
@@ -22,7 +24,7 @@ pub enum Whereabouts {
     Here,
     /// Another of our nodes has it.
     At(NodeId),
-    /// Only this node of ours may have it, and does not say.
+    /// No node of ours is known to have it, but this one did not answer.
     PerhapsAt(NodeId),
     /// None of our nodes has it.
     Nowhere,
@@ -39,7 +41,8 @@ pub enum LookupError {
     Store(#[from] StoreError),
 }
 
-/// For each of the batches that begin at these offsets. `connector` is this node's, if it has one in its process.
+/// Finds where each of the batches that begin at these offsets is stored. `connector` is the embedded connector, if
+/// this process has one.
 pub async fn find(
     node: &Node,
     connector: Option<&Connector>,

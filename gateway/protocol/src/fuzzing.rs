@@ -1,4 +1,4 @@
-//! This crate's fuzz targets. Only built with the `fuzzing` feature, and not part of the API.
+//! Defines this crate's fuzz targets. The module is only built with the `fuzzing` feature, and is not part of the API.
 
 use crate::batch::build::{Builder, Compress, every_codec};
 use crate::batch::{

@@ -1,16 +1,18 @@
-//! Kafka's protocol: bytes to typed requests and back, record batches, and error codes. It knows neither consensus nor connectors.
+//! Implements Kafka's protocol: typed requests and responses, record batches, and error codes. The crate knows nothing
+//! of consensus or connectors.
 //!
 //! # Invariants
-//! - **No length sent by a client is trusted**: [`wire::frame`] and [`wire::request`] bound everything before it is decoded.
-//! - **A batch is never copied**: [`batch`] only changes 12 bytes of its header. It is decompressed once, when it is produced, to check that
-//!   consumers will be able to read it.
+//! - **No length sent by a client is trusted**: [`wire::frame`] and [`wire::request`] bound everything before it is
+//!   decoded.
+//! - **A batch is never copied**: [`batch`] only changes 12 bytes of its header. It is decompressed once, when it is
+//!   produced, to check that consumers will be able to read it.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
 //! | [`wire`] | frames, requests, responses, and the versions that are served |
-//! | [`batch`] | record batches: checks, canonical form, stamps |
-//! | [`error`] | one table from our refusals to Kafka's codes |
+//! | [`batch`] | record batches: their checks, their canonical form, and stamping them with offsets |
+//! | [`error`] | one table that maps our refusals to Kafka's codes |
 //! | [`fetch`] | Fetch responses and sessions |
 //! | [`login`] | OAUTHBEARER's messages; rules for the names of certificates |
 //! | [`pattern`] | regular expressions that clients send |

@@ -1,9 +1,9 @@
-//! The files that configure Kafka's clients: Java's properties, and the login that one of them holds.
-//! No error quotes a value, which may be a password.
+//! Parses the files that configure Kafka's clients: Java's properties, and the login in `sasl.jaas.config`. No error
+//! quotes a value, since it may be a password.
 
 use std::collections::BTreeMap;
 
-/// Only librdkafka has these keys, and a backslash in its files is a backslash.
+/// The keys whose values are not unescaped. Only librdkafka has these keys, and it takes backslashes literally.
 const VERBATIM: [&str; 7] = [
     "sasl.username",
     "sasl.password",
@@ -14,7 +14,8 @@ const VERBATIM: [&str; 7] = [
     "https.ca.location",
 ];
 
-/// Reads keys and values as `java.util.Properties` does, and trims values as Kafka does. Of a repeated key the last counts.
+/// Reads keys and values as `java.util.Properties` does, and trims values as Kafka does. If a key is repeated, its last
+/// value counts.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut properties = BTreeMap::new();
     let mut lines = text.lines().map(str::trim_ascii_start).zip(1..);
@@ -62,7 +63,7 @@ fn split(line: &str) -> (&str, &str) {
 }
 
 fn unescape(text: &str) -> Option<String> {
-    // In UTF-16, since two escapes can make one character.
+    // Collect UTF-16 units, since two escapes can form one character.
     let mut units = Vec::new();
     let mut characters = text.chars();
     while let Some(mut character) = characters.next() {

@@ -1,4 +1,4 @@
-//! Text for people, in terminals, logs and pages.
+//! Formats text for people to read in terminals, logs and pages, and parses the sizes that they type.
 
 pub use waybill_types::plural::grouped;
 
@@ -14,7 +14,7 @@ pub fn is_disruptive(character: char) -> bool {
         || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// `86 B`, `1.5 MB`.
+/// Formats a number of bytes, such as `86 B` or `1.5 MB`.
 pub fn size(bytes: u64) -> String {
     let mut units = ["kB", "MB", "GB", "TB", "PB", "EB"].into_iter().zip(1..);
     let fitting = units.find_map(|(unit, power)| {

@@ -1,4 +1,4 @@
-//! The files of a backup in its folder or bucket.
+//! Reads and writes the files of a backup in its folder or bucket.
 //!
 //! ```text
 //! waybill-backup               the index. Replacing it is what completes a run
@@ -18,27 +18,27 @@ const INDEX: &str = "waybill-backup";
 const UNFINISHED: &str = "waybill-backup.unfinished";
 const SUCCESSORS: &str = "waybill-backup.successors";
 const PIECES: &str = "pieces";
-/// How much of the earlier pieces each run reads back, from a random one on.
+/// How many bytes of the earlier pieces each run reads back to check them, starting at a random piece.
 const SAMPLED_BYTES: u64 = 64 << 20;
 
 /// A place for the backup of one node.
 #[derive(Clone, Debug, derive_more::Display)]
 pub struct BackupFiles(Destination);
 
-/// What a run has found before it begins.
+/// The state of a backup as a run found it before starting.
 pub struct Checked {
     /// What to ask of the node.
     pub request: BackupRequest,
-    /// The files of the index and of the unfinished one, as they were.
+    /// The contents of the index and of the unfinished index, as they were found.
     found: [Option<Bytes>; 2],
 }
 
-/// What a run has left.
+/// The result of a completed run.
 #[derive(Clone, Copy, Debug)]
 pub struct Updated {
     /// The moment that the backup shows, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Its size.
+    /// The total size of the backup's pieces.
     pub size_bytes: u64,
     /// The size of the pieces that were removed.
     pub removed_bytes: u64,
@@ -59,7 +59,7 @@ pub enum BackupError {
     /// A restore cannot read the index.
     #[error("{0} {1}: use another copy of the backup")]
     IndexUnreadable(String, IndexError),
-    /// A run cannot tell whose backup it would replace.
+    /// The index is damaged, so a run cannot tell whose backup it would replace.
     #[error(
         "{0} is damaged, so the backup there cannot be restored. If it was this node's, `--anew` replaces it with a complete new one"
     )]
@@ -90,12 +90,12 @@ impl BackupFiles {
         folder.join(INDEX).exists()
     }
 
-    /// A path, or the address of a bucket whose credentials are in the environment.
+    /// Opens a path, or the address of a bucket whose credentials are in the environment.
     pub fn new(address: &str) -> Result<Self, BackupError> {
         Ok(Destination::new(address, &|name| std::env::var(name).ok()).map(BackupFiles)?)
     }
 
-    /// Its address, in a form that does not depend on the working directory.
+    /// Returns the backup's address, in a form that does not depend on the working directory.
     pub fn absolute_address(&self) -> String {
         let address = self.to_string();
         std::fs::canonicalize(&address).map_or(address, |path| path.display().to_string())
@@ -112,7 +112,8 @@ impl BackupFiles {
         Signed::open(&file).map_err(|error| BackupError::IndexUnreadable(self.path(INDEX), error))
     }
 
-    /// What [`note_successor`](Self::note_successor) has stored, unverified. A damaged file counts as none.
+    /// Returns the changes that [`note_successor`](Self::note_successor) has stored, without verifying them. A damaged
+    /// file counts as empty.
     pub(super) async fn successors(&self) -> Result<Vec<NetworkChange>, BackupError> {
         let Some(file) = self.0.read(SUCCESSORS).await? else { return Ok(Vec::new()) };
         Ok(Codec::from_bytes(&file).or_log("earlier restores from this backup are not allowed for").unwrap_or_default())
@@ -132,8 +133,8 @@ impl BackupFiles {
         })
     }
 
-    /// Finds out which pieces are missing or damaged. It reads a sample of them, or with `verifies` all. With `starts_anew`, a damaged
-    /// index is passed over.
+    /// Finds out which pieces are missing or damaged. It reads a sample of the pieces, or all of them with `verifies`.
+    /// With `starts_anew`, a damaged index is ignored.
     pub async fn check(&self, verifies: bool, starts_anew: bool) -> Result<Checked, BackupError> {
         let found = self.indexes().await?;
         let mut request = BackupRequest::default();
@@ -171,7 +172,8 @@ impl BackupFiles {
         Ok(Checked { request, found })
     }
 
-    /// To be called once the node has given this run its turn: until then another one may have changed everything.
+    /// Fails if the indexes have changed since `check`. Call this once the node has given this run its turn, since
+    /// until then another run may have changed everything.
     pub async fn check_unchanged(&self, checked: &Checked) -> Result<(), BackupError> {
         match self.indexes().await? == checked.found {
             true => Ok(()),

@@ -1,4 +1,4 @@
-//! The successor's directory: its configuration, and its keys.
+//! Sets up the successor's directory, with its configuration and its keys.
 
 use super::Failure;
 use super::request::Restore;
@@ -36,7 +36,8 @@ enum Config {
 }
 
 impl Directory {
-    /// Gives it the backup's configuration, unless it has one.
+    /// Writes the backup's configuration into the directory, adapted to the successor, unless the directory already has
+    /// one.
     pub fn configure(restore: &Restore, source: &Source) -> Result<Self, Failure> {
         let dir = restore.dir.path();
         let mut files = source.state.files.clone();
@@ -109,7 +110,7 @@ impl Directory {
         }
     }
 
-    /// The command that runs it.
+    /// Returns the command with which the operator starts the node or connector.
     pub fn command(&self) -> String {
         let kind = if matches!(self.config, Config::Node(_)) { "node" } else { "connector" };
         let dir = NodeDir::new(self.file.parent().unwrap_or(Path::new("")));
@@ -119,7 +120,8 @@ impl Directory {
         }
     }
 
-    /// Marks it as being restored from this backup, or finds that it is. Any other keys or data are refused.
+    /// Marks the directory as being restored from this backup, or resumes such a restore. Refuses a directory with any
+    /// other keys or data.
     pub fn claim(&self, source: &Source) -> Result<RestoreState, Failure> {
         let ProcessConfig { data_dir: data, keys, genesis, .. } = self.process();
         let refused = |path: &Path, what: &str| Err(format!("{} {what}", path.display()).into());
@@ -156,7 +158,7 @@ impl Directory {
         Ok(state)
     }
 
-    /// Makes the successor's keys, unless an earlier attempt has, and certifies them.
+    /// Creates the successor's keys, unless an earlier attempt has done so, and certifies them with the root.
     pub fn make_node(&self, restore: &Restore, source: &Source, root: &Root) -> Result<NodeEntry, Failure> {
         let dir = &self.process().keys;
         let lost = &source.lost;
@@ -225,13 +227,14 @@ impl Directory {
         }
     }
 
-    /// The same for a node that is to have no links.
+    /// Like `parts`, for a node that runs without links.
     pub fn parts_alone(&self) -> Result<NodeParts, Failure> {
         Ok(self.parts(self.load()?, Port::new(None, Route::Direct)))
     }
 }
 
-/// A secured node stays so, with another port for its first listener. Any other gets a plain one on loopback.
+/// Returns the listener settings for a new Kafka port. A node whose first listener uses SASL_SSL keeps its listeners,
+/// and only that listener's port changes. Any other node gets a plaintext listener on loopback.
 fn listeners_with_port(backed_up: &str, port: u16) -> Vec<(String, String)> {
     let values = ["listeners", "advertised.listeners"].map(|setting| Some((setting, setting_in(backed_up, setting)?)));
     let moved = values.iter().flatten().filter_map(|(setting, value)| {
@@ -243,7 +246,8 @@ fn listeners_with_port(backed_up: &str, port: u16) -> Vec<(String, String)> {
     if moved.is_empty() { vec![("listeners".into(), format!("PLAINTEXT://127.0.0.1:{port}"))] } else { moved }
 }
 
-/// The operator's command, and never the backup's: whoever had broken into the lost node could run it where the root is.
+/// Returns the key command that the operator has given. The backup's command is never used: an attacker who had broken
+/// into the lost node could otherwise run code on the machine that has the root.
 fn successors_key_command(backed_up: &str) -> Result<String, Failure> {
     match (key_command(), setting_in(backed_up, KEY_COMMAND).filter(|line| !line.trim().is_empty())) {
         (None, Some(line)) => Err(format!(

@@ -51,8 +51,8 @@ impl LaterNodes {
         Ok(())
     }
 
-    /// How far the gap exceeds the previous successor's, and so how many of that node's records it skips. This halves
-    /// with each successor from one copy, which keeps the gap within [`GAP_MAX`].
+    /// Returns how far the gap exceeds the previous successor's gap, which is how many of that node's records it can
+    /// skip. The amount halves with each successor made from the same copy, which keeps the gap within [`GAP_MAX`].
     fn room_for_last(&self) -> u32 {
         (GAP_MAX - GAP).unbounded_shr(self.0.len() as u32)
     }

@@ -1,4 +1,4 @@
-//! Gives the successor the backup's payloads, and finds out which it still lacks.
+//! Imports the backup's payloads into the successor's stores, and finds out which payloads are still missing.
 
 use super::Failure;
 use super::directory::Directory;
@@ -23,23 +23,24 @@ const AT_ONCE: usize = 1024;
 pub(super) struct Imported {
     pub stored: u64,
     pub gone: u64,
-    /// How many of the first kind were not here before.
+    /// How many of the stored batches were not here before.
     pub added: u64,
-    /// How many of the first kind are partners'.
+    /// How many of the stored batches were received from partners.
     pub received: u64,
 }
 
 /// The sent or the received batches on one partition that the backup did not have.
 #[derive(Default)]
 pub(super) struct Missing {
-    /// How many a partner has signed for, or still shares with us. The node fetches those back.
+    /// How many of them a partner has signed for, or still shares with us. The node fetches those back.
     pub at_partners: u64,
-    /// How many nobody has, and the offsets within which they are.
+    /// How many of them nobody has. `offsets` is the range that contains them.
     pub lost: u64,
     pub offsets: Option<RangeInclusive<Offset>>,
 }
 
-/// What the ledgers have erased or deleted since the backup never reaches the new disk. Unless it `writes`, it only counts.
+/// Imports the backup's batches, or only counts them unless `writes` is set. Batches that the ledgers have erased or
+/// deleted since the backup never reach the new disk.
 pub(super) async fn import(
     source: &Source,
     node: &Node,
@@ -62,7 +63,8 @@ pub(super) async fn import(
                 }
                 imported.stored += 1;
                 imported.received += u64::from(origin == Origin::Received);
-                // A disk that was not lost may have a later version, without records that were erased since.
+                // A disk that was not lost may have a later version of the batch, without records that were erased
+                // since. Keep that version.
                 let entry = replica.as_ref().map(|replica| replica.reader.entry_at(batch.first)).transpose()?.flatten();
                 let later = entry
                     .as_deref()
@@ -80,8 +82,9 @@ pub(super) async fn import(
     Ok(imported)
 }
 
-/// A ledger that has not reached the batch says nothing about it. One that has replaced a payload of ours still wants it: the node
-/// rewrites it again if no partner has the new one. A partner's is left out if it has erased records.
+/// Whether the ledgers no longer want a batch from the backup. A batch that its ledger has not reached yet is kept. Our
+/// own batch is kept even if its payload has been replaced, because the node rewrites it again if no partner has the
+/// new payload. A partner's batch is left out if it contains erased records.
 fn is_gone(node: &Node, ledger: LedgerId, sender: &OrgId, batch: &Exported) -> Result<bool, Failure> {
     let is_ours = sender == node.org();
     let Some(replica) = node.replica(ledger) else { return Ok(!is_ours && node.has_dropped(ledger.topic)) };

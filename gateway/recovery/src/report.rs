@@ -12,7 +12,8 @@ use waybill_types::calendar::utc;
 use waybill_types::plural::{agreeing, count};
 use waybill_types::{LedgerId, Takeover};
 
-/// A node that has run on after a reset cannot tell when its snapshot was taken.
+/// The wording for the time from which data is lost. It is vague because a node that has kept running after a reset
+/// cannot tell when its snapshot was taken.
 pub(super) const SINCE_THE_COPY: &str = "since the snapshot or the damaged place, unless the backup has it";
 
 pub(super) struct Report<'a> {
@@ -23,7 +24,7 @@ pub(super) struct Report<'a> {
     pub obstacles: Vec<(LedgerId, Obstacle)>,
     /// The ledgers that end at a damaged piece.
     pub shortened: &'a [LedgerId],
-    /// From how many partitions partners are not served yet.
+    /// The number of partitions from which partners are not served yet.
     pub withheld: usize,
 }
 

@@ -16,20 +16,20 @@ pub struct Restore {
     pub root: PathBuf,
     /// The successor's directory.
     pub dir: NodeDir,
-    /// What differs from the lost node's address and ports.
+    /// The address and ports, where they differ from the lost node's.
     pub listening: Listening,
-    /// The successor's number, unless it is to be drawn.
+    /// The successor's number, or `None` to pick a free one.
     pub id: Option<NodeId>,
     /// Whether the organisation's other nodes are lost too.
     pub dismisses_all: bool,
     /// The organisations that are not waited for.
     pub without: BTreeSet<OrgId>,
-    /// Whether members that are off count among them.
+    /// Whether members that are switched off are also not waited for.
     pub leaves_out_members: bool,
     /// How many offsets takeovers skip, if not the default.
     pub gap: Option<u32>,
 
-    /// Whether what damaged pieces held is given up.
+    /// Whether to give up the contents of damaged pieces.
     pub skips_damaged: bool,
     /// Whether changes of the system ledger that only hidden members know of are given up.
     pub loses_changes: bool,
@@ -37,7 +37,7 @@ pub struct Restore {
     pub patience: Duration,
 }
 
-/// When a gap of this size is safe.
+/// Returns the message that tells the operator when a gap of this size is safe.
 pub fn gap_advice(gap: u32) -> String {
     format!(
         "A gap of {gap} is safe only if no partition took {gap} or more records after its newest copy. Otherwise offsets are used twice, and \

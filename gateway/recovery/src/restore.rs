@@ -1,11 +1,12 @@
-//! `waybill restore`: makes the successor of an organisation's lost nodes.
+//! Implements `waybill restore`, which makes a successor for an organisation's lost nodes.
 //!
 //! ```text
 //! keys and ledgers, on this machine -> ask the others -> the root signs the successor in, and the lost nodes out
 //!     -> the system ledger has that change, or is re-created with it -> the organisation ledger -> takeovers -> payloads
 //! ```
-//! The successor's consensus runs inside the command, with the root at hand. No connector and no Kafka listener does, so nothing is
-//! served meanwhile. Every step can be repeated, so a restore that has failed goes on when it is run again.
+//! The successor's consensus runs inside the command, where the root is available. No connector or Kafka listener runs,
+//! so nothing is served during the restore. Every step can be repeated, so a restore that has failed continues when it
+//! is run again.
 
 use super::Failure;
 use super::backup_files::BackupFiles;
@@ -55,7 +56,8 @@ impl Restore {
         self.succeed(&source, &directory, state, say).await
     }
 
-    /// A drill: reads the whole backup, executes its ledgers in a temporary directory, and calls the others. The node may be running.
+    /// Checks a backup without restoring it: reads all of it, executes its ledgers in a temporary directory, and calls
+    /// the other organisations. The node may be running.
     pub async fn check(&self, backup_files: BackupFiles, say: Say<'_>) -> Result<(), Failure> {
         let source = Source::open(backup_files, &Root::load(&self.root)?, self.skips_damaged).await?;
         say(source.describe());
@@ -142,10 +144,10 @@ impl Restore {
         let data = &directory.process().data_dir;
         let earlier = Agreement::load(&directory.process().genesis).map(|it| it.changes().to_vec()).unwrap_or_default();
         let successor = directory.make_node(self, source, &root)?;
-        // Whatever can be wrong on this machine shows before anybody else is told anything.
+        // Check everything that can be wrong on this machine before any other node is told anything.
         let ports = directory.prepare(&with_successor(&source.agreement, &successor, &source.kept, &root)?)?.ports;
         let port = directory.port(ports).await?;
-        // Once the node has run, a ledger may have been taken over, and must stay as it is.
+        // Once the successor has run, a ledger may have been taken over, so do not seed the ledgers again.
         let has_run = data_dir::journal(data).exists();
         let seed = source.seed(data, |_| !has_run).await?;
         later_nodes.check_gap(self.gap, seed.rules, say)?;
@@ -155,7 +157,8 @@ impl Restore {
         self.ask_around(&rejoin, &successor, &later_nodes, &port, tasks).await?;
         self.check_dismissal(&rejoin.agreement(), source, Some(successor.id))?;
         if !self.without.is_empty() && rejoin.must_recreate(&successor) {
-            // Those that are left out may know an earlier successor, and would refuse a change that does not follow its admission.
+            // The organisations that are left out may know an earlier successor, and would refuse a change that does
+            // not follow its admission.
             let noted = source.noted_changes();
             let admission = noted.iter().position(|change| admits(change, &successor));
             rejoin.append(&noted[..admission.unwrap_or(noted.len())]);
@@ -206,7 +209,7 @@ impl Restore {
         Ok(Arc::new(RejoinClient::new(Root::load(&self.root)?, source.kept.clone(), source.agreement.clone(), system)))
     }
 
-    /// Talks to the others until it is known that the successor can get in. That changes nothing anywhere.
+    /// Talks to other nodes until it is known that the successor can get in. This changes nothing on any node.
     pub(super) async fn ask_around(
         &self,
         rejoin: &Arc<RejoinClient>,
@@ -264,7 +267,7 @@ impl Restore {
     }
 }
 
-/// The steps that need the successor's consensus.
+/// Runs the steps of a restore that need the successor's consensus to be running.
 async fn finish(
     running: Running<'_>,
     source: &Source,
@@ -293,7 +296,7 @@ async fn finish(
     }
     state.save(data)?;
     let catch_up = RestoreCatchUp::new(data, state);
-    // The node goes on with what is left.
+    // If this round times out, the node finishes catching up once it runs.
     let _ = timeout_at(running.deadline(), catch_up.round(node)).await;
 
     let outstanding = hurrying::before_copying(node, node.replicas().iter().map(|it| it.ledger).collect()).await;
@@ -312,7 +315,7 @@ async fn finish(
     if successor.connector_address.is_some() {
         payloads::with_stores(directory, node, identity, async |importer| {
             imported = payloads::import(source, node, importer, true).await?;
-            // Our other nodes have whatever is missing.
+            // Look for missing payloads only if no other node of ours stays, since those nodes would have them.
             for replica in node
                 .replicas()
                 .into_iter()
@@ -332,7 +335,7 @@ async fn finish(
     Ok(catch_up)
 }
 
-/// Gives the organisation's ledger, which has begun anew, the state of the lost node.
+/// Writes the lost node's state to the organisation's ledger, which has started empty.
 async fn inherit(node: &Node, source: &Source, state: RestoreState) -> Result<RestoreState, Failure> {
     let Inheritance { mut commands, committed } = Inheritance::of(&source.state.organisation)?;
     let can_skip = node.global().system().rules().producer_ids_can_be_skipped();
@@ -346,7 +349,7 @@ async fn inherit(node: &Node, source: &Source, state: RestoreState) -> Result<Re
     Ok(RestoreState { first_producer_id: node.organisation().next_producer_id(), committed, ..state })
 }
 
-/// What hidden members have shown to be missing.
+/// Describes the changes of the system ledger that hidden members have shown to be missing from our copy, if any.
 fn loss_to_system_ledger(rejoin: &RejoinClient) -> Option<String> {
     let ahead = rejoin.members_ahead();
     let missing = ahead.values().max()?;

@@ -1,4 +1,5 @@
-//! A node whose consensus runs inside a command, with the root at hand: it gets into the network, and takes ledgers over.
+//! Drives a node whose consensus runs inside a command, where the root is available. The node gets admitted to the
+//! network, and takes ledgers over.
 
 use super::directory::Directory;
 use super::later_nodes::LaterNodes;
@@ -22,7 +23,7 @@ use waybill_types::{LedgerId, NodeEntry, OrgId, Takeover};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// A member that has not connected by then counts as off.
+/// A member that has not connected within this time counts as switched off.
 const MEMBERS_AWAITED: Duration = Duration::from_secs(10);
 pub(super) const NEEDS_OTHER_ROOTS: &str = "the system ledger has lost its quorum, and other organisations sequenced it too. One of them must run \
      `waybill network recreate` at its node, and get this root's signature. Then run this again";
@@ -33,7 +34,7 @@ pub(super) struct Running<'a> {
     pub later_nodes: &'a LaterNodes,
     pub directory: &'a Directory,
     pub rejoin: &'a RejoinClient,
-    /// A new node, or the one that is left of several.
+    /// The node that continues: a new node, or the survivor of several.
     pub successor: &'a NodeEntry,
     pub node: &'a Node,
     pub started: Instant,
@@ -45,7 +46,8 @@ impl Running<'_> {
         Instant::now() + self.restore.patience
     }
 
-    /// Returns when our copy of the system ledger has the change that admits the successor.
+    /// Keeps asking for admission, and returns once our copy of the system ledger has the change that admits the
+    /// successor.
     pub async fn get_admitted(&self, port: &Port) -> Result<(), Failure> {
         let Running { node, rejoin, successor, .. } = *self;
         let deadline = self.deadline();
@@ -70,7 +72,7 @@ impl Running<'_> {
                         self.recreate(&agreement).await?.map(|reason| format!("\n  {reason}")).unwrap_or_default()
                             + &failures;
                 }
-                // Nothing is wrong while the system ledger is only being fetched.
+                // Do not give up while the system ledger is still being fetched.
                 let height = || node.global().height(LedgerId::SYSTEM);
                 let before = height();
                 sleep(ASK_EVERY).await;
@@ -92,7 +94,8 @@ impl Running<'_> {
         }
         let mut agreement = rejoin.agreement();
         if rejoin.is_alone() {
-            // No ledger tells the nodes that stay.
+            // Our organisation has been removed, so no ledger carries the change to our remaining nodes. Call them
+            // directly.
             rejoin.call_others(successor, port.route(false)).await;
         }
         agreement.catch_up(&node.global().network_changes()?)?;
@@ -106,12 +109,13 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// The decision may be among the changes that are lost. Members only claim that, so it takes the operator's consent.
+    /// Whether to repeat the decision to hide members, which may be among the lost changes. We only have the members'
+    /// word for it, so this needs the operator's consent.
     fn hides_members_again(&self) -> bool {
         self.restore.loses_changes && self.rejoin.lacks_decision_to_hide()
     }
 
-    /// One attempt. Returns what has prevented it.
+    /// Makes one attempt to re-create the system ledger. Returns the obstacle if it fails.
     async fn recreate(&self, agreement: &Agreement) -> Result<Option<Obstacle>, Failure> {
         let mut without = self.without();
         if self.hides_members_again() {
@@ -125,7 +129,8 @@ impl Running<'_> {
         if !step.lacking_consent(&self.node.system_replicas()).is_empty() {
             return Err(NEEDS_OTHER_ROOTS.into());
         }
-        // Our replica may have fetched more than the global ledger has yet. The state machine rejects what it has already.
+        // Our replica may have fetched more than the global ledger has yet. That is harmless, since the state machine
+        // rejects changes that it already has.
         let system = self.node.global().system();
         let lacking = unrecorded(agreement.changes(), &self.node.global().network_changes()?, system.rules());
         let (changes, _) = following(system.roster(), lacking);
@@ -139,7 +144,8 @@ impl Running<'_> {
         Takeover { signature: self.rejoin.root.sign(&step.signed().0), ..step }
     }
 
-    /// A takeover should know all that the network knows. Without a leader of the global ledger, the parties' copies must do.
+    /// Waits until the node has caught up, since a takeover should know everything that the network knows. If the
+    /// global ledger has no leader, the parties' copies have to be enough.
     pub async fn catch_up(&self) {
         let node = self.node;
         let deadline = self.deadline();
@@ -158,7 +164,8 @@ impl Running<'_> {
         monitor.catch_up().await;
     }
 
-    /// Returns what cannot be taken over in time.
+    /// Takes over the lost nodes' ledgers. Returns the ledgers that could not be taken over in time, each with its
+    /// obstacle.
     pub async fn take_over(&self) -> Vec<(LedgerId, Obstacle)> {
         let deadline = self.deadline();
         loop {
@@ -182,7 +189,7 @@ impl Running<'_> {
         }
     }
 
-    /// The organisations that are not waited for by now.
+    /// Returns the organisations that are no longer waited for at this moment.
     fn without(&self) -> BTreeSet<OrgId> {
         let roster = self.node.roster();
         let is_over = self.later_nodes.let_members_be_left_out(self.restore)

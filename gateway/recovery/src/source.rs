@@ -1,4 +1,5 @@
-//! What a successor is made from: a backup as its root reads it, or what `waybill recover` has found on the node's own disk.
+//! Reads the source that a successor is made from. That is either a backup, decrypted with the root, or what
+//! `waybill recover` has found on the node's own disk.
 
 use super::later_nodes::LaterNodes;
 use super::rejoin::client::SystemCopy;
@@ -20,15 +21,16 @@ use waybill_storage::text_file;
 use waybill_types::calendar::utc;
 use waybill_types::{Codec, LedgerId, NetworkChange, NodeEntry, NodeId, OrgId, Rules};
 
-/// The state of a node of this root's organisation.
+/// The saved state of a node of this root's organisation.
 pub(super) struct Source {
     pub index: Index,
     pub state: State,
     /// The network, as that node knew it.
     pub agreement: Agreement,
-    /// That node.
+    /// The node that the state belongs to, and that the successor replaces.
     pub lost: NodeEntry,
-    /// The organisation's other nodes that go on. They have its ledger, so the state is not used.
+    /// The organisation's other nodes that stay in the network. If there are any, they have the organisation's ledger,
+    /// so the saved state of that ledger is not used.
     pub kept: BTreeSet<NodeId>,
     /// Whether the successor also has that node's archive and stores.
     pub has_own_disk: bool,
@@ -42,7 +44,7 @@ pub(super) struct Pieces {
     opener: RootOpener,
     /// See [`BackupFiles::successors`].
     successors: Vec<NetworkChange>,
-    /// The moment that they show, in milliseconds since 1970.
+    /// The time at which the backup was taken, in milliseconds since 1970.
     time_ms: u64,
     skips_damaged: bool,
 }
@@ -85,7 +87,8 @@ impl Source {
         let noted = state.files.get(REMOVAL_FILE).map(Vec::<NetworkChange>::from_bytes).transpose()?;
         let agreement = agreement.seen_by(&ours.id, &noted.unwrap_or_default());
         let is_successor = agreement.roster().is_alone() && agreement.roster().member(index.node) == Some(&signer);
-        // Anybody can encrypt to a root. Only a node that it has admitted can sign.
+        // Check who signed the backup. Anybody can encrypt to a root, but only a node that the root has admitted can
+        // sign.
         let is_ours = agreement.missing().is_empty()
             && agreement.genesis.network_id() == index.network
             && agreement.roster().has_root(&ours.id, ours.root_key)
@@ -123,7 +126,7 @@ impl Source {
         Ok(count)
     }
 
-    /// Each with its ledger.
+    /// Returns the pieces that hold batches, each with its ledger and whether the batches were sent or received.
     pub fn pieces_of_batches(&self) -> Vec<(LedgerId, Origin, Piece)> {
         let mut pieces = Vec::new();
         for (origin, ledgers) in [(Origin::Sent, &self.index.ledgers), (Origin::Received, &self.index.received)] {
@@ -134,7 +137,7 @@ impl Source {
         pieces
     }
 
-    /// The batches in one of those, each after its sender.
+    /// Reads the batches in one such piece, each paired with its sender.
     pub async fn batches(&self, origin: Origin, piece: Piece) -> Result<Vec<(OrgId, Exported)>, Failure> {
         if origin == Origin::Received {
             return Ok(self.read(piece).await?.unwrap_or_default());
@@ -148,7 +151,7 @@ impl Source {
         for (ledger, piece) in self.pieces_of_countersignatures() {
             for record in self.read::<Vec<Countersigned>>(piece).await?.unwrap_or_default() {
                 let checkpoint = &record.certificate.checkpoint;
-                // That of a branch would replace the one that the node has.
+                // Skip a countersignature from a branch, since it would replace the one that the node has.
                 if global.header(ledger, checkpoint.height)?.is_none_or(|header| header.hash() == checkpoint.head) {
                     global.keep_countersigned(record)?;
                 }
@@ -162,7 +165,7 @@ impl Source {
         all.flat_map(|(ledger, it)| it.countersignatures.iter().map(|blocks| (*ledger, blocks.piece))).collect()
     }
 
-    /// Executes the backup's ledgers into the archive in a data directory, those that are `wanted`.
+    /// Executes the backup's `wanted` ledgers into the archive of a data directory.
     pub async fn seed(&self, dir: &Path, wanted: impl Fn(LedgerId) -> bool) -> Result<Seed, Failure> {
         let seeding = Seeding::open(dir, self.index.network).await?;
         let mut shortened = Vec::new();
@@ -174,7 +177,8 @@ impl Source {
                 let is_ours = ledger == LedgerId::SYSTEM || seeded.reader().membership().is_only_of(&self.index.org);
                 match seeded.extend(stretches) {
                     Ok(()) => {}
-                    // The disk has left a partner's branch since the backup, and fetches the rest.
+                    // The disk has left a partner's branch since the backup was taken. Stop here, and let the node
+                    // fetch the remaining blocks.
                     Err(_) if self.has_own_disk && !is_ours => break,
                     Err(error) => return Err(format!("the backup's ledger {ledger} does not execute: {error}").into()),
                 }
@@ -205,7 +209,8 @@ impl Source {
         Ok(seed)
     }
 
-    /// The changes that have admitted earlier successors from the same backup. The root must not sign others in their place.
+    /// Returns the changes that admitted earlier successors from the same backup. The root must not sign different
+    /// changes in their place.
     pub fn noted_changes(&self) -> &[NetworkChange] {
         self.pieces.as_ref().map_or(&[], |pieces| &pieces.successors)
     }
@@ -230,7 +235,7 @@ impl Source {
         LaterNodes(later)
     }
 
-    /// The backup, unless there is none or it may be damaged.
+    /// Returns the backup to record as the successor's last, unless there is no backup or it may be damaged.
     pub fn whole_backup(&self) -> Option<Completed> {
         let pieces = self.pieces.as_ref().filter(|pieces| !pieces.skips_damaged)?;
         Some(Completed { time_ms: pieces.time_ms, destination: pieces.backup_files.absolute_address() })

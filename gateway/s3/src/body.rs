@@ -1,4 +1,4 @@
-//! A request's body: limits on time and memory, and its way into a [`Writer`].
+//! Reads a request's body within limits on time and memory, and passes it to a [`Writer`].
 
 use crate::checksum::{Algorithm, Hashes};
 use crate::chunked::Decoder;
@@ -18,30 +18,31 @@ use std::time::Duration;
 use tokio::time::timeout;
 use waybill_broker::files::Writer;
 
-/// The most that `s3s` may hold back: a signed chunk, or XML such as a list of 10,000 parts.
+/// The most bytes that `s3s` may buffer: a signed chunk, or XML such as a list of 10,000 parts.
 pub const HELD_BYTES_MAX: usize = 4 << 20;
-/// A piece of a body counts as at least this much, for its place in a list.
+/// A piece of a body counts as at least this many bytes, to cover its entry in a list.
 const PIECE_BYTES_MIN: usize = 128;
-/// Ten elements for each of 10,000 parts. An empty element takes over 20 times its size once it is parsed.
+/// The limit on XML tags, which allows ten elements for each of 10,000 parts. An empty element takes over 20 times its
+/// size once it is parsed.
 const TAGS_MAX: usize = 200_000;
-/// A smaller piece is copied, so that it does not keep one of the connection's buffers.
+/// A piece smaller than this is copied, so that it does not keep one of the connection's buffers alive.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
 const UNSIGNED_CHUNKS: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 
-/// What is known of a body below `s3s`.
+/// The state of a request's body as it is read from the connection, before `s3s` sees it.
 #[derive(Default)]
 pub struct Intake {
-    /// Read from the connection since a writer last got any.
+    /// The number of bytes read from the connection since a writer last took any.
     held_bytes: AtomicUsize,
-    /// Whether a writer gets it. Any other body is XML.
+    /// Whether the body is a file's content, which goes to a writer. Any other body is XML.
     is_file: AtomicBool,
     tags: AtomicUsize,
     /// Why reading has stopped, which `s3s` does not pass on.
     pub failure: Mutex<Option<S3Error>>,
-    /// A file's body that `s3s` does not get. It would demand a `Content-Length`, and hold whole chunks in memory.
+    /// A file's body that is kept from `s3s`, which would demand a `Content-Length` and hold whole chunks in memory.
     withheld: Mutex<Option<Body>>,
-    /// Those of HTTP itself, as opposed to those of `aws-chunked`.
+    /// The HTTP trailers, as opposed to the trailers inside an `aws-chunked` body.
     trailers: Mutex<HeaderMap>,
     xml_verifier: Mutex<Option<Verifier>>,
 }
@@ -79,7 +80,7 @@ impl Intake {
         }
     }
 
-    /// Has the XML checked while `s3s` reads it, and before any operation acts on it.
+    /// Arranges for the XML body's digests to be checked while `s3s` reads it, before any operation acts on it.
     pub fn verify_xml(&self, verifier: Verifier) {
         *self.xml_verifier.lock() = Some(verifier);
     }
@@ -93,7 +94,8 @@ impl Intake {
             verifier.update(piece);
         }
         self.hold(piece)?;
-        // Given the last piece, `s3s` would report a wrong SHA-256 as an internal error.
+        // Verify before passing on the last piece. Once `s3s` has it, it would report a wrong SHA-256 as an internal
+        // error.
         if is_last { self.handle_end() } else { Ok(()) }
     }
 
@@ -123,7 +125,8 @@ impl Intake {
         Ok(())
     }
 
-    /// Writes the whole body, and checks all that the request says of it. `wanted` is computed even if the client sends none.
+    /// Writes the whole body, and checks its length and digests against the request's claims. The `wanted` checksum is
+    /// computed even if the client sends none.
     pub async fn pour(
         &self,
         request: S3Request<Body>,
@@ -151,7 +154,7 @@ impl Intake {
                 write(bytes, &mut verifier, writer).await?;
             }
         }
-        // `s3s` takes a body that ends between two chunks for whole.
+        // Check the length here, because `s3s` treats a body that ends between two chunks as complete.
         if length.is_some_and(|length| length.parse() != Ok(writer.position())) {
             return Err(incomplete());
         }
@@ -169,7 +172,7 @@ impl Intake {
 /// Hashes and writes the next bytes of a file or a part.
 pub async fn write(bytes: Bytes, verifier: &mut Verifier, writer: &mut Writer) -> S3Result {
     verifier.update(&bytes);
-    // A fast client never makes its task wait, and votes share these threads.
+    // Yield, because a fast client never makes its task wait, and consensus votes share these threads.
     tokio::task::yield_now().await;
     writer.write(bytes).await.map_err(refused)
 }
@@ -182,7 +185,8 @@ fn incomplete() -> S3Error {
     s3_error!(IncompleteBody, "the body is not as long as the request says, or its chunks are malformed")
 }
 
-/// `s3s` keeps the types of these errors to itself.
+/// Converts an error from reading a body. It goes by the message, because `s3s` keeps the types of these errors
+/// private.
 fn unreadable(error: StdError) -> S3Error {
     match error.to_string().rsplit(' ').next() {
         Some("SignatureMismatch") => s3_error!(SignatureDoesNotMatch, "a chunk does not match its signature"),

@@ -1,4 +1,4 @@
-//! What is known of the endpoint, and of one request.
+//! Defines the context of the endpoint, and of one request before and after it is admitted.
 
 use crate::body::Intake;
 use crate::error::refused;
@@ -16,26 +16,26 @@ use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{FileError, FileTopic};
 
-/// Below the time-outs of the usual clients.
+/// How long a request waits for memory. It is shorter than the time-outs of the usual clients.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(20);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the methods of the traits of `s3s` return. Build it outside those methods: under their bounds on lifetimes, rustc proves
-/// anew that the broker is `Sync`, which takes five seconds each time.
+/// The return type of the methods of `s3s`'s traits. Build the future outside those methods: under their lifetime
+/// bounds, rustc proves again that the broker is `Sync`, which takes five seconds each time.
 pub type Answer<'a, T> = BoxFuture<'a, S3Result<T>>;
 
 /// An endpoint's settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Whether a request needs no access key, and is then `User:ANONYMOUS`.
+    /// Whether requests without an access key are accepted, as `User:ANONYMOUS`.
     pub admits_anonymous: bool,
-    /// The names under which browsers may ask anonymously, beside addresses and `localhost`.
+    /// The host names under which browsers may make anonymous requests, in addition to addresses and `localhost`.
     pub hosts: Vec<String>,
     /// How many clients may be connected. One host gets half of that.
     pub connections_max: usize,
     /// How long a client may neither send nor read.
     pub idle_max: Duration,
-    /// The memory of all transfers together. One needs up to 14 MiB.
+    /// The memory for all transfers together, in bytes. One transfer needs up to 14 MiB.
     pub buffer_bytes: usize,
 }
 
@@ -59,25 +59,26 @@ impl Endpoint {
         Arc::new(Endpoint { broker, room: Arc::new(Semaphore::new(settings.buffer_bytes)), settings, is_served })
     }
 
-    /// Waits for memory. A request must ask only once, or requests could wait for each other.
+    /// Reserves memory for a transfer, waiting if need be. A request must reserve only once, or requests could
+    /// deadlock.
     pub async fn room(&self, size_bytes: u32) -> S3Result<OwnedSemaphorePermit> {
         let room = timeout(ROOM_TIMEOUT, self.room.clone().acquire_many_owned(size_bytes)).await;
         room.ok().and_then(Result::ok).ok_or_else(|| s3_error!(SlowDown, "other transfers use all of s3.buffer.memory"))
     }
 }
 
-/// A request, before it is known whose it is.
+/// A request whose user is not known yet.
 pub struct Visit {
     /// Names the request in its answer and in the log.
     pub id: String,
     pub address: SocketAddr,
-    /// What its path names, if that is more than a bucket.
+    /// The object that the request's path names, unless it only names a bucket.
     pub object: Option<ObjectPath>,
     pub query: Vec<(String, String)>,
     /// The headers that were sent as parameters.
     pub query_headers: Vec<HeaderName>,
     pub intake: Arc<Intake>,
-    /// S3's name for it, once it is admitted.
+    /// S3's name for the operation, once the request's user is known.
     pub operation: OnceLock<String>,
 }
 
@@ -123,7 +124,7 @@ impl Call {
     pub async fn open(&self, name: &str) -> Result<FileTopic, FileError> {
         let Broker { files, ledgers, .. } = self.broker();
         match files.open(Some(&self.session), name).await {
-            // Another of our nodes may just have created it.
+            // Another of our nodes may just have created the topic, so catch up and try again.
             Err(FileError::NoTopic(_)) => {
                 let _ = ledgers.organisation_loaded().await;
                 let _ = ledgers.system_loaded(Instant::now() + CATCH_UP_TIMEOUT).await;

@@ -1,4 +1,5 @@
-//! ETags, and S3's checksums. Parts and files keep a checksum as its header has it, under that header's name.
+//! Computes ETags and S3's checksums. Parts and files store a checksum in their metadata, with the name and value of
+//! its header.
 
 use crate::headers::text;
 use base64::Engine;
@@ -18,7 +19,7 @@ pub const ALGORITHM: &str = "x-amz-checksum-algorithm";
 pub const SDK_ALGORITHM: &str = "x-amz-sdk-checksum-algorithm";
 pub const TYPE: &str = "x-amz-checksum-type";
 
-/// One of the many outputs of `s3s` that have a field for each algorithm, with those that some metadata has.
+/// Fills in the checksums from some metadata, in any of the many `s3s` outputs that have a field for each algorithm.
 macro_rules! with_checksums {
     ($metadata:expr, $output:expr) => {{
         let mut it = $output;
@@ -47,7 +48,7 @@ impl Algorithm {
         found.ok_or_else(|| s3_error!(InvalidRequest, "the checksums are CRC32, CRC32C, CRC64NVME, SHA1 and SHA256"))
     }
 
-    /// That of the checksum which a request has in a header, or promises as a trailer.
+    /// Returns the algorithm of the checksum that a request sends in a header, or announces as a trailer.
     pub fn sent(headers: &HeaderMap) -> S3Result<Option<Self>> {
         let trailers = ["x-amz-trailer", "trailer"].into_iter().filter_map(|name| text(headers, name));
         let names = headers.keys().map(|name| name.as_str()).chain(trailers.flat_map(|list| list.split(',')));
@@ -60,7 +61,7 @@ impl Algorithm {
         }
     }
 
-    /// The one that a request names, with or without a checksum.
+    /// Returns the algorithm that a request names, whether or not it also sends a checksum.
     pub fn asked(headers: &HeaderMap) -> S3Result<Option<Self>> {
         let name = text(headers, ALGORITHM).or(text(headers, SDK_ALGORITHM));
         name.filter(|name| !name.is_empty()).map(Self::named).transpose()
@@ -75,14 +76,15 @@ impl Algorithm {
         format!("{PREFIX}{self}").to_ascii_lowercase()
     }
 
-    /// Its checksum in metadata, which may be a partner's.
+    /// Returns this algorithm's checksum from a file's metadata. The metadata may come from a partner, so a value with
+    /// unexpected characters is ignored.
     pub fn kept(self, metadata: &Metadata) -> Option<&String> {
         metadata
             .get(&self.header())
             .filter(|it| it.bytes().all(|it| it.is_ascii_alphanumeric() || b"+/=-".contains(&it)))
     }
 
-    /// With its size in bytes.
+    /// Returns the CRC and its size in bytes, or `None` if the algorithm is not a CRC.
     pub fn crc(self) -> Option<(CrcAlgorithm, usize)> {
         match self {
             Self::Crc32 => Some((CrcAlgorithm::Crc32IsoHdlc, 4)),
@@ -92,7 +94,8 @@ impl Algorithm {
         }
     }
 
-    /// A file's checksum from the metadata and size of each part: that of all bytes, or else that of the parts' checksums.
+    /// Computes a file's checksum from the metadata and size of each part. With `is_full` it is the checksum of all
+    /// bytes, and otherwise the checksum of the parts' checksums.
     pub async fn of_parts(self, is_full: bool, parts: &[(&Metadata, u64)]) -> Option<String> {
         let sums = parts.iter().map(|(part, size)| Some((BASE64_STANDARD.decode(self.kept(part)?).ok()?, *size)));
         let sums: Vec<_> = sums.collect::<Option<_>>()?;
@@ -104,7 +107,7 @@ impl Algorithm {
         let (crc, width) = self.crc()?;
         let number = |bytes: Vec<u8>| bytes.into_iter().fold(0, |number, byte| number << 8 | u64::from(byte));
         let combine = move |sum, (part, size)| crc_fast::checksum_combine(crc, sum, number(part), size);
-        // Each of up to 10,000 steps multiplies matrices.
+        // Use a blocking thread, because each of up to 10,000 steps multiplies matrices.
         let whole: u64 = waybill_tasks::blocking(move || sums.into_iter().fold(0, combine)).await;
         Some(BASE64_STANDARD.encode(&whole.to_be_bytes()[8 - width..]))
     }
@@ -115,13 +118,13 @@ pub fn is_checksum(name: &str) -> bool {
     name.strip_prefix(PREFIX).is_some_and(|rest| !["algorithm", "type", "mode"].contains(&rest))
 }
 
-/// Of the checksum in a file's metadata.
+/// Returns the type of the checksum in a file's metadata: composite or full-object.
 pub fn kind(metadata: &Metadata) -> Option<ChecksumType> {
     let is_composite = Algorithm::ALL.into_iter().find_map(|it| it.kept(metadata))?.contains('-');
     Some(ChecksumType::from_static(if is_composite { ChecksumType::COMPOSITE } else { ChecksumType::FULL_OBJECT }))
 }
 
-/// The ETag of a file whose parts have these.
+/// Computes the ETag of a multipart file from its parts' ETags.
 pub fn etag_of_parts(etags: &[&str]) -> Option<String> {
     let mut md5 = Md5::new();
     etags.iter().try_for_each(|etag| hex::decode_array::<16>(etag).map(|bytes| md5.update(bytes)))?;

@@ -1,13 +1,14 @@
-//! Takes the framing off an `aws-chunked` body whose chunks are not signed.
+//! Removes the framing from an `aws-chunked` body whose chunks are not signed.
 //!
-//! `s3s` does that only for signed requests, and holds each chunk in memory. A client may send a whole file as one chunk.
+//! `s3s` does that only for signed requests, and holds each chunk in memory, although a client may send a whole file as
+//! one chunk.
 
 use bytes::Bytes;
 use httparse::Status;
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
 
-/// The longest line with a size, and all trailers together.
+/// The size limit of a chunk's size line, and of all trailers together.
 const FRAMING_BYTES_MAX: usize = 4096;
 const TRAILERS_MAX: usize = 8;
 

@@ -24,7 +24,8 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// For a request's body. `required` is the algorithm of the upload that the body is a part of.
+    /// Creates a verifier for a request's body. If the body is a part of an upload, `required` is that upload's
+    /// algorithm.
     pub fn of_body(headers: &HeaderMap, required: Option<Algorithm>) -> S3Result<Self> {
         let algorithm = match (required, Algorithm::sent(headers)?) {
             (Some(required), Some(sent)) if required != sent => {
@@ -44,13 +45,14 @@ impl Verifier {
         Ok(Verifier { claims: headers.clone(), hashing: Hashing::new(algorithm), sha256 })
     }
 
-    /// For the XML that completes an upload. The request's checksum is that of the file.
+    /// Creates a verifier for the XML that completes an upload. It ignores the request's `x-amz-checksum-*`, which
+    /// describes the file and not the XML.
     pub fn of_part_list(headers: &HeaderMap) -> S3Result<Self> {
         let claims = headers.iter().filter(|(name, _)| [CONTENT_MD5, CONTENT_SHA256].contains(&name.as_str()));
         Self::of_body(&claims.map(|(name, value)| (name.clone(), value.clone())).collect(), None)
     }
 
-    /// For the bytes that a request copies. Digests of its own, empty body say nothing about them.
+    /// Creates a verifier for the bytes that a request copies. It ignores the digests of the request's own, empty body.
     pub fn of_copy(headers: &HeaderMap, required: Option<Algorithm>) -> S3Result<Self> {
         let mut claims = headers.clone();
         claims.remove(CONTENT_SHA256);

@@ -1,4 +1,5 @@
-//! Decides whose a request is, once `s3s` has checked its signature, and refuses what we would otherwise silently not do.
+//! Identifies a request's user, once `s3s` has checked its signature. It also refuses requests for features that we
+//! would otherwise silently ignore.
 
 use crate::body::HELD_BYTES_MAX;
 use crate::call::{Answer, Call, Endpoint, Visit, attached};
@@ -19,18 +20,18 @@ use waybill_broker::audit;
 use waybill_broker::session::Context;
 use waybill_http::may_be_rebound;
 
-/// Both the id and the secret of a key that counts as none, for tools that always sign.
+/// The id and the secret of an access key that means "anonymous", for tools that always sign their requests.
 pub const ANONYMOUS_KEY: &str = "anonymous";
 pub const COPY_SOURCE: &str = "x-amz-copy-source";
-/// For quotas.
+/// The client id under which quotas apply to S3 requests.
 const CLIENT_ID: &str = "s3";
-/// For the audit log.
+/// The login mechanism that the audit log shows.
 const MECHANISM: &str = "access-key";
-/// What a reader and a writer hold.
+/// The memory that a copy needs, for one reader and one writer.
 const COPY_BYTES: u32 = 14 << 20;
-/// A week, as in S3.
+/// The longest validity of a presigned URL, in seconds: a week, as in S3.
 const PRESIGNED_S_MAX: u64 = 7 * 24 * 60 * 60;
-/// The beginnings of headers that ask for something we lack, and what there is instead.
+/// The prefixes of headers that ask for an unsupported feature, each with the advice for its error message.
 const UNSUPPORTED: [(&str, &str); 7] = [
     ("x-amz-server-side-encryption", "set waybill.sealing on the topic"),
     ("x-amz-object-lock-", "files cannot be locked"),
@@ -40,9 +41,9 @@ const UNSUPPORTED: [(&str, &str); 7] = [
     ("x-amz-write-offset-bytes", "send the whole file"),
     ("x-amz-if-match-", "use If-Match"),
 ];
-/// With these values, such a header asks for nothing.
+/// The values with which such a header asks for nothing, and so is accepted.
 const HARMLESS: [&str; 6] = ["", "false", "False", "private", "bucket-owner-read", "bucket-owner-full-control"];
-/// `s3s` takes a request with a subresource that it does not know for one of these.
+/// The operations that `s3s` falls back to when a request names a subresource that it does not know.
 const FALLBACKS: [&str; 5] = ["PutObject", "CopyObject", "DeleteObject", "CreateBucket", "DeleteBucket"];
 
 #[derive(Clone)]
@@ -81,7 +82,8 @@ impl Door {
         Ok(Call { endpoint: self.0.clone(), visit, session, _room: self.0.room(size_bytes).await? })
     }
 
-    /// Tells the audit log of a request that was not let in. `s3s` does not say which key it had.
+    /// Records a refused request in the audit log. It parses the access key's id itself, because `s3s` does not report
+    /// it.
     pub fn note_refusal(&self, visit: &Visit, authorization: Option<&str>) {
         let signed = authorization.and_then(|it| Some(it.split_once("Credential=")?.1));
         let id = signed.or(visit.parameter("X-Amz-Credential")).or(visit.parameter("AWSAccessKeyId"));
@@ -133,7 +135,8 @@ impl S3Access for Door {
         check_access(self, request)
     }
 
-    /// Leaves the download's name and type to the operation, since `s3s` refuses any that are not ASCII.
+    /// Hides the requested download name and type from `s3s`, which refuses any that are not ASCII. The operation reads
+    /// them from the query instead.
     fn get_object<'a: 'all, 'b: 'all, 'all>(&'a self, request: &'b mut S3Request<GetObjectInput>) -> Answer<'all, ()> {
         request.input.response_content_disposition = None;
         request.input.response_content_type = None;
@@ -142,7 +145,7 @@ impl S3Access for Door {
 }
 
 impl NameValidation for Door {
-    /// A topic's name need not be one that S3 allows.
+    /// Accepts every character that a topic's name may have, even where S3 would not allow it.
     fn validate_bucket_name(&self, name: &str) -> bool {
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
     }
@@ -162,7 +165,7 @@ fn check_access<'a>(door: &'a Door, request: &'a mut S3AccessContext<'_>) -> Ans
         let visit = attached(request.extensions_mut())?;
         let asked = (request.method(), request.s3_op().name());
         let call = door.admit(visit, request.credentials(), asked, request.headers()).await?;
-        // `s3s` would parse its XML first.
+        // Refuse an unsupported operation here, since `s3s` would first parse its XML.
         let operation = request.s3_op().name();
         if !(door.0.is_served)(operation) {
             return Err(s3_error!(NotImplemented, "{operation} is not supported"));
@@ -179,10 +182,12 @@ fn unusable(error: KeyError) -> S3Error {
     }
 }
 
-/// What S3 demands of a signature, and `s3s` does not. With an added header, a URL for one upload would copy any of its user's files.
+/// Applies the checks on a signature that S3 makes and `s3s` does not. Otherwise, by adding an unsigned header, the
+/// holder of a URL for one upload could copy any of its user's files.
 fn check_signed(visit: &Visit, headers: &HeaderMap) -> S3Result {
     let authorization = text(headers, "authorization");
-    // `s3s` would accept version 2 there whatever its date. In URLs it expires, and is still boto3's default.
+    // In this header, `s3s` would accept a version 2 signature whatever its date. Version 2 stays allowed in URLs,
+    // where it expires and is still boto3's default.
     if authorization.is_some_and(|it| !it.starts_with("AWS4-HMAC-SHA256")) {
         return Err(s3_error!(InvalidRequest, "sign the request with AWS4-HMAC-SHA256"));
     }

@@ -1,4 +1,4 @@
-//! S3's codes for our errors. Clients repeat a request after 503, and after no other of these.
+//! Maps our errors to S3's codes. Of these, 503 is the only one after which clients repeat a request.
 
 use hyper::StatusCode;
 use s3s::{S3Error, S3ErrorCode};

@@ -1,4 +1,4 @@
-//! What happens to every request before `s3s` gets it, and to every response after.
+//! Prepares every request before `s3s` gets it, and finishes every response afterwards.
 
 use crate::call::{Endpoint, ObjectPath, Visit};
 use crate::door::{COPY_SOURCE, Door};
@@ -24,7 +24,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use waybill_auth::FAILURE_DELAY;
 use waybill_http::FIELDS_MAX;
 
-/// After this long, an answer that may take minutes begins, and then gets a space at each beat.
+/// If a slow operation takes longer than this, its response begins early, and a space is sent at each `BEAT` to keep
+/// the connection alive.
 const SLOW: Duration = Duration::from_secs(10);
 const BEAT: Duration = Duration::from_secs(1);
 const DECLARATION: &[u8] = br#"<?xml version="1.0" encoding="UTF-8"?>"#;
@@ -82,18 +83,20 @@ impl Front {
         let is_success = response.status().is_success();
         let headers = response.headers_mut();
         headers.insert(X_AMZ_REQUEST_ID, HeaderValue::try_from(&visit.id).expect("an id has only hexadecimal digits"));
-        // After a body that may be unread, or a `100 Continue` that never came, clients lose track of where requests begin.
+        // Close the connection after a body that may be unread, or a `100 Continue` that was never sent, because
+        // clients then lose track of where requests begin.
         if if has_body { !is_success } else { expects } {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        // A file is often a partner's, and shares its host with our web page.
+        // Keep browsers from running a file's content. The file is often a partner's, and is served from the same host
+        // as our web page.
         headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         let is_saved = text(headers, "content-disposition").is_some_and(|it| it.starts_with("attachment;"));
         if wants_page && headers.contains_key(header::ETAG) && !is_saved {
             headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
         }
-        // `s3s` does this only for GET.
+        // `s3s` sets status 206 only for GET.
         if is_success && headers.contains_key(header::CONTENT_RANGE) {
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
         }
@@ -129,14 +132,15 @@ impl Front {
     }
 }
 
-/// Refuses what `s3s` must not see, and completes the headers. Returns the names of those that the query has.
+/// Refuses requests that `s3s` must not see, and copies headers from the query. Returns the names of the copied
+/// headers.
 fn prepare(head: &mut Parts, query: &[(String, String)]) -> S3Result<Vec<HeaderName>> {
     if query.len() > FIELDS_MAX {
         return Err(s3_error!(InvalidArgument, "a query can have at most {FIELDS_MAX} parameters"));
     }
     let query_headers = query::copy_to_headers(query, &mut head.headers)?;
 
-    // `s3s` would read a form into memory before anybody is admitted.
+    // `s3s` would read a form into memory before the request is admitted.
     let is_form =
         |it: &HeaderValue| it.as_bytes().to_ascii_lowercase().trim_ascii().starts_with(b"multipart/form-data");
     if head.method == Method::POST && head.headers.get_all("content-type").iter().any(is_form) {
@@ -153,7 +157,8 @@ fn failed(error: S3Error) -> Response<Body> {
     })
 }
 
-/// Answers 200 at once, as S3 does. The outcome is in the body, where clients also look for an error.
+/// Responds with 200 at once, as S3 does, and sends spaces until the work is done. The outcome is in the body, where
+/// clients also look for an error.
 fn kept_alive(work: BoxFuture<'static, Response<Body>>) -> Response<Body> {
     let rest = stream::try_unfold(Some(work), |work| async {
         let Some(mut work) = work else { return Ok::<_, StdError>(None) };

@@ -1,4 +1,4 @@
-//! Headers as a file's metadata, and as conditions.
+//! Converts between HTTP headers and a file's metadata, and evaluates conditional headers.
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
@@ -9,12 +9,13 @@ use waybill_broker::files::{Condition, File};
 use waybill_ledger::manifest::Metadata;
 
 const USER_PREFIX: &str = "x-amz-meta-";
-/// Names and values together, as in S3.
+/// The size limit of user metadata, counting names and values together, as in S3.
 const USER_BYTES_MAX: usize = 2048;
 pub const DESCRIBING: [&str; 4] = ["content-type", "content-encoding", "content-language", "content-disposition"];
-/// Whether a proxy may keep a file, or where it sends a browser, is not for a partner to say.
+/// The headers that are only served for our own files. A partner must not decide whether a proxy may cache a file, or
+/// where a browser is redirected.
 const DIRECTING: [&str; 3] = ["cache-control", "expires", "x-amz-website-redirect-location"];
-/// The end of the year 9999. A partner that orders a topic alone chooses its times.
+/// The latest time that is shown: the end of the year 9999. A partner that sequences a topic alone can choose any time.
 const TIME_S_MAX: u64 = 253_402_300_799;
 
 pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -33,7 +34,7 @@ pub fn check_unambiguous(headers: &HeaderMap) -> S3Result {
     Ok(())
 }
 
-/// In whole seconds, so that listings agree with `Last-Modified`.
+/// Converts a time to whole seconds, so that listings agree with `Last-Modified`.
 pub fn time(time_ms: u64) -> Timestamp {
     (UNIX_EPOCH + Duration::from_secs(TIME_S_MAX.min(time_ms / 1000))).into()
 }
@@ -42,7 +43,7 @@ pub fn etag(file: &File) -> Option<ETag> {
     Some(ETag::Strong(file.manifest.etag()))
 }
 
-/// What a request's file keeps of its headers.
+/// Returns the headers of a request that its file keeps as metadata.
 pub fn metadata(headers: &HeaderMap) -> S3Result<Metadata> {
     if headers.contains_key(USER_PREFIX) {
         return Err(s3_error!(InvalidArgument, "user metadata needs a name after {USER_PREFIX}"));
@@ -97,7 +98,7 @@ pub fn from_pairs<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>)
     headers
 }
 
-/// What a write demands of its name.
+/// Returns the condition that a write sets on the file that currently has its name.
 pub fn condition(headers: &HeaderMap) -> S3Result<Condition> {
     match (text(headers, "if-match"), text(headers, "if-none-match")) {
         (etag, None) => Ok(matching(etag)),

@@ -1,4 +1,4 @@
-//! Headers that travel in a URL's query, where SDKs put them when they presign it.
+//! Reads headers from a URL's query, where SDKs put them when they presign the URL.
 
 use crate::checksum::{Algorithm, SDK_ALGORITHM};
 use crate::claims::CONTENT_SHA256;
@@ -7,7 +7,7 @@ use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
 use s3s::{S3Result, s3_error};
 
-/// The beginnings of parameters that stand for a header, and must not contradict it.
+/// The prefixes of parameters that stand for a header, and must not contradict it.
 const BINDING: [&str; 11] = [
     "content-md5",
     "x-amz-checksum-",
@@ -22,9 +22,10 @@ const BINDING: [&str; 11] = [
     "x-amz-website-redirect-location",
 ];
 
-/// Copies such parameters into the headers, and returns their names.
+/// Copies the parameters that stand for headers into the headers, and returns their names.
 ///
-/// This must precede the check of the signature: version 4 covers them as parameters, but version 2 only as headers.
+/// This must happen before the signature is checked: signature version 4 covers them as parameters, but version 2 only
+/// as headers.
 pub fn copy_to_headers(query: &[(String, String)], headers: &mut HeaderMap) -> S3Result<Vec<HeaderName>> {
     let has_sdk_checksum = query.iter().any(|(name, _)| name.eq_ignore_ascii_case(SDK_ALGORITHM));
     let mut copied = Vec::new();
@@ -36,7 +37,8 @@ pub fn copy_to_headers(query: &[(String, String)], headers: &mut HeaderMap) -> S
         if !is_binding && !is_default {
             continue;
         }
-        // The SDK for JavaScript has no body when it presigns an upload, and adds the checksum of that.
+        // The SDK for JavaScript has no body when it presigns an upload, and adds the checksum of an empty body. Ignore
+        // that checksum.
         if has_sdk_checksum && Algorithm::ALL.iter().any(|it| it.header() == name && it.of_nothing() == *value) {
             continue;
         }

@@ -13,9 +13,9 @@ use waybill_transport::TcpListener;
 
 /// A bound `s3.listener`.
 pub struct S3Listener {
-    /// At least one. They share the limits.
+    /// The listening sockets, of which there is at least one. They share the limits.
     pub sockets: Vec<TcpListener>,
-    /// Without one it speaks plain HTTP.
+    /// The TLS keystore. Without one, the endpoint speaks plain HTTP.
     pub keystore: Option<Keystore>,
     /// Who is let in, and the limits.
     pub settings: Settings,

@@ -19,18 +19,18 @@ pub fn finish(response: &mut Response<Body>, request_id: &str) {
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
 }
 
-/// The name that a listing has shown like this.
+/// Restores a name whose forbidden characters a listing has replaced.
 pub fn original_name(shown: &str) -> String {
     let restore = |name: String, character| name.replace(&substitute(character), &String::from(character));
     NONCHARACTERS.into_iter().fold(shown.to_owned(), restore)
 }
 
-/// XML 1.0 allows the characters of its section 2.2 only, even as references.
+/// Replaces the characters that XML 1.0 forbids. It allows only those of its section 2.2, even as character references.
 fn well_formed(written: &str) -> String {
     let mut xml = String::with_capacity(written.len());
     for character in written.chars() {
         match character {
-            // A parser would turn it into a line feed.
+            // A parser would turn a literal carriage return into a line feed.
             '\r' => xml.push_str("&#13;"),
             '\t' | '\n' | ' '..='\u{FFFD}' | '\u{10000}'.. => xml.push(character),
             _ => xml.push_str(&substitute(character)),
@@ -39,7 +39,8 @@ fn well_formed(written: &str) -> String {
     xml
 }
 
-/// Has the character's number, so that a listing can continue after a name with it.
+/// Returns the replacement for a character that XML forbids. It includes the character's number, so that a listing can
+/// continue after a name that contains it.
 fn substitute(character: char) -> String {
     format!("{}{:04X}", char::REPLACEMENT_CHARACTER, u32::from(character))
 }

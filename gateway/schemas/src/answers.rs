@@ -1,4 +1,4 @@
-//! The answer to each route.
+//! Builds the response to each route.
 
 use crate::error::{Code, Error};
 use crate::fingerprint::Fingerprint;
@@ -11,7 +11,7 @@ use waybill_node::lookup;
 use waybill_protocol::batch::SchemaId;
 use waybill_tasks::blocking;
 
-/// One answer to `/schemas`.
+/// The size limit of one response to `/schemas`.
 pub const LISTED_BYTES_MAX: usize = 16 << 20;
 
 /// Returns the body of the response.
@@ -109,7 +109,8 @@ async fn by_version(
     }
 }
 
-/// Java's deserialisers ask this for the version of a schema that they have got by its id.
+/// Finds the version of a subject that has the schema in the body. Java's deserialisers use this to learn the version
+/// of a schema that they fetched by its id.
 async fn look_up(call: &Call, asked: &Asked, subject: &str, body: &[u8]) -> Result<Value, Error> {
     // The parser's own message may quote the whole body.
     let wanted: Schema = serde_json::from_slice(body).map_err(|error| {
@@ -143,7 +144,7 @@ async fn look_up(call: &Call, asked: &Asked, subject: &str, body: &[u8]) -> Resu
     Err(Code::NoSchema.because("Schema not found"))
 }
 
-/// Megabytes of JSON would hold up the worker's other tasks.
+/// Computes a fingerprint on a blocking thread, since megabytes of JSON would hold up the worker's other tasks.
 async fn fingerprint(text: String) -> Option<Fingerprint> {
     blocking(move || Fingerprint::of(&text)).await
 }
@@ -171,19 +172,19 @@ async fn schemas(call: &Call, asked: &Asked) -> Result<String, Error> {
     Ok(answer + "]")
 }
 
-/// For listings, which have what can be read now.
+/// Catches up, and returns the schemas for a listing. A listing ignores errors, and shows whatever can be read now.
 async fn caught_up(scope: &Scope) -> Vec<Found<'_>> {
     scope.catch_up().await;
     scope.listed()
 }
 
-/// By subject, and then by version and id.
+/// Groups schemas by subject, and then by version and id.
 fn by_subject<'a>(
     call: &Call,
     asked: &Asked,
     all: Vec<Found<'a>>,
 ) -> BTreeMap<String, BTreeMap<(i32, u32), Found<'a>>> {
-    // Java's client sends this for all subjects of all contexts.
+    // Java's client sends the prefix `:*:` to ask for the subjects of all contexts.
     let prefix = asked.parameter("subjectPrefix").unwrap_or_default().trim_start_matches(":*:");
     let mut subjects: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
     for found in all {
@@ -220,7 +221,8 @@ fn text<'a>(asked: &Asked, schema: &'a Schema) -> Result<&'a str, Error> {
     schema.descriptor().ok_or_else(|| Code::InvalidSchema.because(message))
 }
 
-/// It has no GUID: clients would cache the schema under that, and so let one partner answer for another's.
+/// Returns a schema as JSON. The GUID is left out: clients would cache the schema under it, which would let one partner
+/// supply another partner's schema.
 fn content(asked: &Asked, found: &Found<'_>, schema: &Schema) -> Result<Value, Error> {
     let mut json = json!({ "schema": text(asked, schema)? });
     if let Some(kind) = &schema.schema_type {

@@ -1,4 +1,5 @@
-//! Errors, with the codes of Confluent's API. The first three digits of each are its HTTP status.
+//! Defines the registry's errors, with the codes of Confluent's API. The first three digits of each code are its HTTP
+//! status.
 
 use hyper::StatusCode;
 use waybill_protocol::error::{Failure, Refusal};

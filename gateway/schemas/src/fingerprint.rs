@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::LazyLock;
 
-/// Equal for texts that differ only in spaces, escapes and the order of objects' members.
+/// A hash that is equal for JSON texts that differ only in spaces, escapes and the order of objects' members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Fingerprint(u64);
 
@@ -16,7 +16,7 @@ impl Fingerprint {
     }
 
     fn new(kind: Kind, value: impl Hash) -> Self {
-        /// Secret, so that nobody can search for two texts with one fingerprint.
+        /// The hash's key is secret, so that nobody can search for two texts with the same fingerprint.
         static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         Fingerprint(KEY.hash_one((kind, value)))
     }

@@ -1,4 +1,4 @@
-//! The reading part of Confluent's Schema Registry API, for the schemas that travel with records.
+//! Serves the read-only part of Confluent's Schema Registry API, for the schemas that are sent along with records.
 //!
 //! ```text
 //! request -> login (user) -> route -> scope (which topics, of which registry) -> answer
@@ -6,20 +6,22 @@
 //!
 //! # Invariants
 //! - **A request acts for a user**, through a `Session`, and sees only the schemas of topics that the user may read.
-//! - **An answer is from one organisation's registry**, and the request says which. Nothing is guessed.
-//! - **References name their registry**, as in `:.acme:address`: clients ask for them without saying whose they are.
-//! - **404 means that there is none.** While a topic's schemas cannot be read, the answer is 503, which clients retry.
+//! - **An answer comes from one organisation's registry**, and the request says which. Nothing is guessed.
+//! - **References name their registry**, as in `:.acme:address`, because clients ask for a referenced schema without
+//!   saying whose it is.
+//! - **404 means that the schema does not exist.** While a topic's schemas cannot be read, the answer is 503, which
+//!   clients retry.
 //!
 //! # Layout
-//! A module uses only those below it.
+//! A module uses only the modules below it in this table.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `server` | the listener, and what happens to every request |
-//! | `login` | who asks |
+//! | `server` | the listener, and the handling common to all requests |
+//! | `login` | identifying a request's user |
 //! | `answers` | the answer to each route |
-//! | `scope` | which schemas a context and a subject mean |
-//! | `route` | paths and queries |
+//! | `scope` | which schemas a context and a subject refer to |
+//! | `route` | parsing paths and queries |
 //! | `fingerprint` | whether two texts are the same JSON |
 //! | `error` | Confluent's codes for our errors |
 #![deny(clippy::unwrap_used, clippy::panic)]

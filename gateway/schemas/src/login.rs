@@ -1,4 +1,4 @@
-//! Decides whose a request is.
+//! Identifies a request's user, from HTTP Basic authentication or a bearer token.
 
 use crate::error::{Code, Error};
 use base64::Engine;
@@ -19,9 +19,9 @@ const CLIENT_ID: &str = "schema-registry";
 /// The listener's settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Whether a request needs no login, and is then `User:ANONYMOUS`.
+    /// Whether requests without a login are accepted, as `User:ANONYMOUS`.
     pub admits_anonymous: bool,
-    /// The names under which browsers may ask anonymously, beside addresses and `localhost`.
+    /// The host names under which browsers may make anonymous requests, in addition to addresses and `localhost`.
     pub hosts: Vec<String>,
     /// The limit on connections.
     pub connections_max: usize,
@@ -51,7 +51,7 @@ async fn log_in(
 ) -> Result<Principal, Error> {
     let given = headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or_default());
     let basic = given.and_then(basic);
-    // Some clients send an empty user and password for none.
+    // Some clients send an empty user and password when they have no login.
     if given.is_none() || basic.as_ref().is_some_and(|(user, password)| user.is_empty() && password.is_empty()) {
         return match settings.admits_anonymous && !may_be_rebound(headers, &settings.hosts) {
             true => Ok(Principal::Anonymous),

@@ -1,4 +1,4 @@
-//! Paths and queries.
+//! Parses a request's path and query into a route.
 
 use crate::error::{Code, Error};
 use hyper::{Method, Uri};
@@ -24,11 +24,11 @@ pub enum Route {
     Id(SchemaId, OfId),
     Subjects,
     Versions(String),
-    /// `None` is the latest.
+    /// One version of a subject. `None` means the latest version.
     Version(String, Option<i32>, OfVersion),
     /// Finds the version that has the schema in the body.
     Lookup(String),
-    /// Of a subject, or of the registry.
+    /// The configuration of a subject, or of the whole registry.
     Config(Option<String>),
     Mode,
 }
@@ -71,7 +71,7 @@ impl Asked {
         Ok(Asked { context: context.map(str::to_owned), route, query })
     }
 
-    /// Clients send an empty one for none.
+    /// Returns a query parameter. An empty value counts as absent, since clients send it that way.
     pub fn parameter(&self, name: &str) -> Option<&str> {
         self.query.iter().find(|(given, value)| given == name && !value.is_empty()).map(|(_, value)| value.as_str())
     }

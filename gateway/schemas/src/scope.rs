@@ -1,10 +1,12 @@
-//! Which schemas a request means. Ids, subjects and versions of different organisations collide, so it must name one registry:
+//! Works out which schemas a request refers to.
 //!
-//! | it has | and means |
+//! The ids, subjects and versions of different organisations collide, so a request must identify one registry:
+//!
+//! | the request has | it refers to |
 //! |---|---|
 //! | a context, `.acme` | acme's schemas, in all topics that the user may read |
-//! | a subject such as `orders-value` | those of the topic that the user's consumers call `orders` |
-//! | neither | those of the only registry whose topics the organisation's clients use, if there is only one |
+//! | a subject such as `orders-value` | the schemas of the topic that the user's consumers call `orders` |
+//! | neither | the schemas of the registry whose topics the organisation's clients use, if there is only one such registry |
 
 use crate::error::{Code, Error};
 use crate::route::split_context;
@@ -26,11 +28,11 @@ const QUOTED_MAX: usize = 300;
 pub struct Call {
     pub broker: Arc<Broker>,
     pub session: Session,
-    /// From the URL.
+    /// The context that the URL names, if any.
     pub context: Option<String>,
 }
 
-/// Some schemas of some topics.
+/// The schemas that a request may refer to, as a list of topics and a filter.
 pub struct Scope {
     topics: Vec<TopicSchemas>,
     filter: Filter,
@@ -38,9 +40,9 @@ pub struct Scope {
 
 enum Filter {
     All,
-    /// Those that this part of the records names.
+    /// The schemas that this part of the records, the key or the value, names.
     Part(RecordPart),
-    /// Those of this subject in the sender's registry.
+    /// The schemas that have this subject in the sender's registry.
     Subject(String),
 }
 
@@ -57,7 +59,7 @@ impl Call {
         self.within(self.context.as_deref(), Filter::All)
     }
 
-    /// Where an id is looked for.
+    /// Returns the scope in which to look for an id.
     pub async fn scope_of_id(&self, id: SchemaId, subject: Option<&str>) -> Result<Scope, Error> {
         let (context, subject) = self.split(subject.unwrap_or_default())?;
         let Some(context) = context else {
@@ -67,11 +69,12 @@ impl Call {
                 None => self.of_only_registry(subject).await,
             };
         };
-        // The application may read another party's topic with the same client.
+        // The subject may name a topic of another registry, since the application may read another party's topic with
+        // the same client.
         let is_foreign = self.topic_in(subject).is_some_and(|(name, _)| !self.is_served_by(name, context));
         let mut scope =
             self.within(Some(context), if is_foreign { Filter::Subject(subject.into()) } else { Filter::All });
-        // The answer calls the subject's topic what the request does.
+        // Make the response use the same name for the subject's topic as the request does.
         if let Some(asked) = self.topic_in(subject).and_then(|(name, _)| self.session.visible_name(name))
             && let Some(listed) = scope.topics.iter_mut().find(|it| it.topic.topic.id == asked.topic.id)
         {
@@ -80,10 +83,11 @@ impl Call {
         Ok(scope)
     }
 
-    /// Where a subject's versions are.
+    /// Returns the scope in which to look for a subject's versions.
     pub async fn scope_of_subject(&self, given: &str) -> Result<Scope, Error> {
         let (context, subject) = self.split(given)?;
-        // With a context in it, it is a reference, which has the sender's name.
+        // A subject that includes a context is a reference. It has its name from the sender's registry, so it is not
+        // resolved to a topic.
         let topic = self.topic_in(subject).filter(|_| split_context(given).0.is_none());
         match (context, topic) {
             (None, Some((name, part))) => self.of_topic(name, Filter::Part(part)).await,
@@ -96,7 +100,7 @@ impl Call {
         }
     }
 
-    /// The gate decides about each topic from which a text leaves.
+    /// Reads a schema. The user's access is checked for each topic from which a schema's text is served.
     pub async fn read(&self, found: &Found<'_>) -> Result<Schema, Error> {
         self.session.topic(&found.topic.topic.name, AclOperation::Read)?;
         Ok(found.topic.read(&found.listed).await?)
@@ -109,7 +113,7 @@ impl Call {
         }
     }
 
-    /// The topic that a subject is named after, also if that was deleted or is no longer shared.
+    /// Returns the topic that a subject is named after, even if that topic was deleted or is no longer shared.
     fn topic_in<'a>(&self, subject: &'a str) -> Option<(&'a str, RecordPart)> {
         let parts = [("-key", RecordPart::Key), ("-value", RecordPart::Value)];
         let (name, part) = parts.into_iter().find_map(|(end, part)| Some((subject.strip_suffix(end)?, part)))?;
@@ -125,7 +129,7 @@ impl Call {
 
     async fn of_topic(&self, name: &str, filter: Filter) -> Result<Scope, Error> {
         let topic = self.session.topic(name, AclOperation::Read)?;
-        // As a Fetch does, so that no partner can change what the name means.
+        // Bind the name as a Fetch does, so that no partner can change what it means.
         self.broker.naming.bind_names(std::iter::once(&*topic)).await;
         let message = || format!("the schemas of topic '{name}' do not travel: its owner has not set waybill.schemas");
         let topic = self.broker.schemas.of(topic).ok_or_else(|| Code::NoSubject.because(message()))?;
@@ -144,7 +148,8 @@ impl Call {
         Ok(self.within(Some(registries.first().map_or("", OrgId::as_str)), filter))
     }
 
-    /// The topics in use if they have this GUID, and else all. A partner can give its schema any GUID.
+    /// Returns the scope for a GUID: the topics in use if they have it, and otherwise all topics. The topics in use
+    /// come first because a partner can give its schema any GUID.
     async fn of_guid(&self, id: SchemaId) -> Scope {
         let mut used = self.all();
         used.topics.retain(|it| self.broker.schemas.is_in_use(&it.topic.topic));
@@ -161,7 +166,7 @@ impl Call {
 }
 
 impl Scope {
-    /// Those that this node has read so far. Of each topic the oldest come first.
+    /// Returns the schemas in this scope that this node has read so far. Within each topic, the oldest come first.
     pub fn listed(&self) -> Vec<Found<'_>> {
         let all =
             self.topics.iter().flat_map(|topic| topic.listed().into_iter().map(move |listed| Found { topic, listed }));
@@ -180,11 +185,13 @@ impl Scope {
         self.topics.iter().zip(outcomes).filter_map(|(topic, outcome)| Some((topic, outcome.err()?.into()))).collect()
     }
 
-    /// All that fit, after catching up. Without any it is an error: `missing`, unless some could not be read.
+    /// Catches up, and returns all schemas that fit. If there are none, fails with `missing`, or with the error of a
+    /// topic that could not be read.
     pub async fn all(&self, fits: impl Fn(&Listed) -> bool, missing: Error) -> Result<Vec<Found<'_>>, Error> {
         let failed = self.catch_up().await;
         let found: Vec<_> = self.listed().into_iter().filter(|found| fits(&found.listed)).collect();
-        // A topic that cannot be read may have another schema of that name only if it has another registry.
+        // A topic that cannot be read only matters if it has a different registry, since only then can it have another
+        // schema of that name.
         let matters = |topic: &TopicSchemas| found.first().is_none_or(|found| found.topic.registry != topic.registry);
         match failed.into_iter().find(|(topic, _)| matters(topic)) {
             Some((_, error)) => Err(error),
@@ -193,7 +200,7 @@ impl Scope {
         }
     }
 
-    /// The same for what never changes once it is there, which usually needs no catching up.
+    /// Like `all`, for lookups whose result never changes once it exists. Those usually need no catching up.
     pub async fn known(&self, fits: impl Fn(&Listed) -> bool, missing: Error) -> Result<Vec<Found<'_>>, Error> {
         let found: Vec<_> = self.listed().into_iter().filter(|found| fits(&found.listed)).collect();
         let is_one_registry = self.topics.windows(2).all(|pair| pair[0].registry == pair[1].registry);
@@ -201,7 +208,7 @@ impl Scope {
     }
 }
 
-/// The schema that all of these are.
+/// Returns one of the found schemas if they are all the same schema, and fails as ambiguous otherwise.
 pub fn the_one<'a, 'b>(found: &'b [Found<'a>], what: &str) -> Result<&'b Found<'a>, Error> {
     let same = |pair: &[Found<'_>]| {
         pair[0].listed.digest == pair[1].listed.digest && pair[0].topic.registry == pair[1].topic.registry

@@ -1,4 +1,4 @@
-//! The listener, and what happens to every request.
+//! Runs the registry's listener, and applies the limits that all requests share.
 
 use crate::answers::{LISTED_BYTES_MAX, answer};
 use crate::error::{Code, Error};
@@ -22,26 +22,28 @@ use waybill_http::read_body;
 use waybill_tasks::Tasks;
 use waybill_transport::TcpListener;
 
-/// Longer than clients keep a connection in their pools, so that none sends into one that is closing.
+/// How long a connection may be idle. It is longer than clients keep a connection in their pools, so that no client
+/// sends on a connection that is closing.
 const IDLE_MAX: Duration = Duration::from_secs(120);
-/// For a whole request. Below the time-outs of the usual clients, which then learn the reason.
+/// The time limit for a whole request. It is shorter than the time-outs of the usual clients, so that they learn the
+/// reason.
 const TIMEOUT: Duration = Duration::from_secs(9);
-/// The body of a lookup, which is one schema.
+/// The size limit of a lookup's body, which is one schema.
 const BODY_BYTES_MAX: usize = 4 << 20;
-/// Requests that are answered at a time. Each may hold a few schemas in memory.
+/// How many requests are answered at a time. Each may hold a few schemas in memory.
 const REQUESTS_AT_ONCE: usize = 64;
-/// For the large bodies and the listings that are being answered. Further ones wait.
+/// The memory for the large bodies and the listings that are being answered. Further requests wait.
 const WORKING_BYTES_MAX: usize = 32 << 20;
-/// For the large answers that clients have not read yet. Further ones are refused.
+/// The memory for large responses that clients have not read yet. Further requests for large responses are refused.
 const UNREAD_BYTES_MAX: usize = 64 << 20;
-/// A smaller body or answer is not counted, so that large ones do not hold up deserialisers.
+/// A body or response below this size is not counted, so that large ones do not hold up deserialisers.
 const LARGE_BYTES_MIN: usize = 64 << 10;
 
 /// A bound `schema.listener`.
 pub struct SchemaListener {
-    /// At least one. They share the limits.
+    /// The listening sockets, of which there is at least one. They share the limits.
     pub sockets: Vec<TcpListener>,
-    /// Without one it speaks plain HTTP.
+    /// The TLS keystore. Without one, the listener speaks plain HTTP.
     pub keystore: Option<Keystore>,
     /// Who is let in, and the limits.
     pub settings: Settings,
@@ -55,7 +57,7 @@ struct Server {
     unread_bytes: Arc<Semaphore>,
 }
 
-/// An answer, which counts until its connection has sent it.
+/// A response, which counts towards `UNREAD_BYTES_MAX` until its connection has sent it.
 struct UnreadAnswer {
     text: String,
     _room: OwnedSemaphorePermit,
@@ -105,7 +107,7 @@ async fn respond(server: Arc<Server>, address: SocketAddr, request: Request<Inco
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/vnd.schemaregistry.v1+json"));
-    // A schema's text is often a partner's.
+    // Keep browsers from guessing the content type, since a schema's text is often a partner's.
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     if status == StatusCode::UNAUTHORIZED {
         headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"waybill\", charset=\"UTF-8\""));

@@ -1,4 +1,4 @@
-//! `waybill access`: grants, offers, requests and approvals between organisations.
+//! `waybill access` lists and changes the grants, offers and requests between organisations.
 
 use super::client::{Preferred, fetch_report, send};
 use super::{CliError, NodeArguments, Output, dates, runtime};

@@ -1,4 +1,4 @@
-//! `waybill alerts`: failed checks and unusual behaviour.
+//! `waybill alerts` lists a node's alerts about failed checks and unusual behaviour, and marks them as expected.
 
 use super::client::{Preferred, fetch_report, send};
 use super::{CliError, NodeArguments, Output, runtime};

@@ -1,4 +1,6 @@
-//! `waybill apply`: makes a node agree with a file. Changes and new codes go to standard output, and remarks to standard error.
+//! `waybill apply` changes a node's state to match a TOML file, or exports that state.
+//!
+//! Changes and new invitation codes go to standard output, and remarks go to standard error.
 
 use super::client::{Preferred, Target, ask, send};
 use super::invite::Inviting;
@@ -13,7 +15,7 @@ use waybill_storage::text_file;
 use waybill_types::network::Role;
 use waybill_types::plural::{agreeing, count};
 
-/// The node sequences steps that come together in one block.
+/// The number of steps that are sent concurrently. Steps that arrive together are sequenced in one block.
 const STEPS_AT_ONCE: usize = 8;
 
 #[derive(Debug, clap::Args)]
@@ -96,7 +98,7 @@ fn read(path: &Path) -> Result<Wanted, CliError> {
     Wanted::of(&file).map_err(|error| CliError::file(path, error))
 }
 
-/// Returns how many changes were not made.
+/// Carries out the plan, and returns the number of changes that were not made.
 async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments, out: &Output) -> usize {
     let mut failed = 0;
     for (number, stage) in plan.stages.iter().enumerate() {
@@ -139,7 +141,7 @@ async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments, out: &Ou
     failed
 }
 
-/// Whether it was made.
+/// Reports the outcome of a change, and returns whether the change was made.
 fn report(change: impl std::fmt::Display, outcome: Result<(), CliError>, out: &Output) -> bool {
     match &outcome {
         Ok(()) => tell(change, out),

@@ -1,7 +1,8 @@
-//! `waybill approve`, `role`, `remove` and `address`: changes of the network, each with one command.
+//! `waybill approve`, `role`, `remove` and `address` each propose or approve a change of the network.
 //!
-//! What a root signs, and the words, are computed here from the change and the genesis. So a node that has been broken into cannot
-//! have an offline root sign anything other than what the operator has named.
+//! The command itself computes the bytes that the root signs, and the words that operators compare, from the change and
+//! the genesis. A compromised node therefore cannot make an offline root sign anything other than the change that the
+//! operator has named.
 
 use super::client::{Preferred, Target, ask, fetch_report, send, show_report};
 use super::error::AskError;
@@ -216,9 +217,9 @@ pub(super) fn address(AddressArguments { address, signing }: AddressArguments, o
     Ok(())
 }
 
-/// A node, and its network as it is now.
+/// The context of a command that changes the network: the node that it talks to, and the network's current membership.
 pub(super) struct Desk {
-    /// `None` with a login, which may come from any machine.
+    /// The node's configuration. It is `None` if the command uses a login, because it may then run on another machine.
     config: Option<ProcessConfig>,
     pub address: Target,
     pub org: OrgId,
@@ -270,13 +271,14 @@ impl Desk {
         Ok(self.roster().change_under(self.runtime.block_on(rules_in_force(&self.address))?, part))
     }
 
-    /// What would never arrive if an organisation left now, in words.
+    /// Asks the node to describe the batches that would never be delivered if `org` left now.
     fn unpulled(&self, org: &OrgId) -> Result<String, CliError> {
         let request = ListUnpulled { organisation: org.clone(), format: Format::Table };
         self.runtime.block_on(fetch_report(&self.address, &request))
     }
 
-    /// Says that, if a change removes an organisation. A node of an earlier release cannot tell, which must not stop the change.
+    /// Prints the batches that have not been pulled, if the change removes an organisation. A node of an earlier
+    /// release cannot report them, so a failure is only a warning.
     fn warn_of_unpulled(&self, next: &OrganisationNodes, out: &Output) {
         if next.nodes.is_empty() {
             match self.unpulled(&next.org.id) {
@@ -323,7 +325,8 @@ impl Desk {
         }
     }
 
-    /// Signs a change if our signature counts, and has the node ask the others.
+    /// Signs a change if it needs our root's signature, and asks the node to collect the other organisations'
+    /// signatures.
     fn propose(&self, signing: &Signing, mut change: NetworkChange, force: bool, out: &Output) -> Result<(), CliError> {
         let roster = self.roster();
         let is_ours = change.part.org.id == self.org;

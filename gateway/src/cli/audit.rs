@@ -1,4 +1,5 @@
-//! `waybill audit`.
+//! `waybill audit` prints past deliveries, past permissions, or the proof that replicas have signed conflicting
+//! messages.
 
 use super::client::{Preferred, Target, download};
 use super::{CliError, NodeArguments, Output, dates, runtime, unwritten};

@@ -1,4 +1,5 @@
-//! `waybill backup` and `waybill restore`.
+//! `waybill backup` copies a running node into a folder or bucket, and `waybill restore` makes a successor from that
+//! copy.
 
 use super::client::{Preferred, open, send};
 use super::error::AskError;
@@ -109,7 +110,7 @@ pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), C
     super::runtime()?.block_on(async {
         let checked = backup_files.check(arguments.verify, arguments.anew).await?;
         let request = TakeBackup { request: &checked.request, without_received: arguments.without_received };
-        // The node lets no other run begin for as long as this lives.
+        // The node refuses to start another backup for as long as this response is open.
         let mut answer = open(&address, &request).await?;
         backup_files.check_unchanged(&checked).await?;
         let damaged = checked.request.unusable.len();

@@ -1,4 +1,5 @@
-//! `waybill org card`: which legal entity an organisation is, and its root's fingerprint.
+//! `waybill org card` publishes and lists cards, which name an organisation's legal entity, together with the roots'
+//! fingerprints.
 
 use super::approve::{Desk, Signing};
 use super::client::{Preferred, ask, send};
@@ -53,7 +54,8 @@ pub(super) fn run(Arguments { name, address, register, signing }: Arguments, out
     ))
 }
 
-/// A contract needs these too: a node stays certified by the root that admitted it first.
+/// Formats the fingerprints of an organisation's earlier roots. A legal contract needs them too, because a node stays
+/// certified by the root that first admitted it.
 fn earlier_lines(fingerprints: &[String]) -> String {
     let parsed = fingerprints.iter().filter_map(|text| text.parse::<Fingerprint>().ok());
     parsed.map(|earlier| format!("\n    earlier root {earlier}, which receipts of its older nodes show")).collect()

@@ -1,4 +1,5 @@
-//! How operators' commands talk to a node: at its HTTP port, or as a user.
+//! The client through which operators' commands talk to a node, either at its HTTP port or at a Kafka listener after a
+//! login.
 
 use super::error::AskError;
 use super::output::{warn_of_missing_evidence, word};
@@ -28,22 +29,22 @@ use waybill_transport::TcpStream;
 use waybill_transport::http::client;
 
 pub(super) const DEV_DATA_DIR: &str = "./waybill-data";
-/// Until the response's headers have come. Its body may take any time.
+/// The time limit for a response's headers. The body may take any time.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a closed port is tried, since a script may have started the node a moment ago.
+/// How long a command keeps trying a closed port, since a script may have started the node only a moment ago.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const START_PAUSE: Duration = Duration::from_millis(100);
 
 /// Which node of a `waybill dev` network is asked when none is named.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Preferred {
-    /// A party to the exchange.
+    /// An organisation that sends or receives records.
     Trader,
-    /// One that holds no payload.
+    /// An organisation that holds no payloads.
     Witness,
 }
 
-/// Where a command asks. It displays as an address.
+/// The destination of a command's requests. It displays as an address.
 pub(super) enum Target {
     /// A node's HTTP port, and its token if it has one.
     Port(String, Option<String>),
@@ -61,7 +62,7 @@ impl fmt::Display for Target {
 }
 
 impl NodeArguments {
-    /// The address to ask.
+    /// Works out where to send requests, from the login, the node's directory, `--node`, or a running `waybill dev`.
     pub(super) fn address(&self, preferred: Preferred) -> Result<Target, CliError> {
         if self.login.is_given() {
             if self.names_port() {
@@ -94,9 +95,10 @@ impl NodeArguments {
         self.node.is_some() || self.data_dir != Path::new(DEV_DATA_DIR)
     }
 
-    /// The configuration of the node, and the address to ask, for commands that need its files.
+    /// Returns the node's configuration and its HTTP port, for commands that need the node's files.
     pub(super) fn configured(&self) -> Result<(NodeConfig, Target), CliError> {
-        // Other commands would ask `waybill dev` here, so this one must not silently act on a real node.
+        // With these arguments, other commands would talk to `waybill dev`, so this command must not silently act on a
+        // real node.
         if self.dir.is_none() && self.node.is_none() && Endpoints::load(&self.data_dir).is_ok() {
             return Err(CliError::usage(
                 "the network of `waybill dev` cannot be changed: name the directory of a real node with --dir",
@@ -107,20 +109,22 @@ impl NodeArguments {
         Ok((dir.load()?, self.port_of(&dir)?))
     }
 
-    /// Whether this names a node of this machine that cannot sign for its organisation.
+    /// Returns whether the arguments name a local node whose root is offline, so that it cannot sign for its
+    /// organisation.
     pub(super) fn has_root_offline(&self) -> bool {
         let config = self.found_dir().ok().flatten().and_then(|dir| dir.load().ok());
         config.is_some_and(|config| config.process.online_root().is_none())
     }
 
-    /// The HTTP port of a node's or a connector's directory, unless another address is given.
+    /// Reads the HTTP port and its token from a node's or connector's directory. `--node` overrides the address.
     fn port_of(&self, dir: &NodeDir) -> Result<Target, CliError> {
         let file = dir.connector_config().map_or_else(|| dir.check_finished().map(|()| dir.config()), Ok)?;
         let (address, token) = HttpPort::find(&file)?;
         Ok(Target::Port(self.node.clone().unwrap_or_else(|| address.to_string()), token))
     }
 
-    /// The directory of the node that is asked. `None` for one that is named by its address, or is of `waybill dev`.
+    /// Returns the directory of the node that the command talks to. Returns `None` if the command uses a login, names
+    /// the node only by its address, or talks to `waybill dev`.
     pub(super) fn found_dir(&self) -> Result<Option<NodeDir>, CliError> {
         if self.login.is_given() || self.dir.is_none() && (self.names_port() || Endpoints::load(&self.data_dir).is_ok())
         {
@@ -131,7 +135,8 @@ impl NodeArguments {
     }
 }
 
-/// The directory that is named, or else the current one, the only one that this user has set up, or the system's.
+/// Finds a node's directory. It tries, in order, the named directory, the current directory, the only directory that
+/// this user has set up, and the system service's directory.
 pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, CliError> {
     let is_of_dev = |dir: &&Path| {
         !dir.join("node.toml").exists() && dir.ancestors().take(2).any(|dir| Endpoints::load(dir).is_ok())
@@ -167,7 +172,8 @@ pub(super) async fn ask<Q: Question>(target: &Target, question: &Q) -> Result<Q:
     Ok(serde_json::from_str(&answer?).map_err(|error| AskError::NotJson(target.to_string(), error))?)
 }
 
-/// Prints a report that the node writes as text or as JSON. A node that has only the text gives a `result`.
+/// Prints a report that the node formats as text or as JSON. If the node offers only text, `--json` prints it in the
+/// field `result`.
 pub(super) async fn show_report(target: &Target, request: &impl Request, out: &Output) -> Result<(), CliError> {
     let report = fetch_report(target, request).await?;
     if report.starts_with(['{', '[']) { out.document(report) } else { out.say(report) }
@@ -213,7 +219,7 @@ enum Source {
 }
 
 impl Stream {
-    /// The next bytes of a response that does not end by itself.
+    /// Returns the next bytes of a response whose content marks its own end. It is an error if the body ends first.
     pub(super) async fn next(&mut self) -> Result<Bytes, CliError> {
         self.chunk().await?.ok_or_else(|| AskError::EndedEarly(self.address.clone()).into())
     }
@@ -245,7 +251,8 @@ async fn open_encoded(target: &Target, request: Encoded) -> Result<Stream, CliEr
             (response.status(), Source::Port(response.into_body()))
         }
         Target::User(login) => {
-            // A connection belongs to a runtime, and some commands have one for each request.
+            // Open a new connection, because a connection belongs to a runtime, and some commands create a runtime for
+            // each request.
             let mut remote = login.another();
             let (status, response) = remote.request(request).await?;
             (status, Source::User(remote, response))
@@ -255,12 +262,14 @@ async fn open_encoded(target: &Target, request: Encoded) -> Result<Stream, CliEr
     if status.is_success() { Ok(response) } else { Err(AskError::Refused(status, response.text().await?).into()) }
 }
 
-/// Commands may carry a password, and are executed because they come from this machine. So they go through no proxy, and follow no
-/// redirection.
+/// Sends a request to a node's HTTP port, and retries for a while if the port is closed.
+///
+/// Requests may carry a password, and the node executes them because they come from this machine. They therefore use no
+/// proxy and follow no redirects.
 async fn ask_port(address: &str, token: Option<&str>, encoded: Encoded) -> Result<Response<Incoming>, AskError> {
     let Encoded { method, target, body } = encoded;
     let path = PathAndQuery::try_from(&*target).map_err(|error| AskError::InvalidPath(target.clone(), error))?;
-    // That the node is down is an answer to `waybill status`.
+    // `waybill status` does not retry, because "the node is down" is one of its answers.
     let deadline = Instant::now() + if path == ShowStatus::ROUTE.path { Duration::ZERO } else { START_TIMEOUT };
     loop {
         let asked = request(address, token, method.clone(), path.clone(), body.clone());
@@ -288,10 +297,11 @@ pub async fn request(
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let (mut sender, connection) = client::over(stream).await?;
-    // It ends with the response.
+    // This task ends when the response does.
     Tasks::default().job("command-connection", connection);
     let mut request = hyper::Request::builder().method(method).uri(path).header(HOST, address);
-    // While the node is down, any user of the machine can listen on its port.
+    // While the node is down, any user of the machine can listen on its port. Send the token only after the listener
+    // has proved that it already knows it.
     if let Some(token) = token {
         let challenge = generate_secret()?;
         let asking =

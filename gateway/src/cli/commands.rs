@@ -1,4 +1,4 @@
-//! The top-level commands, and the modules that run them.
+//! Defines the top-level commands, and dispatches each to the module that runs it.
 
 use super::node::{Kind, NodeCommand};
 use super::{

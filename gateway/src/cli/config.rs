@@ -1,4 +1,4 @@
-//! `waybill config`.
+//! `waybill config` checks a configuration file, or prints an example.
 
 use super::node::{self, Kind};
 use super::{CliError, DirArgument, Output};

@@ -1,4 +1,4 @@
-//! Asks before something is deleted.
+//! Asks the user for confirmation before a command deletes something.
 
 use super::CliError;
 use console::Term;

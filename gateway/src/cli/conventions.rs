@@ -1,10 +1,12 @@
-//! Tests that every command, present or future, has `--json`, finds its node as the others do, and takes its topic as they do.
+//! Tests that every command, present or future, has `--json`, and finds its node and takes its topic in the standard
+//! way.
 
 use super::words::TOPIC_IDS;
 use super::{Cli, DirArgument, NodeArguments, manual, parse};
 use clap::{Arg, Args, Command, CommandFactory};
 
-/// These have no node to find: they make one, or work on the files that they are given. A `--dir` of theirs is a new directory.
+/// The commands that need not find a node, because they create one or work on the files that they are given. If one of
+/// them has `--dir`, it names a new directory.
 const WITHOUT_NODE: &[&str] = &[
     "commands",
     "completions",

@@ -1,9 +1,9 @@
-//! A date without a time means 00:00 UTC, which surprises as the end of a period.
+//! Warns when a period ends with a bare date, which means 00:00 UTC and therefore leaves that day out.
 
 use super::output::remark;
 use waybill_types::calendar::parse_utc;
 
-/// Says so if `--until` is such a date.
+/// Prints a remark if `--until` is a date without a time.
 pub(super) fn remark_on_until(until: Option<&str>) {
     until.and_then(left_out).iter().for_each(|text| remark(text));
 }

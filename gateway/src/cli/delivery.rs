@@ -1,4 +1,4 @@
-//! `waybill delivery`: batches that their sender has not served in time.
+//! `waybill delivery` handles batches that their sender has not served in time.
 
 use super::client::{Preferred, send, show_report};
 use super::payload::offsets;

@@ -1,4 +1,4 @@
-//! `waybill dev`.
+//! `waybill dev` runs a network of four organisations in one process, for trying Waybill out.
 
 use super::{CliError, Output};
 use crate::dev::{Dev, Options, User};
@@ -64,7 +64,7 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let log_format = if out.is_json() { LogFormat::Json } else { arguments.log_format };
     out.claim();
     logging::log(log_format);
-    // Four nodes that find and lose each other would bury the banner.
+    // Keep the log quiet at first: messages from four nodes connecting to each other would bury the banner.
     let is_for_people = log_format == LogFormat::Human;
     logging::set_quiet(is_for_people);
     let metrics = telemetry::metrics();
@@ -99,7 +99,7 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
             _ = interrupt.recv() => return Ok(()),
             _ = terminate.recv() => return Ok(()),
         };
-        // On one line, so that a script can wait for it.
+        // The JSON is printed on one line, so that a script can wait for it.
         let _ = out.document(if out.is_json() { json!(dev.endpoints()).to_string() } else { dev.banner() });
         logging::set_quiet(false);
         tokio::select! {

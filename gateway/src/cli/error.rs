@@ -1,4 +1,4 @@
-//! Why a command has failed, by who is to blame. The text is one sentence for the operator.
+//! The errors of commands, grouped by who is to blame. Each displays as one sentence for the operator.
 
 use super::remote::RemoteError;
 use hyper::StatusCode;
@@ -16,14 +16,14 @@ use waybill_setup::credentials::CredentialsError;
 use waybill_setup::directory::SetupError;
 use waybill_setup::joining::JoinError;
 
-/// `EX_CONFIG` of sysexits.h: starting again would not help.
+/// The exit code `EX_CONFIG` from sysexits.h, which says that a restart would not help.
 const MISCONFIGURED: u8 = 78;
 
 type Cause = Box<dyn Error + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CliError {
-    // The operator, and the operator's files.
+    // Errors in the operator's request or files.
     /// The command line cannot be parsed.
     #[error("{}", .0.to_string().trim_start_matches("error: ").split("\n\n").next().unwrap_or_default())]
     Arguments(clap::Error),
@@ -51,7 +51,7 @@ pub(super) enum CliError {
     #[error("{0}")]
     Misconfigured(String),
 
-    // A node, or the way to it.
+    // Errors of a node, or of the connection to it.
     #[error(transparent)]
     Node(#[from] AskError),
     #[error(transparent)]
@@ -63,18 +63,18 @@ pub(super) enum CliError {
     Step(#[from] StepError),
     #[error(transparent)]
     Join(#[from] JoinError),
-    /// The node of a directory does not answer. The text says why, as far as this machine shows it.
+    /// The node in a local directory does not answer. The text says why, as far as this machine can tell.
     #[error("{0}")]
     NodeDown(String),
     #[error(transparent)]
     NotStarted(Cause),
 
-    // This machine.
+    // Errors of this machine.
     #[error(transparent)]
     System(io::Error),
     #[error("cannot start the runtime: {0}")]
     NoRuntime(io::Error),
-    /// Standard input has not given what is named.
+    /// Standard input could not be read. The first field names what was expected from it.
     #[error("{0} cannot be read: {1}")]
     Input(&'static str, io::Error),
     #[error("the output cannot be written: {0}")]
@@ -84,14 +84,14 @@ pub(super) enum CliError {
     Tool(String),
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// With the node's reason, and the destination.
+    /// The node has aborted a backup. The fields are the node's reason and the backup's destination.
     #[error("{0}. An earlier backup in {1} is still intact")]
     BackupFailedAtNode(String, String),
-    /// With the error of the step that has failed.
+    /// A step of a restore or recovery has failed with this error.
     #[error("{0}")]
     Restore(Cause),
 
-    // The command has run, and its result is bad.
+    // The command has run, but its result is a failure.
     /// A receipt, a proof or a contract has not passed its check.
     #[error("{0}")]
     CheckFailed(String),
@@ -99,7 +99,8 @@ pub(super) enum CliError {
     #[error("{0}")]
     Incomplete(String),
 
-    /// Any of these, where the text can have names that a partner has chosen. It is shown without control characters.
+    /// Wraps another error whose text may contain names that a partner has chosen. It is displayed without control
+    /// characters.
     #[error("{}", plain(&.0.to_string()))]
     Escaped(Box<CliError>),
 }
@@ -107,7 +108,7 @@ pub(super) enum CliError {
 /// Why a request to a node has no usable response. Each variant but `Refused` and `InvalidPath` begins with the node's address.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AskError {
-    /// The operator has given a name that cannot stand in this path.
+    /// The operator has given a name that is not valid in the request's path.
     #[error("{0}: {1}")]
     InvalidPath(String, hyper::http::uri::InvalidUri),
     #[error("{0} does not answer: {1}. Check that the node runs, and that this is its http.listener")]
@@ -127,7 +128,7 @@ pub(super) enum AskError {
     NotJson(String, serde_json::Error),
     #[error("{0} sends no backup: {1}")]
     NoBackup(String, Cause),
-    /// The response is not what the route gives.
+    /// The response does not have the form that the route should return.
     #[error("{0}: {1}")]
     InvalidResponse(String, Cause),
 }

@@ -1,4 +1,5 @@
-//! `waybill feed`: what this organisation expects of a topic, and whether its consumers get a header with the sender.
+//! `waybill feed` sets when this organisation expects batches in a topic, and whether its consumers get a header with
+//! each record's sender.
 
 use super::client::{Preferred, ask, send};
 use super::{CliError, NodeArguments, Output, runtime};
@@ -56,7 +57,7 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     out.say(format_args!("{}", told.trim_end()))
 }
 
-/// The silent ones come first.
+/// Formats the feeds as a table, with the overdue ones first.
 fn as_text(all: &[Feed]) -> String {
     if all.is_empty() {
         return "no topic expects anything: see `waybill feed --help`".into();

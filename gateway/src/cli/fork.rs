@@ -1,4 +1,4 @@
-//! `waybill fork`.
+//! `waybill fork` exports the proof of a fork from a node, and verifies such a proof offline.
 
 use super::client::{Preferred, download};
 use super::output::path;

@@ -1,4 +1,4 @@
-//! `waybill group`: the everyday part of Kafka's kafka-consumer-groups and kafka-share-groups.
+//! `waybill group` covers the everyday uses of Kafka's kafka-consumer-groups and kafka-share-groups tools.
 
 use super::remote::{Remote, RemoteError};
 use super::status::age;
@@ -221,7 +221,7 @@ async fn delete(mut remote: Remote, group: String, is_confirmed: bool, out: &Out
         let topics = remote.ask(&Describe { group: group.clone() }).await?.summary.topics;
         let offsets = (!topics.is_empty()).then(|| format!(" and its offsets in {}", topics.join(", ")));
         confirm::by_name(&group, &format!("This deletes the group {group}{}.", offsets.unwrap_or_default()))?;
-        // The answer may have taken longer than the node keeps an idle connection.
+        // Reconnect, because the user may have taken longer to confirm than the node keeps an idle connection open.
         remote = remote.another();
     }
     at_coordinator(remote, &group).await?.ask(&Delete { group: group.clone() }).await?;
@@ -229,7 +229,7 @@ async fn delete(mut remote: Remote, group: String, is_confirmed: bool, out: &Out
     out.say(format_args!("Deleted the group {}.", plain(&group)))
 }
 
-/// Goes to the node that coordinates the groups, at its advertised address, as Kafka's tools do.
+/// Connects to the group's coordinator at its advertised address, as Kafka's tools do.
 async fn at_coordinator(mut remote: Remote, group: &str) -> Result<Remote, RemoteError> {
     let elsewhere = remote.ask(&FindCoordinator { group: group.into() }).await?;
     Ok(match elsewhere {

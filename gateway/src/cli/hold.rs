@@ -1,4 +1,4 @@
-//! `waybill hold`: holds on partners.
+//! `waybill hold` places, lists and ends holds, which pause a partner's pulls or writes in a topic.
 
 use super::client::{Preferred, fetch_report, send};
 use super::{CliError, NodeArguments, Output, runtime};

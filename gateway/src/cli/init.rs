@@ -1,4 +1,5 @@
-//! `waybill init` and `waybill join`: from an empty directory to a node that can start.
+//! `waybill init` founds a network, and `waybill join` joins one. Both turn an empty directory into a node that is
+//! ready to start.
 
 use super::node::organisation;
 use super::output::{path, remark, word};
@@ -15,7 +16,8 @@ use waybill_setup::joining::{Guest, Joined, Progress, mail};
 use waybill_types::address::split_address;
 use waybill_types::network::Role;
 
-/// A mail's text comes before its attachments.
+/// How much of a mail is searched for the code. The start is enough, because a mail's text comes before its
+/// attachments.
 const MAIL_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, clap::Args)]
@@ -54,7 +56,7 @@ pub(super) struct JoinArguments {
     no_address_check: bool,
 }
 
-/// Founds a network of one.
+/// Founds a network that consists of one organisation with one node.
 pub(super) fn init(
     InitArguments { org, dir, network, hide_members, listening }: InitArguments,
     out: &Output,
@@ -90,7 +92,7 @@ pub(super) fn init(
     Ok(())
 }
 
-/// Joins with a code.
+/// Joins a network with an invitation code.
 pub(super) fn join(
     JoinArguments { code, dir, listening, host, no_address_check }: JoinArguments,
     out: &Output,
@@ -102,7 +104,7 @@ pub(super) fn join(
     let mut tell = |progress: Progress| {
         if !told.contains(&progress) {
             tell_progress(&progress, out);
-            // The same reason for waiting is told again if another came in between.
+            // Remember only the latest reason for waiting, so that an earlier reason is printed again if it returns.
             told.retain(|earlier| !matches!((earlier, &progress), (Progress::Waiting(_), Progress::Waiting(_))));
             told.push(progress);
         }
@@ -205,7 +207,8 @@ fn tell_next(
             dir.root().display()
         );
     }
-    // Root would leave files there that the service cannot write.
+    // Do not suggest starting a service's node by hand: run as root, it would leave files that the service cannot
+    // write.
     if Service::of(dir).is_none() {
         say!(out, "Start the node:\n  waybill node --config {}", word(&dir.config()));
     }

@@ -1,4 +1,6 @@
-//! `waybill install`: from a node's directory to a secured service with a daily backup. Each step can be repeated.
+//! `waybill install` turns a node's directory into a secured systemd service with a daily backup.
+//!
+//! Each step can be repeated, so the command can simply be run again after a failure.
 
 use super::output::{complain, path};
 use super::{CliError, DirArgument, Output, secure};
@@ -47,7 +49,7 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     arguments.check(&dir, &service, destination.as_deref())?;
 
     let secured = arguments.securing.apply(&dir, service.is_set_up())?;
-    // Planned again, since the directory has new files.
+    // Plan the move again, because securing the node has added files to the directory.
     let planned = Move::plan(&dir, &service.dir(), &service.data_dir())?;
     let data = planned.data_dir().to_owned();
     let outside = planned.outside.clone();
@@ -69,14 +71,15 @@ pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     if arguments.no_backup {
         service.end_backups()?;
     }
-    // The password is shown whatever becomes of the start.
+    // Show the password even if the service fails to start.
     let started = start(&service, account, destination.as_deref(), &data, out);
     secure::tell(&dir, &secured, out);
     started?;
     if dir.has_pending_password() {
         complain("warning: the new password works only once most of your nodes run. Until then, an earlier one does");
     }
-    // The service may have variables that this command lacks.
+    // Ignore a configuration that does not load here: the service may have environment variables that this command
+    // lacks.
     secure::report(&dir.load().map(|config| config.weaknesses()).unwrap_or_default(), out);
     Ok(())
 }
@@ -114,7 +117,8 @@ fn start(
 }
 
 impl Arguments {
-    /// A bucket, or a folder with an absolute path. `None` leaves the backup as it is.
+    /// Returns the backup's destination: a bucket, or a folder's absolute path. Returns `None` if this run sets up no
+    /// backup.
     fn destination(&self, service: &Service) -> Result<Option<String>, CliError> {
         let Some(given) = &self.backup else {
             return match self.no_backup || service.has_backup() {
@@ -131,7 +135,7 @@ impl Arguments {
         Ok(Some(folder.to_string_lossy().into_owned()))
     }
 
-    /// What can be known before anything is changed.
+    /// Runs all checks that are possible before anything is changed.
     fn check(&self, dir: &NodeDir, service: &Service, destination: Option<&str>) -> Result<(), CliError> {
         dir.check_finished()?;
         service.check_configuration(dir)?;
@@ -142,7 +146,7 @@ impl Arguments {
         let given =
             given.into_iter().filter_map(|(flag, file)| Some((flag, std::path::absolute(file.as_ref()?).ok()?)));
         let given: Vec<_> = given.filter(|(_, file)| !file.starts_with(&real)).collect();
-        // A root on a medium that the service cannot see is merely offline.
+        // `root.dir` is exempt: a root that the service cannot see simply counts as offline.
         let needed =
             planned.outside.iter().filter(|named| named.purpose != Purpose::Mount && named.setting != "root.dir");
         let paths = needed.map(|named| (named.setting.as_str(), named.path.as_path()));

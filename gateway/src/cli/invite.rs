@@ -1,4 +1,5 @@
-//! `waybill invite`. Only the code goes to standard output, so that a script can take it.
+//! `waybill invite` issues or withdraws an invitation code. Only the code goes to standard output, so that a script can
+//! capture it.
 
 use super::client::{Preferred, Target, ask, send};
 use super::node::organisation;
@@ -68,7 +69,7 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out
     Ok(())
 }
 
-/// A node that is ready to take codes.
+/// A node at which invitations can be issued, with what is needed to draft and sign them.
 pub(super) struct Inviting {
     address: Target,
     inviter: Inviter,

@@ -1,4 +1,4 @@
-//! `waybill keys`: encrypts and decrypts the keys of a node, a connector or a root.
+//! `waybill keys` lists, encrypts and decrypts the keys of a node, a connector or a root.
 
 use super::{CliError, DirArgument, Output, output};
 use serde_json::json;
@@ -55,7 +55,7 @@ pub(super) fn run(command: KeysCommand, out: &Output) -> Result<(), CliError> {
     }
 }
 
-/// Fails before anything is made if new keys could not be encrypted.
+/// Checks that the key command works, so that set-up fails before it creates keys that could not be encrypted.
 pub(super) fn check_command() -> Result<(), CliError> {
     key_file::command().map_or(Ok(()), |command| command.check()).map_err(CliError::Tool)
 }
@@ -92,7 +92,8 @@ fn encrypt(found: &Found, line: Option<&str>, out: &Output) -> Result<(), CliErr
     Ok(())
 }
 
-/// Changes no file unless all can be opened.
+/// Rewrites each key with the command that `target` returns for it, or in the clear for `None`. No file is changed
+/// unless all of them can be opened.
 fn convert(
     found: &Found,
     done: &str,
@@ -119,7 +120,7 @@ fn convert(
     Ok(())
 }
 
-/// The file keeps its owner, its permissions and its comments.
+/// Sets `key.command` in a configuration file, which keeps its owner, its permissions and its comments.
 fn set_command(config: &Path, line: &str, out: &Output) -> Result<(), CliError> {
     let rewrite = || {
         let text = text_file::read(config)?;

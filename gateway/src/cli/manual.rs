@@ -1,4 +1,6 @@
-//! `waybill completions` and `waybill man`. Their text has a format of its own, so with `--json` it is the `result`.
+//! `waybill completions` prints a shell's completion script, and `waybill man` prints or writes man pages.
+//!
+//! Their text has a format of its own, so `--json` wraps it in the field `result`.
 
 use super::output::path;
 use super::{Cli, CliError, Output, help};

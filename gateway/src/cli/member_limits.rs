@@ -1,4 +1,4 @@
-//! `waybill network limit`: how much a member may make the core hold.
+//! `waybill network limit` shows and sets how much each member may make the core hold.
 
 use super::client::{Preferred, fetch_report, send};
 use super::{CliError, NodeArguments, Output, runtime};

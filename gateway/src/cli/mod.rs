@@ -1,15 +1,17 @@
-//! The command line.
+//! Parses the command line, and runs the command that it names.
 //!
-//! `commands` has the tree of commands, and each has a module with its arguments and an entry in `help::jobs`.
-//! All follow three conventions, which a test checks:
+//! The module `commands` defines the tree of commands. Each command has a module with its arguments, and an entry in
+//! `help::jobs`. All commands follow three conventions, which a test checks:
 //!
 //! - They print through an [`Output`], which gives them `--json`.
-//! - They find their node by [`NodeArguments`] or, if they need only its files, by [`DirArgument`].
-//! - Their topic is their first argument, after the partner if they have one, and is called `topic`. `words` makes `--topic` work too.
+//! - They find their node through [`NodeArguments`] or, if they need only its files, through [`DirArgument`].
+//! - They take the topic as their first argument, or as their second if the first is a partner, and call it `topic`.
+//!   The module `words` makes `--topic` work too.
 
 #![deny(clippy::print_stdout)]
 
-/// [`Output::say`] with a format, for a command whose work goes on even if its output cannot be written.
+/// Calls [`Output::say`] with a format string and ignores any error, for commands whose work must go on even if their
+/// output cannot be written.
 macro_rules! say {
     ($out:expr, $($words:tt)*) => {{
         let _ = $out.say(format_args!($($words)*));
@@ -92,7 +94,7 @@ pub fn run(words: impl IntoIterator<Item = impl Into<OsString>>) -> ExitCode {
             out.finish(done)
         }
         Err(error) if asks_for_json && error.use_stderr() => Output::new(true).finish(Err(CliError::Arguments(error))),
-        // Also the help and the version.
+        // clap also returns the help text and the version as errors.
         Err(error) => {
             let _ = error.print();
             ExitCode::from(error.exit_code() as u8)
@@ -107,12 +109,12 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut tree))
 }
 
-/// For commands that ask a node.
+/// Creates a single-threaded runtime, which is enough for commands that only send requests to a node.
 fn runtime() -> Result<Runtime, CliError> {
     Runtime::single_threaded().map_err(CliError::NoRuntime)
 }
 
-/// For commands that run a node.
+/// Creates a multi-threaded runtime, for commands that run a node.
 fn node_runtime() -> Result<Runtime, CliError> {
     Runtime::multi_threaded().map_err(CliError::NoRuntime)
 }

@@ -1,4 +1,5 @@
-//! `waybill network`: how organisations make a network together, and how others join and leave it.
+//! `waybill network` lets organisations create a network, join it and leave it by passing a genesis file between their
+//! roots.
 
 mod command;
 
@@ -167,8 +168,8 @@ fn sync(genesis: &Path, force: bool, node: &NodeArguments, out: &Output) -> Resu
     }
 }
 
-/// Fails if the network would refuse one of the changes after the `recorded` ones as a replay. That one and those after it are taken out
-/// of the file, or they could not be made again.
+/// Fails if the network would refuse a change after the first `recorded` ones as a replay. That change and all later
+/// ones are removed from the file, because they could not otherwise be proposed again.
 fn withdraw_replays(agreement: &Agreement, recorded: usize, rules: Rules, genesis: &Path) -> Result<(), CliError> {
     let mut roster = agreement.genesis.roster();
     for (index, change) in agreement.changes().iter().enumerate() {
@@ -198,8 +199,8 @@ pub(super) async fn rules_in_force(address: &Target) -> Result<Rules, CliError> 
     }
 }
 
-/// Shows which rules are in force and which nodes hold newer ones back. Can also make the node proceed without nodes
-/// that are down.
+/// Shows which rules are in force, and which nodes delay newer ones. With `--without`, tells the node to vote for newer
+/// rules without waiting for nodes that are down.
 fn rules(arguments: &RulesArguments, out: &Output) -> Result<(), CliError> {
     let RulesArguments { without, node } = arguments;
     let address = node.address(Preferred::Trader)?;
@@ -243,7 +244,8 @@ fn load_organisation(path: &Path) -> Result<OrganisationNodes, CliError> {
     Ok(load_part(&path)?)
 }
 
-/// Finds what the founders of a network usually get wrong, and names their files.
+/// Checks for the founders' usual mistakes: an organisation without nodes, one that is listed twice, and a node number
+/// that is used twice. The error names the files.
 fn check_distinct(files: &[PathBuf], parts: &[OrganisationNodes]) -> Result<(), CliError> {
     let mut organisations = BTreeMap::new();
     let mut nodes = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! `waybill node` and `waybill connector`: an organisation's processes, their keys, and the check of their configuration.
+//! `waybill node` and `waybill connector` run an organisation's processes. This module also creates a node's keys, and
+//! checks a configuration.
 
 use super::output::path;
 use super::{CliError, DirArgument, Output};
@@ -71,7 +72,7 @@ pub(super) struct InitArguments {
     output: PathBuf,
 }
 
-/// What a configuration is for.
+/// The kind of process that a configuration file describes.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     Node,
@@ -79,7 +80,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Its configuration in a directory.
+    /// Returns the path of this kind's configuration file in `dir`.
     pub fn config_in(self, dir: &NodeDir) -> PathBuf {
         match self {
             Kind::Node => dir.config(),
@@ -88,7 +89,7 @@ impl Kind {
     }
 }
 
-/// Leaves a margin within the ten seconds that a node is given to stop.
+/// The time limit for a clean shutdown. It leaves a margin within the ten seconds that a node is given to stop.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
 
 /// Runs a node or a connector until Ctrl-C or SIGTERM. SIGHUP reloads keys, certificates, sources and sinks.
@@ -100,14 +101,15 @@ pub(super) fn run(kind: Kind, arguments: &RunArguments, out: &Output) -> Result<
     out.claim();
     logging::log(if out.is_json() { LogFormat::Json } else { arguments.log_format });
     let runtime = super::node_runtime()?;
-    // Read now, since an upgrade may replace the file.
+    // Read the program's path now, for a later restart, since an upgrade may replace the file in the meantime.
     let program = std::env::current_exe();
     let mut restarts = false;
     let ended = runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(CliError::System)?;
         let mut terminate = signal(SignalKind::terminate()).map_err(CliError::System)?;
         let mut hangup = signal(SignalKind::hangup()).map_err(CliError::System)?;
-        // Reading a long journal blocks a thread, and a stop signal must not wait for that.
+        // Start in a separate task, because reading a long journal blocks a thread, and a stop signal must not wait for
+        // that.
         let starting = Tasks::default().job("start", async move { start(kind, &config).await });
         let started = tokio::select! {
             started = starting => started.map_err(|error| CliError::NotStarted(format!("the start failed: {error}").into()))?,
@@ -115,7 +117,7 @@ pub(super) fn run(kind: Kind, arguments: &RunArguments, out: &Output) -> Result<
             _ = terminate.recv() => return Ok(()),
         };
         let mut node = started.map_err(|error| match error {
-            // The service that has the secret may be back at the next start.
+            // If the key command has failed, allow a restart: the service that holds the secret may be back by then.
             NodeError::Config(mistakes) if key_file::command().is_some_and(|command| command.has_failed()) => {
                 CliError::Config(mistakes)
             }
@@ -166,7 +168,7 @@ pub(super) fn run(kind: Kind, arguments: &RunArguments, out: &Output) -> Result<
     // Give remaining writers a moment to finish.
     runtime.shutdown_timeout(Duration::from_secs(1));
     if restarts {
-        // The process keeps its id, so whatever supervises it need not help.
+        // Restart with `exec`, which keeps the process id, so no supervisor is needed.
         return Err(CliError::System(
             Command::new(program.map_err(CliError::System)?).args(std::env::args_os().skip(1)).exec(),
         ));

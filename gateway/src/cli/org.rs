@@ -1,4 +1,5 @@
-//! `waybill org`: an organisation's offline root.
+//! `waybill org` manages an organisation's offline root: it creates the root, admits and dismisses nodes, and publishes
+//! the card.
 
 use super::node::organisation;
 use super::output::path;

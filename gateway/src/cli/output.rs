@@ -1,13 +1,15 @@
-//! Standard output and standard error, for people or as JSON. A reader that has gone, as `head` does, is not an error.
+//! Writes a command's output, either for people or as JSON.
 //!
-//! With `--json`, standard output has nothing but JSON:
+//! It is not an error if the reader closes the pipe, as `head` does. With `--json`, standard output contains nothing
+//! but JSON:
 //!
 //! - A list or a report prints a [document](Output::document) of its own.
-//! - Any other command prints one object when it ends: `result` is what it would have [said](Output::say), beside its
-//!   [fields](Output::fields).
+//! - Any other command prints one object when it ends. The object has the command's [fields](Output::fields), and
+//!   `result` holds the text that it would have [said](Output::say).
 //!
-//! After the usual message, a failure is also the last line of standard error, `{"error": MESSAGE, "kind": KIND}`. On standard output, a script would take it for a
-//! row of a list. What was done before it is still printed, and that object has `error` and `kind` too.
+//! With `--json`, a failure is printed as the usual message and then as the last line of standard error:
+//! `{"error": MESSAGE, "kind": KIND}`. That line does not go to standard output, where a script would take it for a row
+//! of a list. The object for any work done before the failure is still printed, and has `error` and `kind` too.
 
 use super::CliError;
 use hyper::HeaderMap;
@@ -23,7 +25,8 @@ use waybill_admin::dispatch::Format;
 use waybill_admin::missing_evidence::MISSING_EVIDENCE_HEADER;
 use waybill_protocol::text::{is_disruptive, plain};
 
-/// What one command prints. It is passed along, and not global, because the simulator runs several commands in one thread.
+/// The output of one command. It is passed as an argument, and is not global, because the simulator runs several
+/// commands in one thread.
 pub(super) struct Output {
     is_json: bool,
     /// With `--json`, the lines of `result`.
@@ -62,7 +65,7 @@ impl Output {
         if self.is_json { remark(&text.to_string()) } else { say!(self, "{text}") }
     }
 
-    /// Adds the fields of a JSON object to what `--json` prints. They replace earlier ones with their names.
+    /// Adds the fields of a JSON object to what `--json` prints. They replace earlier fields with the same names.
     pub fn fields(&self, object: Value) {
         debug_assert!(object.is_object(), "fields have names");
         if let Value::Object(fields) = object {
@@ -95,7 +98,7 @@ impl Output {
         self.is_claimed.set(true);
     }
 
-    /// Prints what is still due, and the error.
+    /// Prints the collected JSON object, if any, and the error, and returns the process's exit code.
     pub fn finish(self, done: Result<(), CliError>) -> ExitCode {
         let failure = |error: &CliError| json!({ "error": error.to_string(), "kind": error.kind() });
         let said = self.said.take();
@@ -115,7 +118,8 @@ impl Output {
     }
 }
 
-/// Standard output that discards what nobody reads any more. The command finishes its work, and its exit code stays true.
+/// A writer for standard output that discards its data once the reader has closed the pipe. The command can then finish
+/// its work, and its exit code still reflects the result.
 pub(super) struct Stdout;
 
 impl Write for Stdout {
@@ -148,12 +152,13 @@ pub(super) fn warn_of_missing_evidence(headers: &HeaderMap) {
     }
 }
 
-/// Prints what a person should read, and a script that takes the output should not get.
+/// Prints a note to standard error, where a person sees it but a script that captures the output does not.
 pub(super) fn remark(text: &str) {
     let _ = writeln!(io::stderr(), "{}", text.trim_end());
 }
 
-/// Escapes the control characters that serde_json leaves in strings, so that a partner's text cannot command a terminal.
+/// Escapes the control characters that serde_json leaves in strings, so that a partner's text cannot send commands to a
+/// terminal.
 pub(super) fn harmless_json(json: String) -> String {
     let is_left = |character: char| character >= '\u{7f}' && is_disruptive(character);
     let mut escaped = String::with_capacity(json.len());
@@ -172,7 +177,7 @@ pub(super) fn is_stdout(path: &Path) -> bool {
     ["/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"].iter().any(|name| path == Path::new(name))
 }
 
-/// A path for a field. `json!` would panic on one that is not UTF-8.
+/// Converts a path into a JSON string. `json!` would panic on a path that is not UTF-8.
 pub(super) fn path(path: &Path) -> Value {
     path.to_string_lossy().into()
 }
@@ -184,8 +189,8 @@ pub(super) fn word(text: &(impl AsRef<OsStr> + ?Sized)) -> String {
     if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Describes a failed write. If the reader has gone, the process ends here with success: a command that has more to do than to
-/// print writes to [`Stdout`].
+/// Converts a failed write into an error. If the reader has closed the pipe, it instead exits the process with success.
+/// A command that has other work to finish must therefore write to [`Stdout`].
 pub(super) fn unwritten(error: io::Error) -> CliError {
     if error.kind() == ErrorKind::BrokenPipe {
         std::process::exit(0);

@@ -1,4 +1,4 @@
-//! `waybill partner`: whose grants this organisation accepts, and how much each partner may make its nodes hold.
+//! `waybill partner` decides whose grants this organisation accepts, and how much each partner may make its nodes hold.
 
 use super::client::{self, Preferred, ask, send};
 use super::{CliError, NodeArguments, Output, runtime};
@@ -12,7 +12,7 @@ use waybill_protocol::text::parse_size;
 use waybill_types::OrgId;
 use waybill_types::columns::{Column, Columns};
 
-/// More topics of one partner are only counted.
+/// The most topics that the table lists for one partner. Further topics are only counted.
 const TOPICS_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]

@@ -1,4 +1,5 @@
-//! `waybill password`, and how commands ask for one.
+//! `waybill password` sets a user's password or deletes the user. Other commands use this module to prompt for a
+//! password.
 
 use super::{CliError, NodeArguments, Output, runtime};
 use console::Term;
@@ -28,7 +29,7 @@ pub(super) fn run(Arguments { user, delete, node }: Arguments, out: &Output) -> 
     let runtime = runtime()?;
     let mut remote = runtime.block_on(node.connect())?;
     runtime.block_on(remote.ask(&question))?;
-    // Commands on this machine log in with the administrator's file.
+    // Keep the administrator's file up to date, because commands on this machine log in with it.
     if let (Ok(Some(dir)), Some(password)) = (node.found_dir(), question.password) {
         dir.update_administrator(Some(Login { user: user.to_owned(), password }))?;
     }
@@ -36,7 +37,8 @@ pub(super) fn run(Arguments { user, delete, node }: Arguments, out: &Output) -> 
     out.say(format_args!("{} {user}.", if delete { "Deleted the user" } else { "Set the password of" }))
 }
 
-/// Asks at a terminal, without an echo. Otherwise it is the first line of standard input.
+/// Reads a password from the terminal without echoing it or, if there is no terminal, from the first line of standard
+/// input.
 pub(super) fn read(prompt: &str) -> Result<String, CliError> {
     let terminal = Term::stderr();
     let line = match stdin().is_terminal() {

@@ -1,4 +1,4 @@
-//! `waybill payload`: operations on records that Kafka's tools do not offer.
+//! `waybill payload` erases records and gives up lost batches, which Kafka's tools cannot do.
 
 mod by_key;
 

@@ -1,4 +1,4 @@
-//! The options by which every command finds its node. None is needed if the machine has only one.
+//! Defines the options through which every command finds its node. None is needed if the machine has only one node.
 
 use super::CliError;
 use super::client::{DEV_DATA_DIR, Target, ask, fetch_report, find_dir};
@@ -36,17 +36,17 @@ pub(super) struct DirArgument {
 }
 
 impl NodeArguments {
-    /// Connects as a user, for what the HTTP port does not serve.
+    /// Connects to a Kafka listener as a user, for requests that the HTTP port does not serve.
     pub async fn connect(&self) -> Result<Remote, CliError> {
         self.connect_for(Purpose::Using).await
     }
 
-    /// The same, at the address that suits this purpose.
+    /// Like `connect`, but chooses the node's address that suits `purpose`.
     pub async fn connect_for(&self, purpose: Purpose) -> Result<Remote, CliError> {
         if !self.names_port() {
             return self.login.connect_for(purpose, self.dir.as_deref()).await;
         }
-        // A password goes only where the user says, and never where an HTTP port points.
+        // A password is sent only to an address that the user has named, and never to one that an HTTP port reports.
         if self.login.is_given() || self.dir.is_some() {
             return Err(CliError::usage(
                 "this command goes to a Kafka listener: name the node with --dir or --bootstrap-server, without --node and --data-dir",
@@ -58,7 +58,8 @@ impl NodeArguments {
             return connect_anonymously(listeners.collect(), purpose).await;
         };
         let remote = connect_anonymously(ask(&port, &ShowStatus).await?.listeners, purpose).await?;
-        // Through a tunnel, the address that a node advertises may be that of another node on this machine.
+        // Check that both addresses lead to the same node. If the HTTP port is reached through a tunnel, the advertised
+        // listener may belong to another node on this machine.
         let named = identity(&port).await?;
         let reached = identity(&Target::User(remote.another())).await.ok();
         if reached != Some(named) {
@@ -80,13 +81,13 @@ async fn connect_anonymously(listeners: Vec<String>, purpose: Purpose) -> Result
         .await
 }
 
-/// A node's number, and the organisations of its network with their roots' fingerprints.
+/// Returns what identifies a node: its number, and its network's organisations with their roots' fingerprints.
 async fn identity(node: &Target) -> Result<(u32, String), CliError> {
     Ok((ask(node, &ShowStatus).await?.node, fetch_report(node, &ListCards).await?))
 }
 
 impl DirArgument {
-    /// The directory. If there is none, the error says to name `what` instead.
+    /// Finds the node's directory. If there is none, the error asks the user to name `what` instead.
     pub fn find(&self, what: &str) -> Result<NodeDir, CliError> {
         find_dir(self.dir.as_deref())?
             .ok_or_else(|| CliError::Usage(format!("name {what}, or the node's directory with --dir")))

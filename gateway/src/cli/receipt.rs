@@ -1,4 +1,4 @@
-//! `waybill receipt`.
+//! `waybill receipt` exports receipts from a node, verifies them offline, and turns them into certificates.
 
 mod by_key;
 mod certificate;
@@ -24,7 +24,7 @@ use waybill_protocol::batch::read_for_receipt;
 use waybill_types::OrgId;
 use waybill_types::card::Fingerprint;
 
-/// How long an export waits for a certificate to cover the evidence.
+/// How long an export waits for a certified checkpoint that covers the evidence.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPORT_PAUSE: Duration = Duration::from_millis(200);
 
@@ -138,7 +138,7 @@ pub(super) fn run(command: &ReceiptCommand, out: &Output) -> Result<(), CliError
                 (None, Some(comparison)) => comparison.verdict().err().map(Err),
                 (story, None) => story,
             };
-            // A page is compared with its receipt only once that has proved valid.
+            // Compare a certificate's page with its receipt only after the receipt has proved valid.
             let of_page = page.iter().filter_map(|page| {
                 let compared = waybill_web::certificate::compare(page, &genesis, read_for_receipt);
                 compared.map(|found| wording = Some(found)).err().map(Err)
@@ -165,7 +165,8 @@ fn required_root(text: &str) -> Result<(OrgId, Fingerprint), String> {
 }
 
 impl VerifyArguments {
-    /// The founders' signatures are read only for this check: without it, the genesis is trusted as it is.
+    /// Prepares the check for `--require-root`. Only this check reads the founders' signatures: without it, the genesis
+    /// is trusted as it is.
     fn required_roots(&self, genesis: &Genesis) -> Result<Result<RequiredRoots, VerifyError>, CliError> {
         let agreement = match self.require_root.is_empty() {
             true => Agreement::new(genesis.clone()),
@@ -224,7 +225,7 @@ fn print_explanation(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Ve
     Ok(verdict)
 }
 
-/// Stories are written as they are proved, so the verdict comes last.
+/// Prints each story as soon as it is proved, so the field `valid` comes last.
 fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> {
     write!(out, r#"{{"stories":["#)?;
     let mut separator = "";
@@ -263,7 +264,8 @@ fn export(arguments: &ExportArguments, out: &Output) -> Result<(), CliError> {
     )
 }
 
-/// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
+/// Exports a receipt into a file. The file is created only when the first bytes arrive, so a refusal leaves an existing
+/// file intact.
 fn save_receipt(
     node: &Target,
     request: &impl Request,
@@ -298,7 +300,7 @@ fn save_receipt(
     }
 }
 
-/// Says that a file is written. If it is standard output itself, nothing is added there.
+/// Reports that a file has been written. If that file is standard output, the report goes to standard error.
 fn saved(what: &str, bytes: u64, file: &Path, out: &Output) -> Result<(), CliError> {
     let done = format!("{what}: {bytes} bytes in {}", file.display());
     if output::is_stdout(file) {

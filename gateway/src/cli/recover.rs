@@ -1,4 +1,7 @@
-//! `waybill recover`. A running node is asked over HTTP, and does what it can while it runs. [`Recover`] looks at one that does not run.
+//! `waybill recover` diagnoses a node after an accident, and repairs it.
+//!
+//! If the node is running, the command asks it over HTTP, and makes only the repairs that need no stop. [`Recover`]
+//! handles a stopped node.
 
 use super::backup::{TakeoverArguments, run_with_node};
 use super::client::{Preferred, ask, send};
@@ -16,7 +19,7 @@ use waybill_node::health::Kind;
 use waybill_recovery::{Plan, Recover, Restore};
 use waybill_setup::directory::{Listening, NodeDir, become_owner};
 
-/// The problems that only a stopped node can be rid of, each with what is done then.
+/// The problems that can be repaired only while the node is stopped, each with a description of the repair.
 const NEED_A_STOP: [(Kind, &str); 5] = [
     (Kind::LedgerTime, "sets the time of those ledgers back"),
     (Kind::BlocksLost, "takes the blocks from the backup, or else goes on without them"),
@@ -25,7 +28,7 @@ const NEED_A_STOP: [(Kind, &str); 5] = [
     (Kind::CertificateExpires, "renews the certificate for links"),
 ];
 
-/// How long a node that has just started may take to reach a successor, and to read its own branches.
+/// How long a node that has just started may take to reach a successor, and to find out whether it has a branch.
 const BRANCH_FOUND_WITHIN: Duration = Duration::from_secs(12);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
@@ -163,7 +166,8 @@ fn has_problem(status: &Status, kind: Kind) -> bool {
     status.problems.iter().any(|problem| problem.kind == <&str>::from(kind))
 }
 
-/// Whether the node has the problems that come before it reports a branch.
+/// Returns whether the node shows the problems that precede the report of a branch, in which case it is worth waiting
+/// for that report.
 fn may_find_branch(status: &Status) -> bool {
     let signs = [Kind::Starting, Kind::NoQuorum, Kind::Unwritable, Kind::PartitionsHalted, Kind::SystemHalted];
     !has_problem(status, Kind::LeftOut) && signs.into_iter().any(|kind| has_problem(status, kind))

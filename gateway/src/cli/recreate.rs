@@ -1,4 +1,5 @@
-//! `waybill network recreate`: roots sign that a surviving node continues the system ledger of lost ones.
+//! `waybill network recreate` collects the roots' signatures that let a surviving node continue the system ledger after
+//! its quorum is lost.
 
 use super::client::{Preferred, fetch_report, send};
 use super::node::organisation;

@@ -1,4 +1,5 @@
-//! Tests that `docs/reference/commands.md` agrees with `--help`. With `WAYBILL_COMMANDS_RECORD=1` the page is written.
+//! Tests that `docs/reference/commands.md` agrees with `--help`. With `WAYBILL_COMMANDS_RECORD=1`, the test rewrites
+//! the page instead.
 
 use super::help::JOBS;
 use super::{NodeArguments, manual, place};
@@ -70,7 +71,7 @@ fn in_synopsis(argument: &Arg) -> String {
     if argument.is_required_set() { format!(" {written}{repeated}") } else { format!(" [{written}]{repeated}") }
 }
 
-/// `TOPIC`, `--wait`, `--until TIME` or `-o FILE`.
+/// Formats an argument as a user writes it: `TOPIC`, `--wait`, `--until TIME` or `-o FILE`.
 fn written(argument: &Arg) -> String {
     let name =
         argument.get_short().map(|short| format!("-{short}")).or(argument.get_long().map(|long| format!("--{long}")));
@@ -78,7 +79,7 @@ fn written(argument: &Arg) -> String {
     Vec::from_iter(name.into_iter().chain(values.iter().map(ToString::to_string))).join(" ")
 }
 
-/// On one line, with the full stop that clap removes.
+/// Returns a help text on one line, with the final full stop that clap removes.
 fn prose(help: Option<&StyledStr>) -> String {
     format!("{}.", help.expect("a help text").to_string().replace('\n', " ").trim_end_matches('.'))
 }

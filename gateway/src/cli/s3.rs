@@ -1,4 +1,4 @@
-//! `waybill s3 key`.
+//! `waybill s3 key` creates, lists and revokes access keys for the S3 endpoint.
 
 use super::output::remark;
 use super::remote::Remote;

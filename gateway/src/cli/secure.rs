@@ -1,4 +1,5 @@
-//! `waybill secure`, and how commands name what is still unsafe.
+//! `waybill secure` makes a node require TLS and a login. Other commands use this module to report what is still
+//! unsafe.
 
 use super::output::{path, remark};
 use super::{CliError, DirArgument, Output};
@@ -25,7 +26,8 @@ pub(super) fn run(Arguments { securing, dir }: Arguments, out: &Output) -> Resul
     Ok(())
 }
 
-/// Says how clients connect. Only a password that nobody knows yet is shown: the output may go to a log.
+/// Prints how clients connect. It shows a password only if it is new and nobody knows it yet, because the output may go
+/// to a log.
 pub(super) fn tell(dir: &NodeDir, secured: &Secured, out: &Output) {
     let Secured { server, page, user, new_password, closed, others_lack_ca, denies_by_default } = secured;
     let client = dir.client_properties(server.clone());
@@ -76,7 +78,7 @@ pub(super) fn report(weaknesses: &[Weakness], out: &Output) {
     }
 }
 
-/// An entry for each remedy, with all that it mends.
+/// Groups the weaknesses by remedy, and returns one entry for each remedy.
 pub(super) fn describe(weaknesses: &[Weakness]) -> Vec<String> {
     let mut remedies: Vec<(&str, String)> = Vec::new();
     for Weakness { text, remedy, .. } in weaknesses {

@@ -1,4 +1,4 @@
-//! `waybill statement`.
+//! `waybill statement` writes a folder that shows what this organisation and a partner sent each other in one month.
 
 use super::client::{Preferred, download};
 use super::error::AskError;
@@ -29,7 +29,7 @@ pub(super) struct Arguments {
     node: NodeArguments,
 }
 
-/// The folder appears when it is complete.
+/// Downloads the statement into a temporary folder, which is renamed only once it is complete.
 pub(super) fn run(Arguments { partner, month, output, node }: Arguments, out: &Output) -> Result<(), CliError> {
     let output = output.unwrap_or_else(|| format!("statement-{partner}-{month}").into());
     if output.symlink_metadata().is_ok() {
@@ -76,7 +76,7 @@ pub(super) fn run(Arguments { partner, month, output, node }: Arguments, out: &O
     out.say(format_args!("{summary}\nThe statement, its table and its receipts are in {}", output.display()))
 }
 
-/// The bytes after a length, and the rest.
+/// Splits off one length-prefixed part, and returns it with the remaining bytes.
 fn split_part(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     rest.split_at_checked(u32::from_be_bytes(*length) as usize)

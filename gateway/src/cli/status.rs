@@ -1,4 +1,4 @@
-//! `waybill status`: who is connected, what waits for whom, and what to do about it.
+//! `waybill status` shows which nodes are connected, what is waiting for whom, and what the operator should do.
 
 use super::client::{Preferred, Target, ask};
 use super::output::word;
@@ -14,7 +14,7 @@ use waybill_setup::directory::NodeDir;
 use waybill_setup::directory::service::Service;
 use waybill_types::plural::count;
 
-/// A longer list is cut. `--json` has all of it.
+/// The most entries that a list shows. `--json` prints all of them.
 const LINES_MAX: usize = 8;
 
 #[derive(Debug, clap::Args)]
@@ -75,7 +75,7 @@ fn of_dir(dir: &NodeDir, address: &str, asked: Result<Status, CliError>) -> Resu
     }
 }
 
-/// What the commands that are suggested need to find the same node.
+/// Returns the options that a suggested command needs in order to find the same node.
 fn flags(node: &NodeArguments) -> String {
     let place = match (&node.dir, &node.node, &node.login.bootstrap_server) {
         (.., Some(servers)) => format!(" --bootstrap-server {}", word(servers)),
@@ -190,7 +190,7 @@ fn shortened(mut entries: Vec<String>) -> Vec<String> {
     entries
 }
 
-/// Many members are only counted.
+/// Formats one line for each link. If there are many members, their links are only counted.
 fn links(all: &[Link], flags: &str) -> Vec<String> {
     if all.is_empty() {
         return vec![format!("none yet\n  to add a partner: waybill invite NAME{flags}")];
@@ -249,7 +249,7 @@ fn some_of(names: &[String]) -> String {
 fn approval(approval: &Approval, flags: &str, is_root_offline: bool) -> String {
     let Approval { organisation, change, words, proposed_by, waits_for, needs_us, .. } = approval;
     let said = format!("{change}\n  proposed by {proposed_by}; waits for {waits_for}\n  words: {words}");
-    // Approving takes the node's directory, or else the root and the genesis.
+    // `waybill approve` needs the node's directory or, with a login, the root and the genesis.
     let flags = match flags.split(' ').nth(1) {
         Some("--node") => " --dir DIR".to_owned(),
         Some("--bootstrap-server" | "--command-config") => format!("{flags} --root DIR --genesis FILE"),

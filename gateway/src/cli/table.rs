@@ -1,4 +1,4 @@
-//! Prints a list page by page, as columns or as lines of JSON.
+//! Prints a list page by page, either as aligned columns or as one line of JSON for each row.
 
 use super::Output;
 use super::output::harmless_json;

@@ -1,4 +1,5 @@
-//! `waybill network take-over`: the organisation's root signs that a node continues the partitions of lost ones.
+//! `waybill network take-over` signs, with the organisation's root, that a node continues the partitions that lost
+//! nodes sequenced.
 
 use super::client::{Preferred, send};
 use super::error::AskError;

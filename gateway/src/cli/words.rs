@@ -1,4 +1,4 @@
-//! What is read from a command line before clap parses it.
+//! Preprocesses the command line before clap parses it, to detect `--json` and to accept `--topic`.
 
 use clap::{Arg, Command};
 use std::ffi::{OsStr, OsString};
@@ -12,8 +12,8 @@ pub(super) fn ask_for_json(words: &[OsString]) -> bool {
     words.iter().take_while(|word| *word != "--").any(|word| word == "--json")
 }
 
-/// Turns `--topic NAME` into the command's argument for its topic. Earlier releases had that option in many commands, and Kafka's tools have
-/// it in all. Any other line is left as it is, for clap to judge.
+/// Turns `--topic NAME` into the command's positional argument for its topic. Earlier releases had that option in many
+/// commands, and all of Kafka's tools have it. Any other command line is left unchanged for clap to parse.
 pub(super) fn with_topic_in_place(tree: &Command, words: Vec<OsString>) -> Vec<OsString> {
     rearranged(tree, &words).unwrap_or(words)
 }
@@ -47,7 +47,8 @@ fn rearranged(tree: &Command, words: &[OsString]) -> Option<Vec<OsString>> {
     }
     let place = path.last()?.get_positionals().position(|it| TOPIC_IDS.contains(&it.get_id().as_str()))?;
     let topic = topic?;
-    // The topic must not be taken for an earlier argument that is missing. Without it, clap names that one.
+    // If an earlier argument is missing, leave the topic out, so that it is not mistaken for that argument. clap then
+    // reports the missing one.
     if place <= arguments.len() {
         arguments.insert(place, topic);
     }

@@ -1,4 +1,5 @@
-//! Certificates of the client listeners, made once per organisation and kept below its directory:
+//! Creates the certificates for the client listeners of `waybill dev --secure`. They are made once per organisation,
+//! and kept below its directory:
 //!
 //! ```text
 //! tls/ca.pem            what clients trust
@@ -16,7 +17,7 @@ use waybill_setup::credentials::listeners::ListenerAuthority;
 use waybill_setup::credentials::write_private;
 use waybill_storage::files::{self, Readers};
 
-/// What listeners need, and what clients need.
+/// The paths of the listeners' certificate and key, and of the CA's certificate for clients.
 #[derive(Clone, Debug)]
 pub(super) struct Certificates {
     pub(super) files: TlsFiles,

@@ -1,4 +1,5 @@
-//! `dev.json`: where the nodes of a running network are reached.
+//! Reads and writes `dev.json`, which lists the addresses of a running `waybill dev` network so that commands can find
+//! its nodes.
 
 use super::{DevError, Hosts, file_error};
 use serde::{Deserialize, Serialize};
@@ -10,23 +11,23 @@ use std::path::{Path, PathBuf};
 /// Where an organisation is reached.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// The organisation.
+    /// The organisation's name, such as `acme`.
     pub name: String,
-    /// Its node's id.
+    /// The number of the organisation's only node.
     pub node: u32,
-    /// Whether it trades, or only witnesses.
+    /// Whether the organisation has a connector and exchanges records. Otherwise it is only a witness.
     pub trades: bool,
-    /// Its Kafka listener.
+    /// The address of the plain Kafka listener.
     pub kafka: SocketAddr,
-    /// Its HTTP port.
+    /// The address of the node's HTTP port.
     pub http: SocketAddr,
-    /// Its S3 endpoint over plain HTTP, if it trades and the port was free.
+    /// The address of the S3 endpoint, over plain HTTP, if the organisation trades and the port was free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<SocketAddr>,
-    /// The same for the schema registry's API.
+    /// The address of the schema registry's API, if the organisation trades and the port was free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schemas: Option<SocketAddr>,
-    /// Its listeners with TLS and log-in, if they were asked for.
+    /// The listeners with TLS and logins, if `--secure` was given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secured: Option<Secured>,
 }
@@ -34,11 +35,11 @@ pub struct Endpoint {
 /// An organisation's listeners with TLS and log-in.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Secured {
-    /// TLS.
+    /// The Kafka listener with TLS and no login.
     pub ssl: SocketAddr,
-    /// Log-in.
+    /// The Kafka listener with a login and no TLS.
     pub sasl_plaintext: SocketAddr,
-    /// Log-in over TLS.
+    /// The Kafka listener with a login over TLS.
     pub sasl_ssl: SocketAddr,
     /// The web page over HTTPS. A node of release 0.1 has none.
     #[serde(default)]

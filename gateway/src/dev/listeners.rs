@@ -1,4 +1,5 @@
-//! A node's Kafka listeners: the plain one and, with `--secure`, those with TLS and authentication.
+//! Sets up the Kafka listeners of a `waybill dev` node: the plain one and, with `--secure`, those with TLS and
+//! authentication.
 
 use super::certificates::Certificates;
 use super::endpoints::Secured;
@@ -15,7 +16,8 @@ use waybill_web::WebListener;
 /// The bound listeners of one node.
 pub(super) struct KafkaListeners {
     pub(super) all: Vec<BoundListener>,
-    /// Each listener once: it has a socket for IPv4, and may have one for IPv6.
+    /// One entry for each listener, whereas `all` has one for each socket. A listener has an IPv4 socket, and may also
+    /// have an IPv6 socket.
     pub(super) listeners: Vec<Arc<Listener>>,
     /// The plain listener's address.
     pub(super) plain: SocketAddr,
@@ -25,7 +27,7 @@ pub(super) struct KafkaListeners {
 }
 
 impl KafkaListeners {
-    /// The certificate is created on first use, and kept.
+    /// Builds the listeners from bound sockets. The TLS certificate is created on first use, and kept.
     pub(super) fn new(
         org: &DevOrg,
         plain: TcpListener,

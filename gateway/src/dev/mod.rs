@@ -1,8 +1,11 @@
-//! `waybill dev`: four organisations with a node each, in one process. Two trade, two witness.
+//! Runs the network of `waybill dev`: four organisations with one node each, in one process.
 //!
-//! There are no shortcuts between them: links use mutual TLS over loopback, connectors pull over HTTPS, and each node
-//! has its own directory. They share only the process. With `--only`, several processes on one data directory form one
-//! network, because all nodes' ports are chosen once and saved there ([`ports`]).
+//! Two organisations trade, which means that they have connectors and exchange records, and two are witnesses. The
+//! nodes share nothing but the process: links use mutual TLS over loopback, connectors pull over HTTPS, and each node
+//! has its own directory.
+//!
+//! With `--only`, several processes that use one data directory form one network, because all nodes' ports are chosen
+//! once and saved there ([`ports`]).
 
 mod certificates;
 mod endpoints;
@@ -59,7 +62,7 @@ const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Kafka's default.
 const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// Short, so that retention and compaction can be watched at work.
+/// The interval of retention checks and compaction. It is short, so that users can watch them at work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The options of `waybill dev`.
@@ -129,17 +132,17 @@ pub enum DevError {
     /// A port is taken.
     #[error("port {port} is in use: stop what uses it, or choose other ports with --port ({source})")]
     Port {
-        /// The port.
+        /// The port that could not be bound.
         port: u16,
         /// The I/O error.
         source: io::Error,
     },
-    /// Another `waybill dev` runs a node that this one is to run.
+    /// Another `waybill dev` is already running a node that this process should run.
     #[error(
         "another `waybill dev` runs {org} in {dir}: stop that one, or start this one with --data-dir or --ephemeral"
     )]
     Running {
-        /// Whose node.
+        /// The organisation whose node is already running.
         org: &'static str,
         /// The data directory.
         dir: String,
@@ -153,12 +156,12 @@ pub enum DevError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     File {
-        /// The file.
+        /// The path of the file or directory.
         path: String,
         /// The I/O error.
         source: io::Error,
     },
-    /// Keys, certificates, genesis.
+    /// The network's keys, certificates or genesis cannot be created or loaded.
     #[error(transparent)]
     Network(#[from] NetworkError),
     /// A user of an organisation whose node this process does not run.
@@ -167,9 +170,9 @@ pub enum DevError {
     /// Users cannot be made.
     #[error("users of {org}: {reason}")]
     Users {
-        /// The organisation.
+        /// The organisation whose users could not be created.
         org: OrgId,
-        /// The reason.
+        /// Why the users could not be created.
         reason: String,
     },
     /// A webhook cannot be used.
@@ -187,9 +190,9 @@ pub enum DevError {
     /// A node does not start.
     #[error("{org}: {source}")]
     Node {
-        /// The organisation.
+        /// The organisation whose node did not start.
         org: OrgId,
-        /// The cause.
+        /// The error with which the node failed.
         source: BrokerError,
     },
     /// The network did not form in time.
@@ -450,7 +453,8 @@ impl Dev {
         if let Err(error) = Endpoints::withdraw(&self.data_dir, &self.hosts) {
             tracing::warn!(%error, "dev.json still names the nodes that stop now");
         }
-        // What is in flight at one node needs the votes of the others.
+        // Close all nodes before shutting any down, because requests in flight at one node need the votes of the
+        // others.
         join_all(self.nodes.iter().map(Node::close)).await;
         join_all(self.nodes.into_iter().map(Node::shutdown)).await;
     }
@@ -506,7 +510,7 @@ async fn start_node(
         schema_registry,
         ..Settings::new(kafka.listeners)
     };
-    // Reserving space against a full disk would take half a gigabyte before the first record.
+    // Do not preallocate. The reserve against a full disk would take half a gigabyte before the first record.
     settings.payloads.disk.preallocate = false;
     let id = org.id.clone();
     let broker = BrokerParts {
@@ -541,7 +545,7 @@ async fn wait_until_ready(nodes: &[(Node, Endpoint)], ordering: Ordering) -> Res
             health.joined().await;
             return health.serves_reads().await;
         }
-        // An organisation that orders its own topics works without the others.
+        // An organisation that sequences its own topics can work without the others.
         health.serves_reads().await;
         let _ = tokio::time::timeout(OTHERS_TIMEOUT, health.joined()).await;
     }));

@@ -1,4 +1,5 @@
-//! The throw-away network of `waybill dev`: four organisations, their CAs, keys and genesis, made once per data directory.
+//! Creates and loads the throw-away network of `waybill dev`. Its four organisations' CAs and keys, and its genesis,
+//! are made once per data directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use waybill_types::address::CHOSEN_AT_START;
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::{NodeId, OrgId, Rules};
 
-/// Name, and whether it trades (has a connector) or only witnesses.
+/// Each organisation's name, and whether it trades (has a connector) or is only a witness.
 pub const ORGANISATIONS: [(&str, bool); 4] = [("acme", true), ("globex", true), ("notary", false), ("observer", false)];
 
 /// Why the network cannot be made or loaded.
@@ -18,7 +19,7 @@ pub enum NetworkError {
     /// A file of the data directory.
     #[error("{path}: {source}")]
     File {
-        /// The file.
+        /// The path of the file or directory.
         path: String,
         /// The I/O error.
         source: io::Error,
@@ -37,20 +38,20 @@ pub enum NetworkError {
 /// An organisation of the network, with everything that its node needs.
 #[derive(Debug)]
 pub struct DevOrg {
-    /// The organisation.
+    /// The organisation's name, such as `acme`.
     pub id: OrgId,
     /// Whether it has a connector.
     pub trades: bool,
-    /// Its one node's keys.
+    /// The keys of the organisation's only node.
     pub identity: Identity,
-    /// Its own directory below the data directory.
+    /// The organisation's own directory below the data directory.
     pub dir: PathBuf,
 }
 
 /// The network in a data directory.
 #[derive(Debug)]
 pub struct DevNetwork {
-    /// Its genesis. That of a directory from before release 0.4 is not signed.
+    /// The network's genesis. It is unsigned if the directory was created before release 0.4.
     pub agreement: Agreement,
     /// The organisations, in the order of their node ids.
     pub organisations: Vec<DevOrg>,

@@ -1,7 +1,7 @@
-//! The ports of all nodes of a data directory, chosen once.
+//! Chooses the ports of all nodes of a `waybill dev` network once, and saves them in its data directory.
 //!
-//! A restart reuses them, so that clients find their brokers. With `--only`, the processes of one network use them to
-//! find each other.
+//! A restart reuses them, so that clients find their brokers again. With `--only`, the processes of one network use
+//! them to find each other.
 
 use super::{DevError, file_error};
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,8 @@ use waybill_transport::TcpListener;
 
 /// The distance between consecutive organisations' Kafka ports.
 const PORT_STEP: u16 = 100;
-/// How far above the plain Kafka port the HTTP port is, and the others that clients know.
+/// The HTTP port's distance above the plain Kafka port. The following constants give the distances of the other ports
+/// for clients.
 const HTTP_ABOVE: u16 = 1;
 const SSL_ABOVE: u16 = 2;
 const SASL_PLAINTEXT_ABOVE: u16 = 3;
@@ -52,13 +53,13 @@ pub(super) struct Sockets {
     pub(super) http: TcpListener,
     pub(super) peers: TcpListener,
     pub(super) connector: TcpListener,
-    /// Kafka with TLS, with log-in, with both; with `--secure` only.
+    /// The Kafka sockets for SSL, SASL_PLAINTEXT and SASL_SSL, which exist only with `--secure`.
     pub(super) secured: Vec<(SecurityProtocol, TcpListener)>,
     /// The web page over HTTPS; with `--secure` only.
     pub(super) web: Option<TcpListener>,
-    /// `None` if its port is taken.
+    /// The S3 endpoint's socket, or `None` if its port is taken.
     pub(super) s3: Option<TcpListener>,
-    /// The same for the schema registry's API.
+    /// The socket of the schema registry's API, or `None` if its port is taken.
     pub(super) schemas: Option<TcpListener>,
 }
 
@@ -67,7 +68,8 @@ pub(super) struct Ports {
     /// The first organisation's Kafka port, or 0 if the system chooses.
     first: u16,
     nodes: Vec<NodePorts>,
-    /// Open until all ports are chosen, since the system may hand out a closed port again.
+    /// The sockets of nodes that this process does not run. They stay open until all ports are chosen, since the system
+    /// may hand out a closed port again.
     reserved: Vec<Sockets>,
 }
 
@@ -86,7 +88,7 @@ impl Ports {
         drop(self.reserved);
         let path = data_dir.join(Self::FILE);
         let text = serde_json::to_string(&self.nodes).map_err(|error| file_error(&path, io::Error::other(error)))?;
-        // Another process may be reading it.
+        // Replace the file atomically, since another process may be reading it.
         let draft = path.with_extension("draft");
         fs::write(&draft, text).and_then(|()| fs::rename(&draft, &path)).map_err(|source| file_error(&path, source))
     }
@@ -166,7 +168,8 @@ impl Ports {
     }
 }
 
-/// The socket, and one on the same port of `::1`, which `localhost` means to many clients. Without IPv6, only the first.
+/// Returns the socket together with one on the same port of `::1`, to which many clients resolve `localhost`. Without
+/// IPv6, returns only the given socket.
 pub(super) fn with_ipv6(socket: TcpListener) -> Vec<TcpListener> {
     const BACKLOG: u32 = 1024;
     let twin = socket.local_addr().and_then(|address| {

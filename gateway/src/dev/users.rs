@@ -1,4 +1,4 @@
-//! The users that `waybill dev --user` creates.
+//! Parses and creates the users that `waybill dev --user` names.
 
 use super::DevError;
 

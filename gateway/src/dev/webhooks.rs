@@ -1,4 +1,4 @@
-//! `waybill dev --webhook ORG=URL`.
+//! Sets up the webhooks that `waybill dev --webhook ORG=URL` names.
 
 use super::network::DevOrg;
 use super::{DevError, Hosts, file_error};
@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use waybill_observe::events::{Secrets, Webhook};
 use waybill_transport::http::client::{Proxies, Url};
 
-/// What `read` makes of each URL, by organisation. `--schema-registry` has the same form.
+/// Parses `ORG=URL` arguments into a map by organisation, converting each URL with `read`. `--schema-registry` uses
+/// this too.
 pub(super) fn parse<T>(
     given: &[String],
     hosts: &Hosts,

@@ -1,4 +1,6 @@
-//! What requests write to acme's audit log. [`crate::table`] and `http::orders` look for the line of each API and order.
+//! Tests the lines that requests write to acme's audit log.
+//!
+//! [`crate::table`] checks the line of each API, and `http::commands` checks the line of each operator's command.
 
 use crate::network::{USERS, acme, network, secured};
 use crate::requests::{

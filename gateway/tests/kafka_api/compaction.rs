@@ -1,4 +1,6 @@
-//! Compaction keeps each key's last record at its offset, whoever sent it. No organisation stores more than that.
+//! Tests that compaction keeps each key's last record at its offset, whichever organisation sent it.
+//!
+//! No organisation may store more than those records.
 
 use crate::permissions::{ALLOW, READ, WRITE, add, creation};
 use crate::requests::*;

@@ -1,4 +1,6 @@
-//! DescribeConfigs beyond its versions: every key, where its value comes from, and what is asked for by name.
+//! Tests the version-independent behaviour of DescribeConfigs.
+//!
+//! This covers every key, the source of its value, and keys that are asked for by name.
 
 use crate::network::{acme, network};
 use crate::requests::*;

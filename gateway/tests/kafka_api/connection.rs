@@ -1,4 +1,4 @@
-//! Behaviour common to all requests on a connection: ordering, silence, and closing.
+//! Tests the behaviour common to all requests on a connection: the order of answers, missing answers, and closing.
 
 use crate::network::{acme, globex};
 use crate::requests::*;

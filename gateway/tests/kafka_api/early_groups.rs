@@ -1,4 +1,4 @@
-//! A group that starts before a grant gets every partition of the topic, from its start.
+//! Tests that a group which starts before a grant gets every partition of the topic, from its start.
 
 use crate::consumer_groups::{Consumer, join_topic, settle};
 use crate::groups::{Member, commit_request, committed_noted, forget_request, join_request};

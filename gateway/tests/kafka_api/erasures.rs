@@ -1,4 +1,4 @@
-//! An erasure reaches copies that neither the ledger nor a note names.
+//! Tests that an erasure reaches copies that neither the ledger nor a connector's note refers to.
 
 use crate::http::ask;
 use crate::network::network;

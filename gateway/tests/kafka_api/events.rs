@@ -1,4 +1,6 @@
-//! `__waybill_events`, on a network of its own: the other tests run without events.
+//! Tests the topic `__waybill_events`.
+//!
+//! These tests have a network of their own, because the other tests run without events.
 
 use crate::permissions::{ALLOW, DENY, READ, add, creation};
 use crate::requests::*;

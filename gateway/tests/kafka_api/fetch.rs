@@ -1,4 +1,4 @@
-//! Fetch beyond its versions: waiting, limits, and what ends a wait.
+//! Tests the version-independent behaviour of Fetch: waiting, limits, and what ends a wait.
 
 use crate::network::{acme, globex};
 use crate::requests::*;

@@ -1,4 +1,4 @@
-//! Fetch sessions (KIP-227). A connection has one at a time.
+//! Tests fetch sessions (KIP-227), of which a connection has one at a time.
 
 use crate::network::acme;
 use crate::requests::*;

@@ -1,4 +1,4 @@
-//! Consumer groups over the wire: two members, a static one, rebalances, commits, and groups that are deleted.
+//! Tests classic consumer groups over the wire: members, static members, rebalances, commits and deletion.
 
 use crate::network::{acme, globex};
 use crate::requests::*;

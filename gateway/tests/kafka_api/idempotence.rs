@@ -1,4 +1,6 @@
-//! Idempotent producers (KIP-98, KIP-360) over the wire: a repetition gets its first offset, a gap is refused.
+//! Tests idempotent producers (KIP-98, KIP-360) over the wire.
+//!
+//! A repeated batch must get its original offset, and a gap in the sequence must be refused.
 
 use crate::requests::*;
 use bytes::Bytes;

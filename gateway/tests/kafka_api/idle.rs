@@ -1,4 +1,4 @@
-//! Clients that stop sending or stop reading lose their connections, and unused consumer groups expire.
+//! Tests that clients which stop sending or reading lose their connections, and that unused consumer groups expire.
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};

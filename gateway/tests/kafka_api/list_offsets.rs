@@ -1,4 +1,4 @@
-//! ListOffsets by timestamp: the first *record*, found inside batches whatever their codec.
+//! Tests that ListOffsets by timestamp finds the first *record*, even inside a batch with any codec.
 
 use crate::network::globex;
 use crate::requests::*;

@@ -1,4 +1,6 @@
-//! Metadata beyond its versions: topics that several clients ask for at once, names that collide, and partners as brokers.
+//! Tests the version-independent behaviour of Metadata.
+//!
+//! This covers topics that several clients ask for at once, names that collide, and partners' nodes listed as brokers.
 
 use crate::network::{acme, globex, notary};
 use crate::requests::*;

@@ -1,5 +1,6 @@
-//! Each organisation has its own topic names. `access::names` tests the rules, and this module tests them through
-//! clients.
+//! Tests through clients that each organisation has its own topic names.
+//!
+//! `access::names` tests the rules themselves.
 
 use crate::network::{acme, globex};
 use crate::requests::*;

@@ -1,4 +1,4 @@
-//! The network under test: started once, used by every test, ended with the process.
+//! Provides the network under test, which starts once, is shared by the tests, and ends with the process.
 
 use std::cell::Cell;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! OffsetDelete for groups that have members (KIP-496).
+//! Tests OffsetDelete for groups that have members (KIP-496).
 
 use crate::groups::{Member, commit_noted, committed_noted, join_request};
 use crate::requests::*;

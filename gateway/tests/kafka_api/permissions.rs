@@ -1,4 +1,6 @@
-//! ACLs in force: what users of acme may do, and what acme lets globex do, while both go on.
+//! Tests ACLs and grants that change while clients are running.
+//!
+//! ACLs decide what acme's users may do, and grants decide what globex may do.
 
 use crate::network::{USERS, acme, globex, secured};
 use crate::requests::*;

@@ -1,4 +1,6 @@
-//! Produce beyond its versions: the topic's own limit, what only brokers may claim, order over partitions.
+//! Tests the version-independent behaviour of Produce.
+//!
+//! This covers a topic's own limits, fields that only brokers may set, and requests with several partitions.
 
 use crate::network::{acme, globex};
 use crate::requests::*;

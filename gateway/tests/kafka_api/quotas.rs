@@ -1,4 +1,5 @@
-//! Clients above their quota get a throttle time, and their connection is not read until it has passed.
+//! Tests that a client above its quota gets a throttle time, and that its connection is not read until that time has
+//! passed.
 
 use crate::network::acme;
 use crate::requests::*;

@@ -1,4 +1,4 @@
-//! Plays an organisation's own schema registry.
+//! Imitates an organisation's own schema registry.
 
 use crate::http::read_until;
 use crate::requests::{config, creatable, create, eventually, produce};

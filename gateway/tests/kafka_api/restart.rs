@@ -1,4 +1,4 @@
-//! What survives a restart of every node: names, producer sequences, generations, offsets and transactions.
+//! Tests what survives a restart of every node: names, producer sequences, generations, offsets and transactions.
 
 use crate::consumer_groups::{Consumer, join_topic, settle};
 use crate::groups::{Member, commit_noted, committed_noted, join_request};

@@ -1,5 +1,6 @@
-//! Retention deletes batches for everyone, and each organisation removes its copies. The test has its own network, so
-//! that nothing else is in the stores.
+//! Tests that retention deletes batches for everyone, and that each organisation removes its copies.
+//!
+//! The test has its own network, so that nothing else is in the stores.
 
 use crate::compaction;
 use crate::idempotence::{numbered, producer_id};

@@ -1,4 +1,6 @@
-//! CreateTopics, CreatePartitions and DeleteTopics beyond their versions: every way to be refused, and what a name used again means.
+//! Tests the version-independent behaviour of CreateTopics, CreatePartitions and DeleteTopics.
+//!
+//! This covers every reason for a refusal, and what happens when a name is used again.
 
 use crate::network::{acme, globex};
 use crate::requests::*;

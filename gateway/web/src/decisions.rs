@@ -1,5 +1,7 @@
-//! Who signed each of our grants for partners, and when. The system ledger's state has only the grants, so this reads its blocks:
-//! all of them at first, then only new ones.
+//! Finds out which node signed each of our grants, and when.
+//!
+//! The system ledger's state has only the grants themselves, so this module reads the ledger's blocks: all of them the
+//! first time, and afterwards only the new ones.
 
 use std::collections::HashMap;
 use waybill_ledger::global::{GlobalLedger, StoreError};
@@ -8,17 +10,17 @@ use waybill_types::access::{Grant, TopicPattern};
 use waybill_types::entry::SystemChange;
 use waybill_types::{Height, Leaf, LedgerEntry, LedgerId, NodeId, OrgId, Outcome, TopicId};
 
-/// An entry of the system ledger.
+/// The entry of the system ledger that made a grant.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Decision {
     pub node: NodeId,
     pub time_ms: u64,
     pub height: Height,
-    /// The topic was created with this partner.
+    /// Whether the partner was given access when the topic was created.
     pub at_creation: bool,
 }
 
-/// One entry for each grant and topic of the organisation that exists now.
+/// The decisions behind the organisation's current grants and topics.
 #[derive(Default)]
 pub(crate) struct Decisions {
     read_to: Height,

@@ -1,4 +1,4 @@
-//! A receipt as a download: as it is, or as a certificate if the query asks for that.
+//! Serves a receipt as a download, either unchanged or as a certificate if the query asks for one.
 
 use super::request::Fields;
 use super::response;
@@ -11,7 +11,7 @@ use waybill_ledger::genesis::Agreement;
 use waybill_protocol::batch::read_for_page;
 use waybill_tasks::blocking;
 
-/// The query parameter that turns the link to a receipt into that to its certificate.
+/// The query parameter that turns a receipt's link into the link to its certificate.
 pub(crate) const AS_CERTIFICATE: (&str, &str) = ("html", "yes");
 
 /// A receipt that was just exported.
@@ -24,14 +24,14 @@ pub(crate) struct Download {
 }
 
 impl Download {
-    /// From an async task.
+    /// Builds the response on a blocking thread, for callers in an async task.
     pub async fn answer(self, broker: &Broker, query: &Fields) -> Result<Response, String> {
         let genesis = broker.signed_genesis.clone();
         let query = query.clone();
         blocking(move || self.respond(&genesis, &query)).await
     }
 
-    /// From a blocking thread: for a certificate, the receipt is verified.
+    /// Builds the response. Call this on a blocking thread, since making a certificate verifies the receipt.
     pub fn respond(self, genesis: &Agreement, query: &Fields) -> Result<Response, String> {
         let Download { receipt, stem, mark } = self;
         let (bytes, extension) = if query.text(AS_CERTIFICATE.0) == AS_CERTIFICATE.1 {

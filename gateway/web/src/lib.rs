@@ -71,23 +71,25 @@ use waybill_http::{Admission, Closing, Protocol, Server};
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_transport::TcpListener;
 
-/// Further requests wait, so that browsers cannot take many cores from the exchange.
+/// The number of pages that are rendered at once. Further requests wait, so that browsers cannot take many cores away
+/// from the exchange of records.
 const RENDERING_MAX: usize = 2;
-/// Each dropped receipt and each page of records takes megabytes while it is read.
+/// The limit on dropped receipts, and separately on pages of records, that are read at once. Each takes megabytes of
+/// memory.
 const READING_MAX: usize = 4;
-/// Each link and form of a page may repeat its query.
+/// A query's length is limited because every link and form of a page may repeat the query.
 const QUERY_BYTES_MAX: usize = 8 << 10;
 
 /// A bound `web.listener`.
 #[derive(Debug)]
 pub struct WebListener {
-    /// Its socket.
+    /// The bound socket.
     pub socket: TcpListener,
     /// The key store of the Kafka listeners. The page answers to the names in its certificate.
     pub keystore: Keystore,
     /// Further names that it answers to, in lower case.
     pub hosts: Vec<String>,
-    /// Its account at the provider, if people sign in there.
+    /// The page's client registration at the identity provider, if people sign in there.
     pub client: Option<ProviderClient>,
 }
 
@@ -100,7 +102,7 @@ pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
         tls: Some(keystore.config.clone()),
         admission: Admission {
             connections_max: 256,
-            // A browser opens up to six. One host must not take them all.
+            // A browser opens up to six connections. One host must not be able to take all that the server has.
             connections_per_host_max: 64,
             takes_client_descriptor: false,
             on_refused: || {},
@@ -110,7 +112,7 @@ pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
             write_timeout: Some(transfers::STALL_TIMEOUT),
             buffer_bytes: None,
             headers_max: None,
-            // A large file may take as long as a session lasts.
+            // The drain timeout is long because the transfer of a large file may take as long as a session lasts.
             closing: Closing::After {
                 lifetime: Duration::from_secs(300),
                 drain_timeout: Duration::from_secs(12 * 3600),
@@ -123,7 +125,7 @@ pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
     server.start(vec![socket], server::handler(router), tasks);
 }
 
-/// The pages behind one door.
+/// The state that the pages share. The HTTP port and `web.listener` each have their own.
 pub(crate) struct Site {
     broker: Arc<Broker>,
     decisions: Mutex<Decisions>,

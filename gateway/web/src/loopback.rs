@@ -1,4 +1,4 @@
-//! The read-only door: the page on the node's HTTP port, for browsers on the same machine.
+//! Serves the page read-only on the node's HTTP port, for browsers on the same machine.
 
 use super::viewer::Viewer;
 use super::{Site, response};

@@ -1,7 +1,8 @@
-//! Signing in through the OpenID Connect provider: the authorization code flow, with PKCE (RFC 7636), state and nonce.
+//! Signs users in through the OpenID Connect provider.
 //!
-//! A sign-in that has begun takes no memory here, since strangers can begin any number. The browser holds a *ticket* in a
-//! cookie, and the state, the nonce and the verifier are MACs of that ticket under a key of this process.
+//! It uses the authorization code flow, with PKCE (RFC 7636), state and nonce. A sign-in in progress takes no memory on
+//! the node, since strangers can begin any number of them. Instead the browser holds a *ticket* in a cookie, and the
+//! state, the nonce and the verifier are MACs of that ticket under a key of this process.
 
 use super::request::Fields;
 use super::sessions::random;
@@ -18,22 +19,24 @@ use waybill_auth::oidc::{Checked, Provider, SignIn, http};
 
 /// How long a person may take at the provider.
 pub(crate) const TICKET_LIFETIME: Duration = Duration::from_secs(10 * 60);
-/// A cookie has 4 KiB at most. A longer address is replaced by the overview's.
+/// The length limit of the address to return to, since a cookie holds at most 4 KiB. A longer address is replaced by
+/// the overview's.
 const NEXT_BYTES_MAX: usize = 2000;
 const DESCRIPTION_LIFETIME: Duration = Duration::from_secs(60 * 60);
-/// Requests to the provider at a time. Strangers can cause them.
+/// The limit on concurrent requests to the provider, which strangers can trigger.
 const REQUESTS_MAX: usize = 4;
 
 /// The page as a client of the provider: the settings `web.oidc.*`.
 #[derive(Clone)]
 pub struct ProviderClient {
-    /// Its id there.
+    /// The client id that is registered at the provider.
     pub id: String,
-    /// `None` for a public client.
+    /// The client secret, or `None` for a public client.
     pub secret: Option<String>,
     /// The scopes that it asks for, separated by spaces.
     pub scope: String,
-    /// The claim of the ID token that has the user's name, if it is not that of access tokens.
+    /// The claim of the ID token that holds the user's name, if it differs from the claim that is used for access
+    /// tokens.
     pub name_claim: Option<String>,
 }
 
@@ -65,7 +68,8 @@ impl Flow {
         Ok(Flow { client, key, epoch: Instant::now(), endpoints: Mutex::default(), requests })
     }
 
-    /// Returns where the browser goes, and its ticket. It comes back to `callback`, and then goes on to `next`.
+    /// Returns the provider's URL to send the browser to, and the browser's ticket. The browser will return to
+    /// `callback`, and then go on to `next`.
     pub async fn begin(&self, provider: &Provider, callback: &str, next: &str) -> Result<(Url, String), String> {
         let mut url = self.endpoints(provider).await?.authorization;
         let ticket = self.ticket(next).map_err(|error| error.to_string())?;
@@ -83,7 +87,8 @@ impl Flow {
         Ok((url, ticket))
     }
 
-    /// Where the browser wanted to go. `None` unless the ticket is recent, and the provider's answer belongs to it.
+    /// Returns the address that the browser originally wanted, or `None` unless the ticket is recent and the provider's
+    /// answer belongs to it.
     pub fn redeem(&self, ticket: &str, answer: &Fields, now: Instant) -> Option<String> {
         bool::from(self.derive("state", ticket).as_bytes().ct_eq(answer.text("state").as_bytes())).then_some(())?;
         let mut parts = ticket.split('.');
@@ -91,7 +96,7 @@ impl Flow {
         String::from_utf8(URL_SAFE_NO_PAD.decode(parts.next()?).ok()?).ok()
     }
 
-    /// Exchanges the code of a [redeemed](Self::redeem) answer for an ID token, and checks that.
+    /// Exchanges the code of a [redeemed](Self::redeem) answer for an ID token, and validates the token.
     pub async fn finish(
         &self,
         provider: &Provider,
@@ -99,7 +104,7 @@ impl Flow {
         ticket: &str,
         answer: &Fields,
     ) -> Result<Checked, String> {
-        // RFC 9207.
+        // If the answer names its issuer (RFC 9207), that must be our provider.
         if !["", &provider.settings.issuer].contains(&answer.text("iss")) {
             return Err("the answer is from another provider".into());
         }
@@ -138,7 +143,8 @@ impl Flow {
         URL_SAFE_NO_PAD.encode(hmac::sign(&self.key, format!("{purpose} {ticket}").as_bytes()))
     }
 
-    /// From the description that the provider publishes below its issuer (OpenID Connect Discovery).
+    /// Returns the provider's endpoints, from the description that it publishes under its issuer's URL (OpenID Connect
+    /// Discovery).
     async fn endpoints(&self, provider: &Provider) -> Result<Endpoints, String> {
         let known = self.endpoints.lock().clone();
         if let Some((endpoints, _)) = known.filter(|(_, fetched)| fetched.elapsed() < DESCRIPTION_LIFETIME) {

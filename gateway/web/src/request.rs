@@ -1,4 +1,4 @@
-//! What a browser sends: cookies, queries and forms.
+//! Parses the cookies, queries and forms that a browser sends.
 
 use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
@@ -20,7 +20,7 @@ pub(crate) struct Fields(Vec<(String, String)>);
 #[error("The {0} must be a whole number, 0 or more.")]
 pub(crate) struct NotANumber(String);
 
-/// A page shows it in the place of its content.
+/// Pages use strings as errors, and show them in place of their content.
 impl From<NotANumber> for String {
     fn from(error: NotANumber) -> Self {
         error.to_string()

@@ -1,4 +1,4 @@
-//! Responses. All of them carry the same security headers.
+//! Builds the web page's responses, all of which carry the same security headers.
 
 use crate::certificate;
 use axum::body::Body;
@@ -64,7 +64,8 @@ pub(crate) fn asset(path: &str) -> Option<Response> {
     Some(new(StatusCode::OK, content_type, body.into()))
 }
 
-/// It is one file, which can be saved and used offline. So it has its own policy, which allows its script by its hash.
+/// Serves the checker as a single file, which can be saved and used offline. Its script is therefore inline, and needs
+/// a policy of its own that allows the script by its hash.
 fn checker() -> Response {
     let mut response = new(StatusCode::OK, "text/html; charset=utf-8", certificate::checker().into());
     response.headers_mut().remove(CONTENT_SECURITY_POLICY);

@@ -1,4 +1,4 @@
-//! The door with a sign-in: the requests that come to `web.listener`.
+//! Serves the page on `web.listener`, over HTTPS and with a sign-in.
 
 mod sign_in;
 
@@ -27,7 +27,8 @@ use waybill_auth::tls::Keystore;
 use waybill_broker::broker::Broker;
 use waybill_http::{Connection, Host, read_body};
 
-/// The script sends this header when it refreshes a page. Such a request leaves the session's notice to the tab that caused it.
+/// The header that the script sends when it refreshes a page. Such a request does not consume the session's notice,
+/// which belongs to the tab that made the change.
 const REFRESH: &str = "waybill-refresh";
 /// Room for the longest password or reason, percent-encoded.
 const FORM_BYTES_MAX: usize = 64 << 10;
@@ -41,7 +42,7 @@ pub(crate) struct SecureDoor {
     pub sessions: Sessions,
     /// The sign-in through the provider, if there is one.
     pub flow: Option<Flow>,
-    /// The cookie's name. Browsers share cookies among the ports of a host, so it has the node's id.
+    /// The session cookie's name. It includes the node's id, because browsers share cookies among all ports of a host.
     pub cookie: String,
     /// Set once the organisation's ledger has caught up after the start. Before that, users and ACLs may be out of date.
     pub loaded: OnceCell<()>,
@@ -49,7 +50,8 @@ pub(crate) struct SecureDoor {
 
 pub(crate) type Door = State<Arc<SecureDoor>>;
 
-/// Any other path is a page or an action, so only those who are signed in learn whether it exists.
+/// Builds the router. Every path without a route is treated as a page or an action, so only signed-in users learn
+/// whether it exists.
 pub(crate) fn router(
     broker: Arc<Broker>,
     keystore: Keystore,
@@ -60,7 +62,7 @@ pub(crate) fn router(
     let sessions = Sessions::new(broker.ledgers.consensus.organisation().clone());
     let site = Site::new(broker);
     let loaded = OnceCell::new();
-    // Without random numbers no session could begin either.
+    // This fails only without random numbers, and then no session could begin either.
     let flow = client.and_then(|client| Flow::new(client).ok());
     let door = Arc::new(SecureDoor { site, keystore, hosts, sessions, flow, cookie, loaded });
     Router::new()
@@ -76,7 +78,7 @@ pub(crate) fn router(
         .with_state(door)
 }
 
-/// Every request passes here first.
+/// Checks the `Host` of every request, and the `Origin` of every POST, before any handler runs.
 async fn admit(State(door): Door, request: Request, next: Next) -> Response {
     let is_known = |host: &Host| door.hosts.contains(&host.name) || door.keystore.is_valid_for(&host.name);
     let Some(host) = waybill_http::host(request.headers()).filter(is_known) else {
@@ -199,7 +201,7 @@ impl SecureDoor {
         if session.has_token(form.text("token")) { Ok(session) } else { Err(refusal().into()) }
     }
 
-    /// Refuses what another site may have made a user's browser send.
+    /// Refuses a request that another site may have forged through the user's browser.
     fn forbid(&self, head: &Parts, reason: &str) -> Response {
         if let Some((session, connection)) = self.session(head).zip(head.extensions.get::<Connection>()) {
             Viewer::user(&self.site.broker, &session, connection.address, head).note_refusal("page", "", reason);

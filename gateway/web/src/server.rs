@@ -11,7 +11,7 @@ use waybill_http::Handler;
 pub(crate) fn handler(router: Router) -> Handler<Body> {
     Arc::new(move |connection, mut request| {
         request.extensions_mut().insert(connection.clone());
-        // A router is always ready.
+        // An axum router is always ready, so `poll_ready` can be skipped.
         let answered = router.clone().call(request.map(Body::new));
         Box::pin(async { answered.await.into_response() })
     })

@@ -1,4 +1,6 @@
-//! Who is signed in. Sessions are in this node's memory, and end with it.
+//! Keeps track of who is signed in.
+//!
+//! Sessions live only in this node's memory, so they end when the node stops.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,10 +16,12 @@ use waybill_types::Digest;
 use waybill_types::digest::Hasher;
 
 const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
-/// A further sign-in ends the user's oldest session. The ledger and the provider limit the number of users.
+/// A sign-in beyond this limit ends the user's oldest session. The number of users is limited by the ledger and the
+/// provider.
 const SESSIONS_PER_USER_MAX: usize = 16;
 
-/// What the ledger holds of a user's passwords. A new password has a new salt, even if it is the old one again.
+/// The ledger's credentials for a user, by which a session notices a change of password. Setting a password always
+/// makes a new salt, even if the password is the same.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Credentials([Option<ScramCredential>; 2]);
 
@@ -29,19 +33,19 @@ impl Credentials {
 
 /// The result of a change, shown once on the next page.
 pub(crate) enum Notice {
-    /// With a secret for the user, which no log may have.
+    /// The change was made. The second field is a secret for the user, which must never be logged.
     Done(String, Option<String>),
     Refused(String),
 }
 
 pub(crate) struct SignedIn {
     pub user: Authenticated,
-    /// Every form carries it. Another site cannot read it.
+    /// The token against cross-site request forgery. Every form carries it, and another site cannot read it.
     pub token: String,
     pub notice: Mutex<Option<Notice>>,
     credentials: Credentials,
     began: Instant,
-    /// After [`LIFETIME`], or with the provider's token.
+    /// When the session ends: after [`LIFETIME`], or when the provider's token expires if that is sooner.
     ends: Instant,
 }
 
@@ -53,7 +57,7 @@ impl SignedIn {
 
 pub(crate) struct Sessions {
     organisation: Arc<Organisation>,
-    /// By the hash of their ids, so the time of a look-up reveals nothing about an id.
+    /// The sessions, keyed by the hash of their ids, so that the duration of a look-up reveals nothing about an id.
     open: Mutex<HashMap<Digest, Arc<SignedIn>>>,
 }
 

@@ -1,4 +1,6 @@
-//! Uploads and downloads of files. Both stream, and both are POSTs: reading a partner's file may sign for it.
+//! Streams files between the browser and a topic.
+//!
+//! Uploads and downloads are both POSTs. A download is not a GET because reading a partner's file may sign for it.
 
 use super::request::Fields;
 use super::viewer::Viewer;
@@ -24,10 +26,12 @@ pub(crate) const FORM_HEADER: &str = "waybill-form";
 pub(crate) const TRANSFERS_MAX: usize = 16;
 /// How long a browser may send or take nothing.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// A browser reads no response until it has sent its request, so a refused upload is discarded for this long.
+/// How long the body of a refused upload is read and discarded. A browser reads no response until it has sent its whole
+/// request.
 const DISCARD_FOR: Duration = Duration::from_secs(10);
 
-/// One version, as an attachment. A later error breaks the connection, and the browser sees that bytes are missing.
+/// Sends one version of a file as an attachment. An error after the first bytes breaks the connection, and the browser
+/// notices that bytes are missing.
 pub(crate) async fn download(site: &Site, viewer: &Viewer, form: &Fields) -> Result<Response, FileError> {
     let offset = form.number("offset").map_err(|error| FileError::Invalid(error.to_string()))?;
     let (topic, permit) = open(site, viewer, form).await?;
@@ -45,7 +49,7 @@ pub(crate) async fn download(site: &Site, viewer: &Viewer, form: &Fields) -> Res
     Ok(response::with(reply, CONTENT_DISPOSITION, &attachment(&file.manifest.name)))
 }
 
-/// Makes a file of a whole body. The response is 201, 202 for a quarantined file, or an error with its reason.
+/// Stores the request's body as a file. The response is 201, 202 for a quarantined file, or an error with its reason.
 pub(crate) async fn upload(site: &Site, viewer: &Viewer, form: &Fields, body: Body) -> Response {
     let mut body = body.into_data_stream();
     let error = match receive(site, viewer, form, &mut body).await {
@@ -69,13 +73,14 @@ async fn receive(
     loop {
         match timeout(STALL_TIMEOUT, body.next()).await {
             Ok(Some(Ok(bytes))) if writer.position() + bytes.len() as u64 <= size => writer.write(bytes).await?,
-            // A proxy may end a broken request as if it were whole.
+            // Check the size, since a proxy may end a broken request as if it were complete.
             Ok(None) if writer.position() == size => break,
             _ => return Err(FileError::Invalid("the upload broke off, or the file has changed".into())),
         }
     }
 
-    // A job of its own: a browser that leaves now must not abandon a file whose manifest is on its way.
+    // Commit in a separate job, so that a browser that disconnects now does not abandon a file whose manifest is on its
+    // way.
     let committed = site.broker.tasks().job("file-commit", Box::pin(writer.commit(Commit::default()))).await;
     let file = committed.map_err(|_| FileError::Unavailable("the node is stopping".into()))??;
     Ok(match file.entry.withheld {

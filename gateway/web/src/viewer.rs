@@ -1,6 +1,7 @@
-//! What the person in front of the page may see and change. For a user, the gate of Kafka requests decides.
+//! Decides what the person in front of the page may see and change.
 //!
-//! Pages ask at every refresh what to leave out, so they use the checks that do not count as denials.
+//! For a signed-in user, the gate that authorises Kafka requests decides. Pages ask at every refresh what to leave out,
+//! so they use the checks that do not count as denials.
 
 use super::sessions::SignedIn;
 use axum::http::request::Parts;
@@ -19,7 +20,8 @@ use waybill_types::TopicId;
 
 pub(crate) struct Viewer {
     naming: Naming,
-    /// None at the read-only door: an operator on the node's machine sees everything but records and files, and changes nothing.
+    /// The signed-in user, or `None` on the read-only page of the HTTP port. An operator there sees everything but
+    /// records and files, and can change nothing.
     user: Option<User>,
 }
 
@@ -58,14 +60,15 @@ impl Viewer {
         topics
     }
 
-    /// A topic that the viewer may not describe looks like one that does not exist.
+    /// Finds a topic by name. A topic that the viewer may not describe looks like one that does not exist.
     pub fn topic(&self, name: &str) -> Result<NamedTopic, String> {
         let found = lookup::current(&self.naming, name);
         let may = || self.user.as_ref().is_none_or(|it| it.session.known_topic(name, AclOperation::Describe).is_ok());
         found.filter(|_| may()).ok_or_else(|| format!("There is no topic “{name}” that you may see."))
     }
 
-    /// Like [`topic`](Self::topic), also if it is deleted or no longer shared. Only its evidence may be shown.
+    /// Like [`topic`](Self::topic), but also finds a topic that is deleted or no longer shared. Only the evidence of
+    /// such a topic may be shown.
     pub fn evidence_topic(&self, name: &str) -> Result<EvidenceTopic, String> {
         let may = || self.user.as_ref().is_none_or(|it| it.session.known_topic(name, AclOperation::Describe).is_ok());
         let known = lookup::ever(&self.naming, name).filter(|_| may());
@@ -85,7 +88,8 @@ impl Viewer {
             .map(|known| EvidenceTopic { name: self.naming.name_of(known.topic.id), topic: known.topic.clone().into() })
     }
 
-    /// The content of what the organisation has sent or signed for needs `Read`, by its own ACLs alone.
+    /// Checks that the viewer may read content that the organisation has sent or signed for. That needs `Read` by our
+    /// own ACLs, but no grant.
     pub fn may_read_evidence(&self, topic: &EvidenceTopic) -> Result<&Session, String> {
         let session =
             &self.user.as_ref().ok_or("Records and files are shown only to users who have signed in.")?.session;
@@ -99,7 +103,7 @@ impl Viewer {
         self.naming.names().find_by_id(id).filter(|topic| self.sees(topic))
     }
 
-    /// What lists call a topic, if the viewer may see it.
+    /// Returns the name under which lists show a topic, if the viewer may see the topic.
     pub fn usual_name(&self, name: &str) -> Option<String> {
         let names = self.naming.names();
         names.find(name).ok().filter(|topic| self.sees(topic)).map(|named| names.last_name_of(&named.topic))
@@ -114,7 +118,7 @@ impl Viewer {
         self.user.as_ref().map_or(Ok(()), |user| user.on_cluster(AclOperation::Describe))
     }
 
-    /// The names of files need `Read`, as records do.
+    /// Checks that the viewer may read a topic's records, or the names of its files. Both need `Read`.
     pub fn may_read(&self, topic: &NamedTopic) -> Result<&Session, String> {
         let session =
             &self.user.as_ref().ok_or("Records and files are shown only to users who have signed in.")?.session;
@@ -122,7 +126,8 @@ impl Viewer {
         session.may_read(topic).then_some(session).ok_or_else(refusal)
     }
 
-    /// Our own ACLs are enough: an organisation that may only write sees its own files there.
+    /// Checks that the viewer may see the file log. `Read` by our own ACLs is enough, since an organisation that may
+    /// only write still sees its own files there.
     pub fn may_see_file_log(&self, topic: &NamedTopic) -> Result<&Session, String> {
         match &self.user {
             Some(user) if user.acls.may_use(AclOperation::Read, topic) => Ok(&user.session),
@@ -153,7 +158,7 @@ impl Viewer {
         self.user.as_ref().is_some_and(|user| user.on_cluster(AclOperation::Alter).is_ok() || user.session.may_share())
     }
 
-    /// As for OffsetFetch.
+    /// Whether the viewer may see a group, by the same rule as for OffsetFetch.
     pub fn sees_group(&self, name: &str) -> bool {
         self.user.as_ref().is_none_or(|user| user.session.may_see(ResourceKind::Group, name))
     }
@@ -169,7 +174,7 @@ impl Viewer {
         })
     }
 
-    /// As for ACLs with an `Org:` principal.
+    /// Checks that the viewer may decide for partners, by the same rule as for changing ACLs with an `Org:` principal.
     pub fn may_decide_for_partners(&self) -> Result<&Principal, String> {
         let session = &self.signed_in()?.session;
         let principal = &session.context.principal;
@@ -182,7 +187,7 @@ impl Viewer {
         self.user.as_ref().is_some_and(|user| user.acls.may_use(AclOperation::Alter, topic))
     }
 
-    /// What commands are given with.
+    /// Returns the session with which commands are executed, or an error on the read-only page.
     pub fn session(&self) -> Result<&Session, String> {
         self.signed_in().map(|user| &user.session)
     }

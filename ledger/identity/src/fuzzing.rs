@@ -1,6 +1,7 @@
-//! The fuzz target of this crate: codes, the talk between guest and inviter, and proposals. The first byte says which.
+//! This fuzz target covers invitation codes, the messages between guest and inviter, and proposals.
 //!
-//! Only built with the feature `fuzzing`, and not part of the API.
+//! The input's first byte selects which. The module is only built with the feature `fuzzing`, and is not part of the
+//! API.
 
 use crate::invitation::{Application, Code, Greeting, Hello, samples};
 use crate::proposal::{Docket, Proposal, describe};

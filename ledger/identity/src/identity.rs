@@ -1,4 +1,4 @@
-//! A node's own keys, and how a peer's certificate maps to an organisation and a node.
+//! This module holds a node's keys, and maps a peer's certificate to an organisation and a node.
 //!
 //! Every link uses TLS 1.3 with certificates on both sides. A node's certificate is issued by its organisation's CA for
 //! the name `key-K.node-N.ORG.waybill`. It is only accepted if the CA of the *named* organisation issued it, so no CA
@@ -36,9 +36,9 @@ use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 #[derive(derive_more::Debug)]
 #[debug("Identity({org}, {})", node_name(org.as_str(), *node, &self.public_key()))]
 pub struct Identity {
-    /// The organisation.
+    /// The organisation that runs this node.
     pub org: OrgId,
-    /// The node.
+    /// This node's number in the network.
     pub node: NodeId,
     keys: RwLock<Keys>,
     shown: Arc<OwnCertificate>,
@@ -50,9 +50,9 @@ pub struct Identity {
 struct Keys {
     /// The key that the network lists for the node.
     now: Arc<Key>,
-    /// Its previous and future keys.
+    /// The node's previous and future keys.
     others: Vec<Arc<Key>>,
-    /// The journal that holds their votes, once known.
+    /// The journal that holds the votes of all these keys, once it is known.
     journal: Option<JournalId>,
 }
 
@@ -106,7 +106,7 @@ pub enum IdentityError {
     /// A file of the node's keys cannot be read.
     #[error("{}: {source}", path.display())]
     File {
-        /// The file.
+        /// The file or directory that could not be read.
         path: PathBuf,
         /// The I/O error.
         source: std::io::Error,
@@ -167,7 +167,8 @@ impl Identity {
     pub fn reload(&self, directory: &Directory) -> Result<(), IdentityError> {
         let Some(dir) = &self.dir else { return Ok(()) };
         let refused = Key::load_all(dir)?.into_iter().filter_map(|key| self.take(key, directory).err());
-        // Prefer this error: it also explains why the old certificate is rejected.
+        // Report `KeyInForce` rather than any other error, because it also explains why the old certificate is
+        // rejected.
         let refused = refused.max_by_key(|reason| matches!(reason, IdentityError::KeyInForce));
         self.follow(directory);
         refused.map_or(Ok(()), Err)
@@ -265,7 +266,8 @@ fn read(dir: &Path, file: &str) -> Result<Vec<u8>, IdentityError> {
     crate::key_file::read(&path).map_err(|source| IdentityError::File { path, source })
 }
 
-/// Does not check that key and certificate match each other or the node: their users do.
+/// Pairs a certificate with its TLS key. The code that uses the pair must check that the two match each other and the
+/// node.
 fn certified(certificate: Vec<u8>, tls_key: Vec<u8>) -> Result<Arc<CertifiedKey>, IdentityError> {
     let tls_key = PrivateKeyDer::try_from(tls_key).map_err(|error| rustls::Error::General(error.into()));
     let tls_key = tls_key.and_then(|key| rustls::crypto::ring::sign::any_supported_type(&key));
@@ -287,9 +289,9 @@ fn place(org: &str, node: NodeId) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[display("node {node} of {org}")]
 pub struct Peer {
-    /// Its organisation.
+    /// The organisation whose CA issued the peer's certificate.
     pub org: OrgId,
-    /// The node.
+    /// The node that the peer's certificate names.
     pub node: NodeId,
 }
 

@@ -1,25 +1,28 @@
-//! Who a node is, how it recognises its peers, and how newcomers get into a network.
+//! A node's identity, the authentication of its peers, and the messages by which newcomers join a network.
 //!
-//! `waybill-ledger` says which organisations and keys a network has. This crate has the private keys that go with them,
-//! and the messages that lead to a change of the network. Nothing here is async or opens a connection.
+//! `waybill-ledger` lists a network's organisations and public keys. This crate holds the matching private keys, and
+//! defines the messages that lead to a change of the network. Nothing here is async or opens a connection.
 //!
 //! # Invariants
-//! - **No organisation can create another's node.** A certificate counts only if the CA of the organisation that it
-//!   names has issued it.
-//! - **A signing key is bound to one journal**, which holds its votes. It cannot vote again after they are lost.
+//! - **No organisation can create another's node.** A certificate is accepted only if it was issued by the CA of the
+//!   organisation that it names.
+//! - **A signing key is bound to one journal**, which holds its votes. If that journal is lost, the key cannot vote
+//!   again.
 //! - **Private keys are read and written only through [`key_file`]**, so that encryption covers them all.
-//! - **Proposals are on no ledger.** Each carries the signatures that prove it, so any node may pass it on.
+//! - **Proposals are not stored on any ledger.** Each carries the signatures that authenticate it, so any node may pass
+//!   it on.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
 //! | `identity` | a node's keys ([`Identity`]); identifying a peer by its certificate ([`Directory`]) |
 //! | [`key_file`] | files with private keys, plain or encrypted |
-//! | [`invitation`] | codes, words, and the messages between guest and inviter |
+//! | [`invitation`] | invitation codes, the words that confirm them, and the messages between guest and inviter |
 //! | [`proposal`] | changes of the network that wait for signatures |
 //!
 //! # Deliberately absent
-//! The genesis and the roster (`waybill-ledger`), dialling (`waybill-transport`), issuing certificates (`waybill`).
+//! Other crates define the genesis and the roster (`waybill-ledger`), dial peers (`waybill-transport`) and issue
+//! certificates (`waybill`).
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

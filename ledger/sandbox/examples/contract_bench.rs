@@ -1,4 +1,4 @@
-//! Times the hooks of the `.wasm` files that it is given: `just contract-bench`.
+//! This benchmark times the hooks of the `.wasm` files that it is given. Run it with `just contract-bench`.
 
 use bytes::Bytes;
 use std::error::Error;

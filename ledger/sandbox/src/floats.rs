@@ -1,9 +1,11 @@
-//! Finds where a refused module uses floating point. This is advice for its author: no replica runs it.
+//! This module finds where a rejected contract uses floating point.
+//!
+//! The result is only advice for the contract's author: no replica runs this code.
 
 use std::collections::BTreeMap;
 use wasmparser::{BinaryReaderError, ExternalKind, FunctionBody, KnownCustom, Name, Parser, Payload, TypeRef, ValType};
 
-/// Parsing or printing one float brings in dozens of functions.
+/// How many functions the advice names. Parsing or printing a single float pulls in dozens of them.
 const NAMED_MAX: usize = 3;
 const NAME_CHARS_MAX: usize = 120;
 
@@ -99,7 +101,7 @@ fn survey(bytes: &[u8]) -> Result<Survey<'_>, BinaryReaderError> {
 
 fn has_floats(body: &FunctionBody) -> Result<bool, BinaryReaderError> {
     let mut locals = body.get_locals_reader()?.into_iter().map_while(Result::ok);
-    // wasmparser does not classify its operators, but each of those on floats has the type in its name.
+    // wasmparser does not classify its operators, but every floating-point operator has the type in its name.
     let mut operators = body.get_operators_reader()?.into_iter().map_while(Result::ok).map(|it| format!("{it:?}"));
     Ok(locals.any(|(_, ty)| is_float(&ty)) || operators.any(|name| name.contains("F32") || name.contains("F64")))
 }

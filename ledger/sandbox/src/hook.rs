@@ -1,4 +1,4 @@
-//! The hooks and their arguments.
+//! This module lists the hooks that a contract may export, and defines the arguments that they receive.
 
 use bytes::Bytes;
 use waybill_types::Digest;
@@ -54,11 +54,11 @@ pub struct Batch<'a> {
     pub offset: i64,
     /// The organisation that sent it.
     pub sender: &'a str,
-    /// Its producer's pseudonym; all zeros if anonymous.
+    /// The pseudonym of the batch's producer; all zeros if anonymous.
     pub principal: Digest,
     /// The number of its records.
     pub record_count: u32,
-    /// Its size as stored.
+    /// The size of the batch as it is stored, in bytes.
     pub size_bytes: u64,
     /// The latest timestamp of its records.
     pub max_timestamp_ms: i64,
@@ -91,9 +91,9 @@ pub struct Delivery {
 /// What `transform` and `check` see of a Kafka record. `None` is Kafka's null.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// The key.
+    /// The record's key, or `None` if it is null.
     pub key: Option<Bytes>,
-    /// The value.
+    /// The record's value, or `None` if it is null, as in a tombstone.
     pub value: Option<Bytes>,
     /// The headers' names and values, in order.
     pub headers: Vec<(Bytes, Option<Bytes>)>,

@@ -1,4 +1,4 @@
-//! A loaded contract, whichever runtime runs it.
+//! This module loads contracts and calls their hooks, independently of the runtime that executes them.
 
 use crate::hook::Subject;
 use crate::{Batch, Call, Decision, Delivery, Hook, LoadError, Permission, Record, Run, Runtime, State, Verdict};
@@ -11,7 +11,8 @@ use waybill_types::Digest;
 /// The modules in use, so that all partitions of a topic share one compilation.
 static LOADED: Mutex<BTreeMap<(Runtime, Digest), Weak<Loaded>>> = Mutex::new(BTreeMap::new());
 
-/// A compiled contract, freed with its last clone. A missing hook allows, and each call starts from fresh memory.
+/// A compiled contract, which is freed with its last clone. A hook that the contract does not export allows everything,
+/// and each call starts with fresh memory.
 #[derive(Clone, derive_more::Debug)]
 #[debug("Module({:?}, {:?})", self.runtime(), self.hash())]
 pub struct Module(Arc<Loaded>);
@@ -105,7 +106,8 @@ impl Module {
         self.pass(Hook::Transform)
     }
 
-    /// Starts `check` for one batch. It shares nothing with `transform`, so receivers get the sender's result.
+    /// Starts `check` for one batch. It shares no state with `transform`, so receivers get the same result as the
+    /// sender.
     pub fn check(&self) -> Pass {
         self.pass(Hook::Check)
     }
@@ -124,7 +126,7 @@ impl Module {
     }
 }
 
-/// One hook's pass over the records of one batch. They share its memory and a reserve of fuel.
+/// One hook's pass over the records of one batch. The records share the instance's memory and a reserve of fuel.
 #[derive(derive_more::Debug)]
 #[debug("Pass(..)")]
 pub struct Pass(Option<Instance>);
@@ -134,7 +136,7 @@ enum Instance {
 }
 
 impl Pass {
-    /// Runs the hook on the batch's next record. Only `transform` changes it, and only when it allows.
+    /// Runs the hook on the batch's next record. Only `transform` can change the record, and only if it also allows it.
     pub fn run(&mut self, record: &mut Record) -> Run<Permission> {
         match &mut self.0 {
             None => Run::free(Ok(Permission::Allow)),

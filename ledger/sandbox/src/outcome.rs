@@ -1,4 +1,4 @@
-//! The results of loading a module and of running a hook.
+//! These types describe the results of loading a contract and of running one of its hooks.
 
 use crate::MODULE_BYTES_MAX;
 use waybill_types::codec_struct;
@@ -8,7 +8,7 @@ use waybill_types::codec_struct;
 pub struct Run<T> {
     /// The contract's answer. A fault leaves the state as it was.
     pub result: Result<T, Fault>,
-    /// What it emitted; nothing after a fault.
+    /// The events that the hook emitted. This is empty after a fault.
     pub events: Vec<Event>,
     /// The fuel it used.
     pub fuel: u64,
@@ -37,7 +37,7 @@ pub enum Verdict {
     Hold {
         /// The reason for the quarantine.
         reason: String,
-        /// The time after which it is rejected.
+        /// How long the batch may stay in quarantine before it is rejected.
         timeout_ms: u64,
     },
 }
@@ -63,9 +63,9 @@ pub enum Permission {
 /// An event that a contract emitted. Neither text contains control characters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Its kind.
+    /// The event's name, which the contract chooses.
     pub name: String,
-    /// Its content.
+    /// The text that the contract attached to the event.
     pub data: String,
 }
 codec_struct!(Event { name, data });
@@ -107,7 +107,7 @@ pub enum LoadError {
     TooMany {
         /// What there are too many of.
         what: &'static str,
-        /// The limit.
+        /// The largest number that is allowed.
         max: u64,
     },
     /// It imports something that the host does not offer.
@@ -119,7 +119,7 @@ pub enum LoadError {
 }
 
 impl LoadError {
-    /// The error for the author of the module `bytes`, with the functions that use floating point, if any do.
+    /// Explains the error to the author of the module `bytes`, naming the functions that use floating point, if any do.
     pub fn explain(&self, bytes: &[u8]) -> String {
         let floats = matches!(self, LoadError::Invalid(_)).then(|| crate::explain_floats(bytes));
         floats.flatten().unwrap_or_else(|| self.to_string())

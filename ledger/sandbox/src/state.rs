@@ -1,4 +1,4 @@
-//! What a contract remembers between calls.
+//! A contract's state is a bounded key-value map that persists between calls of its hooks.
 
 use crate::Fault;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ const BYTES_MAX: usize = 64 << 10;
 /// A bounded map of byte strings. Clones share their entries until one is written to.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// No value is empty.
+    /// The entries. No value is empty, because an empty value stands for a missing entry.
     entries: Arc<BTreeMap<Bytes, Bytes>>,
     /// The total length of keys and values.
     bytes: usize,

@@ -1,4 +1,4 @@
-//! The sandbox through its public interface, with contracts in WebAssembly's text format.
+//! These tests use the sandbox through its public interface, with contracts in WebAssembly's text format.
 
 use crate::*;
 use bytes::Bytes;

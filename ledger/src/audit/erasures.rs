@@ -1,4 +1,6 @@
-//! The status of an erasure: who has destroyed their copies, who keeps them and why, and who has not responded.
+//! This module reports the status of an erasure.
+//!
+//! It lists who has destroyed their copies, who keeps them and why, and who has not responded.
 
 use crate::global::{GlobalLedger, StoreError};
 use crate::receipt::{LedgerSource, Level, SourceError};
@@ -26,13 +28,13 @@ pub enum Copies {
 /// One organisation's response to an erasure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Answer {
-    /// The organisation.
+    /// The name of the organisation that responded, or owes a response.
     pub organisation: String,
     /// What it has done.
     pub copies: Copies,
     /// When it responded, or since when a response has been due, in ISO 8601, UTC.
     pub since: String,
-    /// Why it keeps them.
+    /// The organisation's reason for keeping its copies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

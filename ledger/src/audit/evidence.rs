@@ -1,4 +1,4 @@
-//! Lists the replicas that the global ledger proves to have signed conflicting votes.
+//! This report lists the replicas that the global ledger proves to have signed conflicting votes.
 
 use super::AuditError;
 use crate::global::{GlobalLedger, RecordedEquivocation};
@@ -13,9 +13,9 @@ use waybill_types::{Digest, Height, LedgerId, NodeId, Signature};
 /// Selects the ledgers to report on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EvidenceQuery {
-    /// The topic's name, or `__system`; every ledger if none.
+    /// The topic's name, or `__system`. `None` selects every ledger.
     pub topic: Option<String>,
-    /// One partition of the topic; all if none.
+    /// One partition of the topic, or `None` for all partitions.
     pub partition: Option<u32>,
 }
 
@@ -28,9 +28,9 @@ pub struct Equivocation {
     pub partition: u32,
     /// The block that recorded it.
     pub height: Height,
-    /// When, in milliseconds since 1970.
+    /// When the proof was recorded, in milliseconds since 1970.
     pub recorded_ms: u64,
-    /// The same in ISO 8601, UTC.
+    /// The time `recorded_ms` in ISO 8601, UTC.
     pub recorded: String,
     /// The node that submitted the proof.
     pub reporter: Party,
@@ -38,11 +38,11 @@ pub struct Equivocation {
     pub accused: Party,
     /// The epoch in which it voted.
     pub epoch: u32,
-    /// Its index in that epoch's membership.
+    /// The accused node's index in that epoch's membership.
     pub replica: u8,
     /// The kind of both votes.
     pub kind: String,
-    /// The view.
+    /// The PBFT view for which both votes were cast.
     pub view: u64,
     /// The sequence; 0 for votes about a view.
     pub sequence: u64,
@@ -58,10 +58,10 @@ pub struct Party {
     /// The node's organisation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub org: Option<String>,
-    /// The node.
+    /// The node's number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<u32>,
-    /// Its public key, in hexadecimal.
+    /// The node's public signing key, in hexadecimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
@@ -71,7 +71,7 @@ pub struct Party {
 pub struct Vote {
     /// The digest that was voted for.
     pub digest: String,
-    /// The signature.
+    /// The accused node's signature on the vote.
     pub signature: String,
 }
 

@@ -1,6 +1,7 @@
-//! Audit reports from the global ledger: who sent each batch, who retrieved, received and committed it, and who was
-//! refused. Also reports the [responses](answers) to erasures, and replicas that signed conflicting votes
-//! ([`evidence`]).
+//! This module builds audit reports from the global ledger.
+//!
+//! A report says who sent each batch, who retrieved, received and committed it, and who was refused. Other reports list
+//! the [responses](answers) to erasures, and the replicas that signed conflicting votes ([`evidence`]).
 //!
 //! Any node can answer, including a witness: an audit needs neither payloads nor other nodes. Every row is based on
 //! certified blocks. For a portable proof about one offset, see [`receipt`](crate::receipt).
@@ -39,11 +40,11 @@ const REPORTS_PER_BATCH_MAX: usize = 64;
 pub struct Query {
     /// One topic's name, or `None` for all existing topics.
     pub topic: Option<String>,
-    /// One partition of each; all if none.
+    /// One partition of each selected topic, or `None` for all partitions.
     pub partition: Option<u32>,
     /// The offsets, in each selected partition. A batch that contains any of them is reported in full.
     pub offsets: RangeInclusive<Offset>,
-    /// When the ledger recorded them, in milliseconds since 1970.
+    /// The period in which the ledger recorded the batches, in milliseconds since 1970.
     pub sent_ms: RangeInclusive<u64>,
     /// Only batches that this organisation sent, received or was refused.
     pub organisation: Option<String>,
@@ -76,17 +77,17 @@ pub enum AuditError {
     /// No topic of this name was ever created, as far as this node knows.
     #[error("unknown topic {0}")]
     UnknownTopic(String),
-    /// The topic is private, so the system ledger has no permissions of it.
+    /// The topic is private, so the system ledger has no permissions for it.
     #[error("topic {0} has never been shared or offered, so only its owner could use it")]
     AtHome(String),
     /// The topic has fewer partitions.
     #[error("topic {topic} has {}, numbered from 0: there is no partition {asked}", count(*.partitions, "partition"))]
     UnknownPartition {
-        /// The topic.
+        /// The topic's name, as the query gave it.
         topic: String,
-        /// How many it has.
+        /// The number of partitions that the topic has.
         partitions: usize,
-        /// Which was asked for.
+        /// The partition that the query asked for.
         asked: u32,
     },
     /// The node's storage failed.
@@ -114,7 +115,7 @@ pub struct Row {
     pub sender: String,
     /// When the ledger recorded it, in milliseconds since 1970.
     pub sent_ms: u64,
-    /// The same in ISO 8601, UTC.
+    /// The time `sent_ms` in ISO 8601, UTC.
     pub sent: String,
     /// The canonical batch's size.
     pub size_bytes: u32,
@@ -125,7 +126,7 @@ pub struct Row {
     /// On a topic of files: the first offset of the batch's file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<Offset>,
-    /// Its part in that file: `note`, `chunk` or `manifest`.
+    /// The batch's part in its file: `note`, `chunk` or `manifest`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub piece: Option<String>,
     /// The delivery status by organisation name. Organisations with nothing to report are omitted.
@@ -154,7 +155,7 @@ pub struct Delivery {
     /// The sender refused it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused: Option<Event>,
-    /// The organisation, as the topic's owner or as the sender, had it erased.
+    /// The organisation, as the topic's owner or as the sender, requested the batch's erasure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erased: Option<Event>,
     /// The organisation has destroyed its copies.
@@ -175,7 +176,7 @@ pub struct Delivery {
     /// The sender has answered that claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answered: Option<Event>,
-    /// The organisation refused it, because it failed the contract's `check` there.
+    /// The organisation refused the batch, because it failed the contract's `check` on that organisation's node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_check: Option<Event>,
     /// The organisation released it from quarantine.
@@ -213,7 +214,7 @@ impl Delivery {
 pub struct Event {
     /// The time by which it had happened to all of these records, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The same in ISO 8601, UTC.
+    /// The time `time_ms` in ISO 8601, UTC.
     pub time: String,
     /// How many of the batch's records it happened to.
     pub records: u32,
@@ -239,7 +240,7 @@ pub fn query<'a>(global: &'a GlobalLedger, query: &Query) -> Result<Rows<'a>, Au
     Ok(Rows { global, system, asked: query.clone(), ledgers: ledgers.into(), walk: None })
 }
 
-/// The ledgers of a topic, or that of one of its partitions.
+/// Returns the ledgers of all of a topic's partitions, or only the ledger of `partition`.
 fn ledgers(global: &GlobalLedger, name: &str, partition: Option<u32>) -> Result<Vec<LedgerId>, AuditError> {
     let topic = global.topic(name).ok_or_else(|| AuditError::UnknownTopic(name.to_owned()))?;
     global.check_readable(topic.topic.id)?;
@@ -256,7 +257,7 @@ pub struct Rows<'a> {
     global: &'a GlobalLedger,
     system: Arc<SystemState>,
     asked: Query,
-    /// The ledgers that are not begun yet.
+    /// The ledgers that have not been read yet.
     ledgers: VecDeque<LedgerId>,
     walk: Option<Walk<'a>>,
 }

@@ -1,4 +1,4 @@
-//! The history of holds on partners, as rows among the [permissions](super::permissions).
+//! This module turns the history of holds on partners into rows of the [permissions](super::permissions) report.
 
 use super::Permission;
 use crate::state_machine::{SystemState, Topic};
@@ -39,12 +39,12 @@ type Timed = (u64, Option<u64>, Permission);
 #[derive(Default)]
 pub(super) struct HoldHistory {
     rows: Vec<Timed>,
-    /// The places of those in force.
+    /// For each hold that is still in force, its index in `rows`.
     open: BTreeMap<(TopicId, OrgId), usize>,
 }
 
 impl HoldHistory {
-    /// Takes the next leaf of the system ledger, and the state after it.
+    /// Processes the next leaf of the system ledger. `state` is the state after that leaf.
     pub fn note(&mut self, state: &SystemState, leaf: &Leaf, is_asked: impl Fn(&Topic) -> bool) {
         let (LedgerEntry::System(change), Outcome::Recorded) = (&leaf.entry, leaf.outcome) else { return };
         match change.unnumbered() {
@@ -80,7 +80,7 @@ impl HoldHistory {
         }
     }
 
-    /// The rows whose beginning and end are wanted.
+    /// Returns the rows whose start and end times satisfy `is_wanted`.
     pub fn into_rows(self, is_wanted: impl Fn(u64, Option<u64>) -> bool) -> impl Iterator<Item = Permission> {
         self.rows.into_iter().filter_map(move |(from, until, row)| is_wanted(from, until).then_some(row))
     }

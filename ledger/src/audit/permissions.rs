@@ -1,4 +1,6 @@
-//! Reports who could read and write each topic, and when, from the certified blocks of the system ledger.
+//! This report shows who could read and write each topic, and when.
+//!
+//! It is built by replaying the certified blocks of the system ledger.
 
 use super::AuditError;
 use super::partner_holds::{HoldHistory, HoldStory};
@@ -31,13 +33,13 @@ pub struct Permission {
     pub owner: String,
     /// The organisation that had access.
     pub organisation: String,
-    /// `own`, `read` or `write`; or `hold` for a time in which the owner has paused some of that.
+    /// `own`, `read` or `write`; or `hold` for a period in which the owner paused some of the partner's access.
     pub access: &'static str,
     /// When the access began.
     pub from: String,
     /// When it ended, or `None` if it is still in force.
     pub until: Option<String>,
-    /// Set for a time in which the access was granted, and the organisation did not accept it.
+    /// Set for a period in which the access was granted, but the organisation had not accepted it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unaccepted: Option<Unaccepted>,
     /// With `hold`: what was paused, and why.
@@ -103,7 +105,7 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
                 }
             }
             let concerned = |key: &&Key| only.is_none_or(|only| only == key.0);
-            // Expired access has ended, even if its rule is still there.
+            // Expired access has ended, even if its grant is still listed.
             now.retain(|_, end: &mut Option<u64>| end.is_none_or(|end| time_ms < end));
             let gone: Vec<Key> = open.keys().filter(concerned).filter(|key| !now.contains_key(key)).cloned().collect();
             for key in gone {
@@ -152,7 +154,8 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
     Ok(rows)
 }
 
-/// Whether a leaf creates a topic for a partner that its owner has not answered yet. That accepts the partner's own topics.
+/// Whether a leaf creates a topic for a partner to which the owner has not responded yet. Doing so also accepts the
+/// partner's own topics.
 fn accepts_by_creating(state: &SystemState, leaf: &Leaf) -> bool {
     let LedgerEntry::System(SystemChange::CreateTopic(new)) = &leaf.entry else { return false };
     let Some(owner) = leaf.origin.as_ref().and_then(|(header, _)| state.org_of(header.origin)) else { return false };

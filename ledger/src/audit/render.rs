@@ -1,4 +1,4 @@
-//! Streams audit rows as a table or as JSON.
+//! This module streams audit rows as a table or as JSON.
 
 use super::{AuditError, Delivery, Event, Row, Rows};
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! Audits of the standard story, asked of a global ledger that holds blocks only.
+//! These tests audit the fixture's standard story on a global ledger that holds only blocks.
 
 use super::*;
 use crate::genesis::Genesis;

@@ -1,4 +1,7 @@
-//! The proof that a receiver has signed for a batch's content: a path from the batch to the root in its `Receive`.
+//! Proves that a receiver has signed for a batch's content.
+//!
+//! A `Receive` entry holds only the Merkle root of the batches that it covers, so the proof is a path from the batch to
+//! that root.
 
 use super::path::{self, shared_path};
 use std::collections::BTreeMap;
@@ -6,31 +9,32 @@ use std::ops::{Range, RangeInclusive};
 use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Commitment, Digest, LedgerEntry, Offset, codec_struct, merkle};
 
-/// Some of the batches under the root that one leaf has.
+/// A proof that some batches are under the root that a receiver signed in one leaf.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inclusion {
     /// The leaf's index in the ledger's tree.
     pub leaf_index: u64,
-    /// In the order of their offsets.
+    /// The batches that are proved, in offset order.
     pub batches: Vec<Included>,
-    /// From all of them to the root.
+    /// The Merkle path that leads from all these batches to the signed root.
     pub path: Vec<Digest>,
 }
 codec_struct!(Inclusion { leaf_index, batches, path });
 
-/// One batch of an [`Inclusion`]. The rest of its leaf is known from its `Send`.
+/// One batch of an [`Inclusion`]. The other values that its hash covers are known from its `Send`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Included {
-    /// Its index under the root.
+    /// The batch's index among the batches under the signed root.
     pub place: u32,
-    /// Its first offset.
+    /// The offset of the batch's first record.
     pub first: Offset,
     /// The commitment that the receiver signed, if the batch had been rewritten by then.
     pub rewritten: Option<Commitment>,
 }
 codec_struct!(Included { place, first, rewritten });
 
-/// The offsets that an entry signs for and the root of their batches, if it has one.
+/// Returns the offsets that a receiver's entry signs for, and the root of their batches. Returns `None` if the entry
+/// has no such root.
 pub fn signed_batches(entry: &LedgerEntry) -> Option<(RangeInclusive<Offset>, BatchesRoot)> {
     match entry {
         LedgerEntry::Receive(receive) => Some((receive.first..=receive.last, receive.batches?)),
@@ -40,7 +44,8 @@ pub fn signed_batches(entry: &LedgerEntry) -> Option<(RangeInclusive<Offset>, Ba
 }
 
 impl Inclusion {
-    /// Proves those of `all` that `is_wanted` picks. `None` unless `signed` is the root of `all`.
+    /// Builds the proof for the batches in `all` that `is_wanted` picks. Returns `None` unless `signed` is the root of
+    /// `all`.
     pub(crate) fn new(
         leaf_index: u64,
         signed: BatchesRoot,
@@ -63,8 +68,8 @@ impl Inclusion {
         Some(Inclusion { leaf_index, batches, path })
     }
 
-    /// Checks that it proves exactly these batches, which are given as they were sent, by their first offsets. Returns the
-    /// commitments that the receiver has signed.
+    /// Checks that this inclusion proves exactly the batches in `sent`, and returns the commitments that the receiver
+    /// has signed. `sent` holds the batches as they were originally sent, keyed by first offset.
     pub(crate) fn verify(
         &self,
         signed: BatchesRoot,
@@ -75,8 +80,8 @@ impl Inclusion {
         (path::root(&leaves(&batches), signed.count.into(), &self.path) == Some(signed.root)).then_some(commitments)
     }
 
-    /// Of an inclusion that has been [verified](Self::verify) with these batches, the part for those that `is_kept` picks by their
-    /// first offsets.
+    /// Reduces the proof to the batches whose first offsets `is_kept` picks. The inclusion must already have been
+    /// [verified](Self::verify) with the same `sent`.
     pub(crate) fn narrow(
         &self,
         signed: BatchesRoot,
@@ -89,7 +94,8 @@ impl Inclusion {
         Some(Inclusion { leaf_index: self.leaf_index, batches, path })
     }
 
-    /// These batches in the form that the receiver has signed, with their places. `None` if it lists others.
+    /// Returns the batches of `sent` in the form that the receiver has signed, each with its index under the root.
+    /// Returns `None` if this inclusion lists different batches.
     fn as_signed(
         &self,
         signed: BatchesRoot,

@@ -1,4 +1,4 @@
-//! The kinds of evidence about a batch.
+//! Lists the kinds of evidence that a ledger can hold about a batch.
 
 use waybill_types::txn::{Ending, TxnId};
 use waybill_types::{Leaf, LedgerEntry, OrgId, Outcome, Rejection};
@@ -24,15 +24,15 @@ use waybill_types::{Leaf, LedgerEntry, OrgId, Outcome, Rejection};
 pub enum Level {
     /// The batch is on the ledger.
     Sent = 1,
-    /// The sender served it on a signed request.
+    /// The sender served the batch in answer to a signed request.
     Retrieved = 2,
     /// The receiver's connector verified the payload and signed a confirmation.
     Received = 3,
-    /// A consumer group of the receiver committed past it.
+    /// A consumer group of the receiver committed an offset past the batch.
     Committed = 4,
-    /// The organisation was refused it.
+    /// The sender refused to serve the batch to the organisation.
     Refused = 5,
-    /// The topic's owner or its sender had it erased.
+    /// The topic's owner or the batch's sender recorded an erasure that covers the batch.
     Erased = 6,
     /// After the erasure, the organisation confirmed that it destroyed its copies.
     Destroyed = 7,
@@ -42,32 +42,34 @@ pub enum Level {
     Rewritten = 9,
     /// The sender has committed the batch's transaction.
     TxnCommitted = 10,
-    /// The sender or the state machine has aborted it.
+    /// The sender or the state machine has aborted the batch's transaction.
     TxnAborted = 11,
-    /// The sender has committed it after the state machine had aborted it. It stays aborted on this partition.
+    /// The sender has committed the transaction after the state machine had aborted it. The transaction stays aborted
+    /// on this partition.
     TxnContradicted = 12,
     /// The sender says that the organisation's `Receive` does not match the salts that it served.
     Disputed = 13,
-    /// The organisation demanded it, and claims that the deadline passed without it.
+    /// The organisation demanded the batch, and claims that it was not served by the deadline.
     NotServed = 14,
-    /// The sender has answered that claim.
+    /// The sender has answered the organisation's claim that the batch was not served.
     Answered = 15,
-    /// The organisation refused it, because it failed the contract's `check` there.
+    /// The organisation refused the batch, because the contract's `check` failed on the organisation's node.
     FailedCheck = 16,
-    /// The contract quarantined it, and the organisation released it.
+    /// The contract quarantined the batch, and the organisation released it.
     Released = 17,
-    /// The contract quarantined it, and the organisation rejected it or reported that its deadline had passed.
+    /// The contract quarantined the batch, and the organisation rejected it or reported that its deadline had passed.
     Rejected = 18,
-    /// It is a manifest, and the organisation has checked the whole file against it.
+    /// The batch is a manifest, and the organisation has checked the whole file against it.
     Checked = 19,
-    /// It is a piece of a file that its sender or the topic's owner has dropped. The index has the file's first offset only.
+    /// The batch is a piece of a file that its sender or the topic's owner has dropped. The index records this evidence
+    /// only under the file's first offset.
     Dropped = 20,
     /// After compaction or an erasure, the receiver has compared the rewritten batch with its copy, and signed for it.
     Rechecked = 21,
 }
 
 impl Level {
-    /// Whether evidence about `org` belongs in a receipt for one receiver, or for all.
+    /// Whether evidence of this level about `org` belongs in a receipt for `receiver`. `None` stands for all receivers.
     pub(crate) fn concerns(self, org: &OrgId, receiver: Option<&OrgId>) -> bool {
         use Level::{Erased, Rejected, Released, Rewritten, Sent, TxnAborted, TxnCommitted, TxnContradicted};
         matches!(self, Sent | Erased | Rewritten | TxnCommitted | TxnAborted | TxnContradicted | Released | Rejected)
@@ -93,7 +95,7 @@ impl Level {
         }
     }
 
-    /// Whether it says how the batch's transaction has ended.
+    /// Whether evidence of this level says how the batch's transaction has ended.
     pub(crate) const fn is_of_txn(self) -> bool {
         matches!(self, Level::TxnCommitted | Level::TxnAborted | Level::TxnContradicted)
     }

@@ -1,5 +1,6 @@
-//! What a ledger's leaves say about a batch, and how a leaf is proved. Cuts, the global ledger's index, receipts and
-//! audits all build on this, so that they agree.
+//! Defines what a ledger's leaves say about a batch, and how a leaf is proved.
+//!
+//! Cuts, the global ledger's index, receipts and audits all build on this module, so that they agree with each other.
 
 mod inclusion;
 mod level;

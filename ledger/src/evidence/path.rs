@@ -1,6 +1,7 @@
-//! One Merkle path for many leaves: the roots of the largest subtrees that contain none of them.
+//! Builds and checks one Merkle path that is shared by many leaves.
 //!
-//! The tree is walked depth first. The left half comes first, unless it has none of the leaves. For a single leaf that gives the
+//! The path consists of the roots of the largest subtrees that contain none of the leaves. The tree is walked depth
+//! first. The left half comes first, unless it contains none of the leaves. For a single leaf, this order gives the
 //! inclusion path of RFC 6962.
 
 use std::collections::HashMap;
@@ -50,7 +51,8 @@ pub(crate) fn root(leaves: &[(u64, Digest)], size: u64, mut path: &[Digest]) -> 
     fold(leaves, 0..size, &mut path).filter(|_| path.is_empty())
 }
 
-/// From the path for these leaves, makes that for some of them. `kept` must be ascending.
+/// Derives the path for the leaves in `kept` from the path for all of `leaves`. `kept` must be an ascending subset of
+/// their indices.
 pub(crate) fn narrow(leaves: &[(u64, Digest)], size: u64, path: &[Digest], kept: &[u64]) -> Option<Vec<Digest>> {
     fn subtree(known: &HashMap<Range<u64>, Digest>, tree: Range<u64>) -> Option<Digest> {
         if known.contains_key(&tree) || tree.end - tree.start < 2 {

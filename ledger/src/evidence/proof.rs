@@ -1,4 +1,6 @@
-//! One ledger entry with its inclusion proof and its actor's signature.
+//! Proves that an entry is on a ledger, and that its actor has signed it.
+//!
+//! A proof has two Merkle paths: one to the root of a certified checkpoint, and one to the root of the signed envelope.
 
 use bytes::Bytes;
 use waybill_types::envelope::EnvelopeHeader;
@@ -12,7 +14,7 @@ pub(crate) const BAD_SIGNATURE: &str = "the actor's signature does not verify";
 /// A leaf with its origin's signature: what a receipt shows besides the path to the ledger's root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedLeaf {
-    /// The leaf.
+    /// The leaf, which holds the ledger entry and its outcome.
     pub leaf: Leaf,
     /// The envelope's signature, and the path from the ledger entry to the envelope's root. `None` for the first block's
     /// configuration, which is unsigned: the cluster id commits to it.
@@ -27,11 +29,11 @@ pub struct Proof {
     pub leaf: Bytes,
     /// The actor's signature over the envelope's header, which the leaf holds.
     pub signature: Signature,
-    /// From the ledger entry to the envelope's root.
+    /// The Merkle path from the ledger entry to the envelope's root.
     pub branch: Vec<Digest>,
     /// The leaf's index in the ledger's tree.
     pub index: u64,
-    /// From the leaf to the checkpoint's root.
+    /// The Merkle path from the leaf to the checkpoint's root.
     pub path: Vec<Digest>,
 }
 

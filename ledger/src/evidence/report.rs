@@ -1,4 +1,6 @@
-//! What a leaf reports about offsets. The index, the cut and the verifier all use this, so that they agree.
+//! Translates a leaf into the evidence that it gives about offsets.
+//!
+//! The index, the cut and the verifier all use this one translation, so that they agree.
 
 use super::Level;
 use crate::state_machine::RefuseReason;
@@ -10,7 +12,7 @@ pub(crate) struct Report<'a> {
     pub level: Level,
     pub org: &'a OrgId,
     pub about: About,
-    /// It counts only for batches that the reporting organisation has sent.
+    /// Whether the report counts only for batches that the reporting organisation has sent.
     pub is_senders_word: bool,
 }
 
@@ -54,7 +56,7 @@ impl<'a> Report<'a> {
             }
             _ => return None,
         };
-        // The owner erases whole batches, a sender its own records.
+        // The owner erases whole batches, whereas a sender can erase only its own records.
         let erases_own = matches!(&leaf.entry, LedgerEntry::Erase(erase) if erase.records_only);
         Some(Report { level, org, about, is_senders_word: level.is_senders_word() || erases_own })
     }

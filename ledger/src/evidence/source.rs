@@ -1,4 +1,7 @@
-//! Where evidence is read from: a partition's own ledger, or its copy in the global ledger.
+//! These traits describe where evidence is read from.
+//!
+//! The source is either a partition's own ledger or its copy in the global ledger, and receipts are built the same way
+//! from both.
 
 use super::{Level, SignedLeaf};
 use crate::keyring::Keyring;
@@ -13,7 +16,7 @@ pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The parts of a ledger that receipts need.
 pub trait LedgerSource {
-    /// Which ledger it is.
+    /// Returns the id of the ledger.
     fn ledger(&self) -> LedgerId;
     /// The leaf at an index of the ledger's tree, with its actor's signature.
     fn signed_leaf(&self, index: u64) -> Result<Option<SignedLeaf>, SourceError>;
@@ -21,8 +24,8 @@ pub trait LedgerSource {
     fn inclusion(&self, index: u64, tree_size: u64) -> Result<Option<Vec<Digest>>, SourceError>;
     /// The first stored certificate that covers the leaf.
     fn certificate_covering(&self, index: u64) -> Result<Option<Certificate>, SourceError>;
-    /// The certificate under which a receipt shows evidence up to this leaf: the first countersigned one that covers it, or else the
-    /// first of all.
+    /// Returns the certificate that a receipt uses for evidence up to this leaf. That is the first countersigned
+    /// certificate that covers the leaf or, if there is none, the first certificate that covers it.
     fn best_covering(&self, index: u64) -> Result<Option<Countersigned>, SourceError> {
         Ok(self.certificate_covering(index)?.map(Countersigned::from))
     }
@@ -32,7 +35,8 @@ pub trait LedgerSource {
 
 /// The parts of the system ledger that receipts need.
 pub trait SystemSource: LedgerSource {
-    /// The leaf that created, or last added partitions to, the topic that has this name now or had it last.
+    /// Returns the index of the leaf that created the topic, or that last added partitions to it. `name` refers to the
+    /// topic that has the name now, or had it last.
     fn topic_created(&self, name: &str) -> Result<Option<u64>, SourceError>;
     /// The keys that roots have certified.
     fn keyring(&self) -> Keyring;
@@ -47,10 +51,10 @@ pub trait Deliveries: LedgerSource {
     /// The evidence for an offset: the index of the first leaf for each level and organisation. For retrievals and
     /// refusals, only the sender's reports count.
     fn deliveries(&self, offset: Offset) -> Result<Vec<(Level, OrgId, u64)>, SourceError>;
-    /// The batches that a root should have which is signed for these offsets. Fewer if this node lacks some, or they were never
-    /// rewritten that often.
+    /// Returns the batches at these offsets, in the revision that the root `signed` should cover. Returns fewer if this
+    /// node lacks some, or if they were never rewritten that often.
     fn batches(&self, offsets: RangeInclusive<Offset>, signed: BatchesRoot) -> Result<Vec<ReceivedBatch>, SourceError>;
-    /// Before this offset the ledger is cut, and only some evidence is left.
+    /// Returns the offset before which the ledger is cut. Only some of the evidence for earlier offsets is left.
     fn cut_before(&self) -> Offset {
         0
     }

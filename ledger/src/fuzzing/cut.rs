@@ -1,4 +1,6 @@
-//! Fuzzes the cut from which a node continues when it lacks blocks. A peer controls all of it.
+//! This module fuzzes the cut from which a node continues when it lacks blocks.
+//!
+//! A peer controls every byte of a cut.
 
 use super::global::{anchor, apply, whole};
 use super::{DATABASE_MEMORY_BYTES, with_archive};

@@ -1,4 +1,6 @@
-//! Fuzzes a former party's question about erasures, and the answer. The first byte says which.
+//! This module fuzzes a former party's question about erasures, and the answer to it.
+//!
+//! The input's first byte selects which of the two is fuzzed.
 
 use super::{DATABASE_MEMORY_BYTES, with_archive};
 use crate::global::{Deletions, DeletionsWanted, GlobalLedger, Heard};

@@ -1,4 +1,6 @@
-//! Fuzzing what an organisation can put on a ledger. Every replica executes it, so a panic here would stop them all.
+//! This module fuzzes the entries that an organisation can put on a ledger.
+//!
+//! Every replica executes them, so a panic here would stop all replicas.
 
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};
 use crate::global::{Anchor, Answer, Command, GlobalLedger};

@@ -1,5 +1,6 @@
-//! Fuzzes the commands and snapshots that Raft delivers to the global ledger. A member of another organisation controls
-//! all of them.
+//! This module fuzzes the commands and snapshots that Raft delivers to the global ledger.
+//!
+//! Another organisation's node in the Raft group can control all of them.
 
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};
 use crate::global::{Anchor, Answer, Command, GlobalLedger, Headers, Reason, Rejected, Succession};

@@ -1,4 +1,6 @@
-//! Fuzzes the snapshot that lets a node vote again when it is far behind. A peer controls all of it.
+//! This module fuzzes the snapshot that lets a node vote again when it is far behind.
+//!
+//! A peer controls every byte of that snapshot.
 
 use super::execute::open;
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};

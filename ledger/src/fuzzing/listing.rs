@@ -1,4 +1,6 @@
-//! Fuzzes a hidden member's question about the system ledger, and the answer. The first byte says which.
+//! This module fuzzes a hidden member's question about the system ledger, and the answer to it.
+//!
+//! The input's first byte selects which of the two is fuzzed.
 
 use super::{DATABASE_MEMORY_BYTES, with_archive};
 use crate::global::{GlobalLedger, ListingWanted};

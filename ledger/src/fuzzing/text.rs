@@ -1,4 +1,4 @@
-//! Fuzzing the files that one organisation is given by another.
+//! This module fuzzes the files that one organisation is given by another, such as receipts and the genesis.
 
 use super::{STORY, with_archive};
 use crate::fork::Fork;

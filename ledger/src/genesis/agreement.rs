@@ -1,5 +1,7 @@
-//! Creating a genesis without a central authority. Each organisation signs its own part (its `organisation.json`),
-//! anyone combines the parts, and each organisation signs the result.
+//! This module lets organisations create a genesis without a central authority.
+//!
+//! Each organisation signs its own part, which is its `organisation.json`. Anyone can combine the parts, and each
+//! organisation then signs the result.
 //!
 //! ```text
 //! acme's root   -> acme.json   -.
@@ -125,7 +127,7 @@ impl Genesis {
 /// source.
 #[derive(Clone, Debug)]
 pub struct Agreement {
-    /// The genesis.
+    /// The genesis that the founders sign.
     pub genesis: Genesis,
     consents: BTreeMap<OrgId, Signature>,
     /// The approved changes, in order.
@@ -133,7 +135,8 @@ pub struct Agreement {
     roster: Roster,
     /// The next change, which still lacks required signatures.
     proposed: Option<NetworkChange>,
-    /// How many of the changes are the network's, if this is [a removed organisation's view](Self::seen_by).
+    /// In [a removed organisation's view](Self::seen_by), the number of leading `changes` that are the network's. The
+    /// rest are that organisation's own.
     network_changes: Option<usize>,
 }
 
@@ -187,9 +190,11 @@ impl Agreement {
         render(&self.json())
     }
 
-    /// The same, from the text of an earlier state of this agreement. Only the changes since then are rendered.
+    /// Returns the same text as `to_json`, given `text`, the JSON of an `earlier` state of this agreement. Where
+    /// possible, only the changes since then are rendered and appended.
     pub fn to_json_after(&self, earlier: &Agreement, text: &str) -> String {
-        // The list of changes is the last field, and JSON has no line break inside a string.
+        // Splicing the text is safe because the list of changes is the last field, and JSON has no line break inside a
+        // string.
         const BEGIN: &str = "\n  \"changes\": [";
         const END: &str = "\n  ]\n}\n";
         let is_plain = |it: &Agreement| it.proposed.is_none() && it.network_changes.is_none();
@@ -210,8 +215,11 @@ impl Agreement {
         Agreement { consents: self.consents.clone(), ..Agreement::new(self.genesis.clone()) }
     }
 
-    /// The same, unless it has removed `org` or the changes in `noted` have. Then its roster [is alone](Roster::alone), and it
-    /// has the organisation's own later changes too. Those are never saved with it.
+    /// Returns the agreement as `org` sees it.
+    ///
+    /// It is unchanged unless its own changes, or the changes in `noted`, have removed `org` from the network. In that
+    /// case its roster [is alone](Roster::alone), and it also has the changes that the organisation has made since its
+    /// removal. Those changes are never saved with it.
     pub fn seen_by(self, org: &OrgId, noted: &[NetworkChange]) -> Self {
         let departure = |changes: &[NetworkChange]| Departure::find(self.genesis.roster(), org, changes);
         let is_admitted_again = |noted: &Departure| {
@@ -225,7 +233,8 @@ impl Agreement {
         }
     }
 
-    /// Whether the changes here go on from this removal, and leave the organisation in the network.
+    /// Returns whether this agreement contains the same removal, and its later changes have put the organisation back
+    /// in the network.
     fn is_back(&self, org: &OrgId, departure: &Departure) -> bool {
         let removal = departure.network_changes - 1;
         self.roster.part(org).is_some() && is_same_change(&self.changes[removal], &departure.changes[removal])

@@ -1,4 +1,6 @@
-//! Applies one command: validates it, stages its rows, writes them atomically, then makes them visible.
+//! This module applies one command to the global ledger.
+//!
+//! It validates the command, stages its rows, writes them atomically, and only then makes them visible.
 
 use super::command::{Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Reason, Rejected, Skip};
 use super::cut::may_be_shared_from_a_cut;
@@ -37,7 +39,8 @@ pub(super) type Decided = Result<Result<(), (Reason, String)>, StoreError>;
 
 /// The rejection of certified blocks that do not pass [scrutiny](crate::scrutiny).
 pub(super) fn refusal(forgery: &Forgery) -> (Reason, String) {
-    // The system ledger may yet bring the key, as it may bring a ledger.
+    // An unknown key is not a final rejection: the system ledger may yet deliver the key, just as it may deliver a new
+    // ledger.
     let reason = if matches!(forgery, Forgery::UnknownKey(_)) { Reason::UnknownLedger } else { Reason::Unproved };
     (reason, forgery.to_string())
 }
@@ -105,7 +108,8 @@ impl GlobalLedger {
             }
             memory.know_ledger(row);
         }
-        // After the ledger's row, whose height says whether its blocks have overtaken an extract.
+        // Renew the directory only after storing the ledger's row, because the row's height says whether the blocks
+        // have overtaken an extract.
         if has_new_state {
             memory.renew_directory();
         }
@@ -182,7 +186,8 @@ impl GlobalLedger {
         Some((LedgerRow::new(Tip::new(self.network, ledger, cluster)), terms))
     }
 
-    /// Takes the blocks that follow the last shared one. Those that we have fed ourselves must pass as they do on other nodes.
+    /// Adds the blocks that follow the last shared block. Blocks that we have already fed into our copy must pass the
+    /// same checks as on other nodes, so that all nodes decide alike.
     fn add_blocks(
         &self,
         new: &Anchor,
@@ -248,14 +253,17 @@ impl GlobalLedger {
         Ok(Ok(()))
     }
 
-    /// The checks for a command. They use only what commands have shared of the system ledger, so that all nodes decide alike.
+    /// Returns the checks to apply to a command. They use only the shared blocks of the system ledger, so that all
+    /// nodes decide alike.
     pub(super) fn shared_scrutiny(&self, ledger: LedgerId) -> Scrutiny {
-        // The system ledger has a key's certificate before any block that names the key.
+        // The system ledger needs no height limit, because it contains a key's certificate before any block that names
+        // the key.
         let height = if ledger == LedgerId::SYSTEM { Height::MAX } else { self.shared_height(LedgerId::SYSTEM) };
         self.scrutiny.as_of(height, self.memory.read().shared.rules())
     }
 
-    /// Checks the keys that a ledger is known to name in the blocks after one height, up to another.
+    /// Checks the keys of the replicas and origins that a ledger is known to name in the blocks above `after`, up to
+    /// and including `last`.
     fn check_keys_between(
         &self,
         scrutiny: &Scrutiny,
@@ -305,7 +313,8 @@ impl GlobalLedger {
         Ok(Ok(()))
     }
 
-    /// Takes a cut for a ledger that may have begun at its owner's home. Any other has had its blocks shared before they were cut.
+    /// Accepts a cut in place of earlier blocks, but only for a ledger that may have begun as a private topic. Any
+    /// other ledger's blocks are shared before they are cut.
     fn skip(
         &self,
         new: &Skip,

@@ -1,4 +1,4 @@
-//! The commands that Raft delivers to the global ledger, and its answers.
+//! This module defines the commands that Raft delivers to the global ledger, and the answers to them.
 
 use crate::partition::Cut;
 use waybill_types::{Block, Certificate, Digest, Header, Height, Leaf, LedgerId, codec_enum, codec_struct};
@@ -17,7 +17,7 @@ pub enum Command {
     Anchor(Anchor),
     /// Certified headers of a ledger whose blocks only its parties get.
     Headers(Headers),
-    /// The new replicas of such a ledger.
+    /// The new replicas of a parties-only ledger.
     Succession(Succession),
     /// The cut of a ledger whose first blocks were gone when its topic was published. Needs rules 0.3.
     Skip(Box<Skip>),
@@ -39,7 +39,7 @@ impl Command {
 /// Consecutive blocks, and a certificate for the last of them. Blocks that are already stored are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Anchor {
-    /// The ledger.
+    /// The ledger that the blocks belong to.
     pub ledger: LedgerId,
     /// The blocks, in order.
     pub blocks: Vec<Block>,
@@ -51,7 +51,7 @@ codec_struct!(Anchor { ledger, blocks, certificate });
 /// Consecutive headers, and a certificate for the last of them. Headers that are already stored are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Headers {
-    /// The ledger.
+    /// The parties-only ledger that the headers belong to.
     pub ledger: LedgerId,
     /// The headers, in order.
     pub headers: Vec<Header>,
@@ -63,23 +63,24 @@ codec_struct!(Headers { ledger, headers, certificate });
 /// Proves the vote or takeover that ended an epoch at the last stored header, for nodes that do not have the block containing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Succession {
-    /// The ledger.
+    /// The parties-only ledger whose epoch has ended.
     pub ledger: LedgerId,
     /// The leaf's index in the ledger's tree.
     pub leaf_index: u64,
     /// The vote, which names the next replicas.
     pub leaf: Leaf,
-    /// The inclusion path from the leaf to the root in the last header. A takeover has none: it has its root's signature.
+    /// The inclusion path from the leaf to the root in the last header. It is empty for a takeover, which is proved by
+    /// the signature of the organisation's root instead.
     pub path: Vec<Digest>,
 }
 codec_struct!(Succession { ledger, leaf_index, leaf, path });
 
-/// Stands for a ledger's blocks up to a cut.
+/// A command that stands in for a ledger's blocks up to a cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Skip {
-    /// The ledger.
+    /// The ledger whose first blocks are skipped.
     pub ledger: LedgerId,
-    /// The cut.
+    /// The cut from which the ledger continues, with its proofs.
     pub cut: Cut,
 }
 codec_struct!(Skip { ledger, cut });

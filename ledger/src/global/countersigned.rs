@@ -1,4 +1,6 @@
-//! The countersignatures that this node has been given. They are local: no command carries them, and no snapshot.
+//! This module stores the countersignatures that witnesses have given this node, for use in receipts.
+//!
+//! They are local to the node: neither commands nor snapshots carry them.
 
 use super::keys::Key;
 use super::stage::{Stage, stored};
@@ -8,7 +10,7 @@ use crate::witness::Countersigned;
 use waybill_storage::hint::Hint;
 use waybill_types::{Certificate, Header, Height, LedgerId};
 
-/// How many records an export tries. Only a dishonest orderer sends any that are of no use.
+/// How many stored records an export tries. Only a dishonest replica sends records that turn out to be useless.
 const TRIED_MAX: usize = 16;
 
 impl GlobalLedger {
@@ -26,14 +28,16 @@ impl GlobalLedger {
         stored(&self.archive, &first, &last).take(limit).map(|row| Ok(row?.1)).collect()
     }
 
-    /// Stores countersignatures for receipts, and returns all that their checkpoint has here. They are verified when used.
+    /// Stores countersignatures for receipts, and returns all the countersignatures that we have for their checkpoint.
+    /// They are verified only when used.
     pub fn keep_countersigned(&self, new: Countersigned) -> Result<Countersigned, StoreError> {
         let _one_at_a_time = self.countersigning.lock();
         let checkpoint = &new.certificate.checkpoint;
         let key = Key::Countersigned(checkpoint.ledger, checkpoint.height);
         let mut stage = Stage::new(&self.archive);
         let known = stage.get::<Countersigned>(&key)?.filter(|known| known.certificate.checkpoint == *checkpoint);
-        // No block is left that could show it to be false, and it would replace the record that our evidence needs.
+        // Do not store a new checkpoint at or before the cut. No block is left that could disprove it, and it would
+        // replace the record that our evidence needs.
         if checkpoint.height <= self.cut_at(checkpoint.ledger).height && known.is_none() {
             return Ok(new);
         }
@@ -54,8 +58,9 @@ impl GlobalLedger {
             .max())
     }
 
-    /// The first checkpoint from a leaf's block on that has valid countersignatures, and to which there is a path from that leaf. It is of
-    /// the same epoch, since a later one may be ordered by fewer organisations.
+    /// Finds the first checkpoint, at or after a leaf's block, that has valid countersignatures and to which we can
+    /// prove the leaf's inclusion. The checkpoint must be in the same epoch, since a later epoch may be sequenced by
+    /// fewer organisations.
     pub(super) fn countersigned_from(
         &self,
         ledger: LedgerId,
@@ -77,7 +82,8 @@ impl GlobalLedger {
         Ok(None)
     }
 
-    /// A record with its valid countersignatures, if it has any, and its checkpoint is of the history that is here.
+    /// Returns the record with only its valid countersignatures. Returns `None` if none are valid, or if its checkpoint
+    /// does not match the history stored here.
     pub(super) fn valid_part(
         &self,
         ledger: LedgerId,
@@ -92,7 +98,8 @@ impl GlobalLedger {
                 (header.hash(), header.tree_size, header.tree_root)
                     == (checkpoint.head, checkpoint.tree_size, checkpoint.tree_root)
             }
-            // Its block is cut off. Receipts rest on the tree alone.
+            // The checkpoint's block has been cut off. Comparing the tree root is enough, because receipts rely only on
+            // the tree.
             None => {
                 (1..=row.cut.tree_size).contains(&checkpoint.tree_size)
                     && self.view(ledger).root_at(checkpoint.tree_size)? == Some(checkpoint.tree_root)

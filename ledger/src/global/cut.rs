@@ -1,5 +1,6 @@
-//! Removes the blocks of deleted batches from this node's copy of a ledger. This is purely local: no other node is
-//! involved.
+//! This module removes the blocks of deleted batches from this node's copy of a ledger.
+//!
+//! Cutting is purely local: no other node is involved.
 //!
 //! ```text
 //! cut     re-execute the blocks since the last cut -> the state that a certificate names -> store it with its proofs
@@ -107,7 +108,7 @@ impl GlobalLedger {
         Ok(true)
     }
 
-    /// Takes a cut in place of the blocks that commands would bring up to it.
+    /// Treats a ledger as shared up to a verified cut, in place of the blocks that commands would otherwise deliver.
     pub(super) fn share_cut(
         &self,
         cut: Cut,
@@ -197,8 +198,8 @@ impl GlobalLedger {
     ) -> Result<Option<(Header, Certificate)>, StoreError> {
         let ledger = row.tip.ledger;
         let mut found = None;
-        // Blocks that all nodes are to get stay until they have. That they do not know the ledger yet does not make it private: Raft
-        // may be behind.
+        // Keep blocks that every node is meant to get until they have been shared. A ledger is not necessarily private
+        // just because the other nodes do not know it yet: Raft may be behind.
         let may_be_private = !self.is_known_to_all(ledger) && may_be_shared_from_a_cut(terms);
         let is_awaited = !may_be_private && self.visibility(ledger) == Visibility::Network;
         let last = if is_awaited { row.shared().height } else { row.tip.height };
@@ -274,7 +275,8 @@ impl CutLimits {
     }
 }
 
-/// Whether a ledger may have begun at its owner's home. Other nodes take any other only from its first block.
+/// Whether a ledger may have begun as a private topic, because one organisation sequenced its first epoch. Other nodes
+/// accept any other ledger only from its first block.
 pub(super) fn may_be_shared_from_a_cut(terms: &Terms) -> bool {
     terms.at(0).membership.is_of_one_organisation()
 }

@@ -1,7 +1,7 @@
-//! Tells a former party what has been erased or deleted of the batches that it may still have, and nothing else.
+//! This module tells a former party which of the batches that it may still hold have been erased or deleted.
 //!
-//! It no longer follows the ledger, and Raft brings it no blocks if it is a member or the topic is for its parties only. So it asks for
-//! single leaves, with their proofs.
+//! A former party no longer follows the ledger, and Raft delivers it no blocks if it is a member or the topic is
+//! parties-only. It therefore asks for single leaves with their proofs, and learns nothing else.
 
 use super::cut::ordered_by;
 use super::keys::Key;
@@ -14,21 +14,21 @@ use std::collections::HashSet;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Digest, LedgerEntry, LedgerId, Offset, Outcome, codec_struct};
 
-/// A former party's question.
+/// A former party's request for the deletions that it has missed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletionsWanted {
-    /// The ledger.
+    /// The ledger that the former party used to follow.
     pub ledger: LedgerId,
-    /// The first leaf that it lacks.
+    /// The index of the first leaf that the former party lacks.
     pub first_leaf: u64,
-    /// The offset after the last that it knows of.
+    /// The offset after the last one that the former party knows of.
     pub end: Offset,
-    /// The [`Heard::digest`] of the last answer, which need not be repeated.
+    /// The [`Heard::digest`] of the last answer, so that the same answer is not sent again.
     pub known: Digest,
 }
 codec_struct!(DeletionsWanted { ledger, first_leaf, end, known });
 
-/// The answer. It has no leaves if there is nothing new.
+/// The proved deletions that answer a former party's request. There are no leaves if nothing is new.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deletions {
     /// The votes that ended each epoch, which show who could certify the leaves.
@@ -38,14 +38,15 @@ pub struct Deletions {
 }
 codec_struct!(Deletions { epoch_ends, leaves });
 
-/// What answers have proved. Each only adds to it, so one that leaves something out cannot hide it from later ones.
+/// The deletions that answers have proved so far. Answers only ever add to this, so a node that omits a deletion cannot
+/// stop a later answer from supplying it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
     /// The log start, or 0.
     pub log_start: Offset,
-    /// The erasures.
+    /// Every erasure that an answer has proved.
     pub erasures: Vec<Erasure>,
-    /// Names the leaves of the last answer.
+    /// A hash of the indices of the leaves in the last answer.
     pub digest: Digest,
 }
 
@@ -56,13 +57,15 @@ impl Default for Heard {
 }
 
 impl GlobalLedger {
-    /// The question for a ledger that we have followed. `None` if we have none of its batches that are not deleted.
+    /// Builds the request for a ledger that we used to follow. Returns `None` if all the batches that we know of are
+    /// already deleted.
     pub fn deletions_wanted(&self, ledger: LedgerId, heard: &Heard) -> Option<DeletionsWanted> {
         let tip = self.head(ledger).filter(|tip| tip.next_offset > heard.log_start.max(self.deleted_before(ledger)))?;
         Some(DeletionsWanted { ledger, first_leaf: tip.tree.size(), end: tip.next_offset, known: heard.digest })
     }
 
-    /// Answers from our copy of the ledger. The caller has checked that the asker may know of these offsets.
+    /// Answers a request from our copy of the ledger. The caller must have checked that the asker may know of these
+    /// offsets.
     pub fn prove_deletions(&self, wanted: &DeletionsWanted) -> Result<Deletions, SourceError> {
         let &DeletionsWanted { ledger, first_leaf, end, known } = wanted;
         let log_start = self.row(ledger).and_then(|row| row.log_start);
@@ -79,7 +82,8 @@ impl GlobalLedger {
         Ok(Deletions { epoch_ends, leaves: prove(indices)? })
     }
 
-    /// Verifies an answer, and returns what has been heard with it. From then on [`erasures`](Self::erasures) has those too.
+    /// Verifies an answer, and returns `before` with the answer's deletions added. The erasures are also stored, so
+    /// that [`erasures`](Self::erasures) includes them from then on.
     pub fn hear(&self, ledger: LedgerId, deletions: &Deletions, before: &Heard) -> Result<Heard, CutError> {
         let Deletions { epoch_ends, leaves } = deletions;
         let mut heard = before.clone();
@@ -89,7 +93,8 @@ impl GlobalLedger {
         let (row, known) = self.known(ledger).ok_or(SnapshotError::OtherLedger)?;
         let cluster = ordered_by(&row, &known);
         let terms = Proved::follow_epochs(epoch_ends, ledger, &cluster)?;
-        // Replicas of an earlier epoch could otherwise certify anything.
+        // The answer must include every epoch that we already know. Otherwise the replicas of an earlier epoch could
+        // certify anything.
         let are_certified = terms.later().starts_with(known.later())
             && self.scrutiny.are_certified(ledger, &terms, epoch_ends)
             && leaves.iter().all(|proved| proved.holds(ledger, &cluster, &terms));

@@ -1,8 +1,8 @@
-//! Indices of who sent and who received each offset, for receipts and audits.
+//! This module indexes who sent and who received each offset, for receipts and audits.
 //!
 //! A *track* holds one organisation's evidence of one level: disjoint ranges of offsets, each with the first leaf that
-//! reported it. A report only adds offsets that no earlier one covered, so an offset's evidence takes one lookup to
-//! find. It never changes, except for [`Level::Rechecked`].
+//! reported it. A report only adds offsets that no earlier report covered, so an offset's evidence takes one lookup to
+//! find. That evidence never changes, except for [`Level::Rechecked`].
 
 use super::keys::{Key, Track};
 use super::stage::{Stage, stored};
@@ -84,11 +84,11 @@ pub struct Covered {
     pub first: Offset,
     /// The last offset.
     pub last: Offset,
-    /// The leaf.
+    /// The index of the leaf that reported the range.
     pub leaf_index: u64,
-    /// Its block's executed time, in milliseconds since 1970.
+    /// The executed time of the leaf's block, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The reason's number, if it is a refusal or a drop. The batch's revision, if it is rechecked. Else 0.
+    /// For a refusal or a drop, the reason's number. For a recheck, the batch's revision. Otherwise 0.
     pub reason: u16,
 }
 codec_struct!(Covered { first, last, leaf_index, time_ms, reason });
@@ -199,7 +199,8 @@ impl<'a> Indexer<'a> {
         Ok(())
     }
 
-    /// Only a batch's newest payload can be shown, so the first report of the highest revision replaces any other.
+    /// Indexes a recheck of one batch. Only a batch's newest payload can be shown, so the first report of the highest
+    /// revision replaces any other.
     fn recheck(&self, stage: &mut Stage<'_>, track: Track<'_>, range: Covered) -> Result<(), StoreError> {
         let is_a_batch =
             sent_at(stage, self.ledger, range.first)?.is_some_and(|it| it.offsets() == (range.first..=range.last));
@@ -265,7 +266,8 @@ pub(super) fn first_evidence(
 ) -> Result<Vec<Covered>, StoreError> {
     let mut said_by = |by| read(Track { level, org, by });
     let found = said_by(level.is_senders_word().then_some(sender))?;
-    // The owner erases whole batches, a sender its own records.
+    // Look for an erasure by the sender too. The owner's erasures of whole batches and a sender's erasures of its own
+    // records are on different tracks.
     if found.is_empty() && level == Level::Erased && org == sender { said_by(Some(org)) } else { Ok(found) }
 }
 
@@ -337,7 +339,8 @@ impl GlobalLedger {
             let (first, last) = batch.offsets().into_inner();
             Some(ReceivedBatch { sender: batch.sender.clone(), first, last, commitment })
         };
-        // Read last, since they are written before the rows above are removed.
+        // Read the remnants of forgotten batches last. `forget` writes them before it removes the rows that were read
+        // above, so no batch is missed.
         let mut all = self.forgotten_batches(ledger, &offsets, revision)?;
         let forgotten_through = all.last().map(|last| last.last);
         all.extend(batches.iter().filter(|batch| Some(batch.base_offset) > forgotten_through).map_while(received));
@@ -357,7 +360,8 @@ impl GlobalLedger {
         Ok(valid.find(|claim| claim.batch.after == payload).map(|claim| claim.leaf_index))
     }
 
-    /// The first drop of a batch's file by its sender, and that by the topic's owner. No other counts.
+    /// Returns the first drop of a batch's file by its sender, and the first by the topic's owner. Drops by anyone else
+    /// do not count.
     pub(crate) fn drops(&self, ledger: LedgerId, batch: &SentBatch) -> Result<BTreeMap<OrgId, Covered>, StoreError> {
         let mut drops = BTreeMap::new();
         let Some(file) = batch.send.file(batch.base_offset) else { return Ok(drops) };
@@ -414,7 +418,7 @@ impl GlobalLedger {
         org: &OrgId,
         offsets: RangeInclusive<Offset>,
     ) -> Result<Vec<Covered>, StoreError> {
-        // The usual question is about a new batch, and needs no read.
+        // Callers usually ask about a new batch, which needs no read from the archive.
         if self.row(ledger).is_none_or(|row| row.tip.next_offset <= *offsets.start()) {
             return Ok(Vec::new());
         }
@@ -437,8 +441,8 @@ impl GlobalLedger {
         Ok(before.map(|(_, range)| range).filter(|range| range.last >= offset))
     }
 
-    /// The erasures that touch these offsets, each with its leaf. Unlike the state machine's, they include those before the log start, as
-    /// far as this node has their leaves.
+    /// Returns the erasures that touch these offsets, each with its leaf. Unlike the state machine's list, this
+    /// includes erasures before the log start, as long as this node has their leaves.
     pub fn erasures_with_leaves(
         &self,
         ledger: LedgerId,
@@ -456,7 +460,8 @@ impl GlobalLedger {
         Ok(erasures)
     }
 
-    /// The indices of those leaves, each with the sender if it has erased only its own records.
+    /// Returns the indices of the leaves that erase any of these offsets, each with the sender if it erased only its
+    /// own records.
     pub(super) fn erasing_leaves(
         &self,
         ledger: LedgerId,
@@ -475,8 +480,8 @@ impl GlobalLedger {
         Ok(leaves)
     }
 
-    /// All erasures that this node knows of and that touch these offsets: on its copy of the ledger, [heard](Self::hear) of since,
-    /// or [our own](Erasure::is_own).
+    /// Returns every erasure known to this node that touches these offsets. An erasure may be on the node's copy of the
+    /// ledger, [learnt](Self::hear) from another node since, or [our own](Erasure::is_own).
     pub fn erasures(&self, ledger: LedgerId, offsets: RangeInclusive<Offset>) -> Result<Vec<Erasure>, SourceError> {
         let mut all: Vec<Erasure> = Stage::new(&self.archive).get(&Key::Heard(ledger))?.unwrap_or_default();
         let own = self.own_erasures().ranges(ledger).into_iter();

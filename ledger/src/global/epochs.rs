@@ -1,4 +1,4 @@
-//! The current and past replicas of each ledger, from the reconfigurations in its blocks.
+//! This module tracks the current and past replicas of each ledger, from the reconfigurations in its blocks.
 
 use super::GlobalLedger;
 use super::keys::Key;
@@ -11,7 +11,7 @@ use waybill_types::{Epoch, Leaf, LedgerId, Membership, NodeId, codec_struct};
 /// An epoch of a ledger other than its first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownEpoch {
-    /// The ledger.
+    /// The ledger that the epoch belongs to.
     pub ledger: LedgerId,
     /// The leaf that started it: a vote in the last block of the previous epoch, or a takeover.
     pub leaf_index: u64,
@@ -57,7 +57,8 @@ impl GlobalLedger {
         joined.map(|(ledger, _)| *ledger).collect()
     }
 
-    /// The epoch that a chain is in by its own leaves. A command may have told us of later ones.
+    /// Returns the epoch that a chain is in according to its own leaves. A command may already have told us of later
+    /// epochs.
     pub(super) fn term_after<'t>(&self, tip: &Tip, terms: &'t Terms) -> &'t Term {
         let begun = self.epochs_of(tip.ledger).iter().take_while(|known| known.leaf_index < tip.tree.size()).count();
         terms.iter().nth(begun).unwrap_or(terms.current())

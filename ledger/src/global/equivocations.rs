@@ -1,4 +1,4 @@
-//! An index of the equivocations that have been proven on any ledger.
+//! This module indexes the equivocations that have been proved on any ledger, for audits.
 
 use super::keys::{EQUIVOCATION, Key};
 use super::stage::{Stage, decode};
@@ -14,7 +14,7 @@ pub struct RecordedEquivocation {
     pub ledger: LedgerId,
     /// The leaf that records it.
     pub leaf_index: u64,
-    /// Its block.
+    /// The height of the block that contains the leaf.
     pub height: Height,
     /// The block's executed time, in milliseconds since 1970.
     pub time_ms: u64,

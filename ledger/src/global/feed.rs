@@ -1,7 +1,8 @@
-//! What a node adds to its copy by itself: the certified blocks of the ledgers that it keeps, and its organisation's private topics.
+//! Feeding is how a node adds to its copy of the global ledger without going through Raft.
 //!
-//! So nothing of its own waits for a majority of the Raft group. Its copy of a ledger can then be ahead of what commands have
-//! [shared](super::sharing) with all nodes.
+//! A node feeds in the certified blocks of the ledgers that it keeps, and its organisation's private topics, so that
+//! none of its own work waits for a majority of the Raft group. Its copy of a ledger can therefore be ahead of the
+//! blocks that commands have [shared](super::sharing) with all nodes.
 
 use super::anchor::Change;
 use super::command::{Anchor, Reason, Rejected};
@@ -56,7 +57,7 @@ impl GlobalLedger {
         )? {
             return rejected(reason);
         }
-        // They outlive a cut, since the other nodes may not have them yet.
+        // Store the headers separately, so that they survive a cut. The other nodes may not have them yet.
         if self.visibility(new.ledger) == Visibility::Parties {
             blocks.iter().for_each(|block| stage.put(&Key::Header(new.ledger, block.header.height), &block.header));
         }
@@ -95,7 +96,8 @@ impl GlobalLedger {
         Ok(())
     }
 
-    /// Makes an archive that is not in use fit for another node, whose Raft log is empty: all its blocks count as fed, and none as shared.
+    /// Prepares an archive that is not in use for another node, whose Raft log is empty. All its blocks then count as
+    /// fed, and none as shared.
     pub fn unshare(archive: &Archive) -> Result<(), StoreError> {
         let mut stage = Stage::new(archive);
         for row in stage.rows::<LedgerRow>(super::keys::LEDGER)? {
@@ -107,8 +109,8 @@ impl GlobalLedger {
         Ok(())
     }
 
-    /// Makes [`system`](Self::system) the directory of the organisation with this home. Does not wait for commands, which can
-    /// take long: the home may have a revocation.
+    /// Updates [`system`](Self::system) to include the organisation's new home. This does not wait for commands, which
+    /// can take a long time, because the home may contain a revocation.
     pub fn follow_home(&self, home: Arc<Home>) {
         let mut memory = self.memory.write();
         if Arc::ptr_eq(&memory.home, &home) || home.owner().is_none() {

@@ -1,9 +1,11 @@
-//! Removes the evidence that a [cut](super::cut) has [kept](super::sift) about our own batches, once that is old enough too.
+//! This module removes the evidence about our own batches that a [cut](super::cut) has [kept](super::sift), once it is
+//! old enough.
 //!
-//! All evidence of a batch comes after it. So whatever precedes the oldest batch that stays is about earlier ones, and can go.
+//! On the ledger, all evidence about a batch comes after the batch. Everything before the oldest batch that stays is
+//! therefore about earlier batches, and can be removed.
 //!
-//! A receiver signs one root for several batches, and a receipt for any of them takes the hashes of the others. So the commitments of
-//! the last removed batches stay.
+//! A receiver signs one root for several batches, and a receipt for any of them needs the hashes of the others. The
+//! commitments of the last removed batches are therefore kept.
 
 use super::deliveries::{Covered, SentRun};
 use super::keys::{Key, own_txns_prefix, tracks_prefix, txn_ends_prefix};
@@ -19,15 +21,15 @@ use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Codec, Commitment, LedgerId, Offset, OrgId, codec_struct};
 
 const ROWS_AT_ONCE: usize = 1024;
-/// How far behind a file's first piece its later ones are looked for.
+/// How many of the batches that stay are searched for pieces of a file that began earlier.
 const PIECES_AHEAD_MAX: usize = 16 << 10;
 
 /// How much of its own evidence a node has removed from a ledger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Forgotten {
-    /// That of all batches before this offset.
+    /// The evidence of all batches before this offset has been removed.
     pub next_offset: Offset,
-    /// When the last of them was sent, in milliseconds since 1970.
+    /// When the last of the removed batches was sent, in milliseconds since 1970.
     pub time_ms: u64,
     /// The first leaf that stays.
     tree_size: u64,
@@ -36,24 +38,25 @@ pub struct Forgotten {
 }
 codec_struct!(Forgotten { next_offset, time_ms, tree_size, is_done });
 
-/// What a [`BatchesRoot`] may have of a removed batch.
+/// The facts about a removed batch that are still needed to recompute a [`BatchesRoot`].
 struct Remnant {
     sender: OrgId,
     first: Offset,
     last: Offset,
-    /// By revision.
+    /// The commitments of the batch's payloads, indexed by revision.
     payloads: Vec<Commitment>,
 }
 codec_struct!(Remnant { sender, first, last, payloads });
 
 impl GlobalLedger {
-    /// `None` if this node has all the evidence that its cuts have kept.
+    /// Returns how much evidence has been removed from a ledger, or `None` if this node still has all that its cuts
+    /// have kept.
     pub fn forgotten(&self, ledger: LedgerId) -> Result<Option<Forgotten>, StoreError> {
         Stage::new(&self.archive).get(&Key::Forgotten(ledger))
     }
 
-    /// Removes the evidence of the batches before the cut that were sent up to this time. After a crash the next call finishes that.
-    /// Must not be called concurrently with itself or with [`cut`](Self::cut).
+    /// Removes the evidence of the batches before the cut that were sent up to `time_ms`. After a crash, the next call
+    /// finishes the work. This must not be called concurrently with itself or with [`cut`](Self::cut).
     pub fn forget(&self, ledger: LedgerId, time_ms: u64) -> Result<(), StoreError> {
         let Some(sifted) = self.row(ledger).map(|row| row.sifted) else { return Ok(()) };
         let before = self.forgotten(ledger)?.unwrap_or(Forgotten { is_done: true, ..Forgotten::default() });
@@ -64,7 +67,7 @@ impl GlobalLedger {
         let note = |forgotten: Forgotten| (Key::Forgotten(ledger).encode(), Some(forgotten.to_bytes().into()));
         let remnants = self.next_remnants(ledger, before.next_offset, next.next_offset)?;
         self.archive.write([note(next), (Key::LastForgotten(ledger).encode(), Some(remnants.to_bytes().into()))]);
-        // The batches go first, so that none is shown without its evidence.
+        // Remove the batches first, so that no batch is ever shown without its evidence.
         self.forget_batches(ledger, next.next_offset)?;
         self.forget_tracks(ledger, next.next_offset)?;
         self.forget_leaves(ledger, next.tree_size)?;
@@ -72,7 +75,8 @@ impl GlobalLedger {
         Ok(())
     }
 
-    /// Those of the last removed batches that begin at these offsets, each with the payload that it had after `revision` rewrites.
+    /// Returns the recently removed batches that begin within `offsets`, each with the payload that it had after
+    /// `revision` rewrites.
     pub(super) fn forgotten_batches(
         &self,
         ledger: LedgerId,
@@ -92,7 +96,7 @@ impl GlobalLedger {
         Ok(Stage::new(&self.archive).get(&Key::LastForgotten(ledger))?.unwrap_or_default())
     }
 
-    /// What stays once the batches from `first` up to `end` are removed too.
+    /// Returns the remnants to keep once the batches from `first` up to `end` are removed too.
     fn next_remnants(&self, ledger: LedgerId, first: Offset, end: Offset) -> Result<Vec<Remnant>, StoreError> {
         // Only the last batches matter, so the stored runs are read backwards from `end`.
         let stage = Stage::new(&self.archive);
@@ -132,7 +136,7 @@ impl GlobalLedger {
             next = walk.next_batch()?;
         }
         let Some(newest_ms) = newest_ms else { return Ok(before) };
-        // A file's receipt needs all its pieces.
+        // Keep a file whole if any of its pieces stays, because its receipt needs them all.
         let mut next_offset = next.as_ref().map_or(Offset::MAX, |it| it.base_offset);
         let mut looked_at = 0;
         while let Some(file) = next.and_then(|it| it.send.file(it.base_offset)).filter(|_| looked_at < PIECES_AHEAD_MAX)
@@ -147,7 +151,7 @@ impl GlobalLedger {
         }
         let first_kept = self.sent_from(ledger, next_offset)?;
         let leaf = first_kept.map_or(u64::MAX, |batch| batch.leaf_index).min(sifted.tree_size);
-        // An envelope stays whole.
+        // Do not remove part of an envelope: move back to its first leaf.
         let around = Stage::new(&self.archive).at_or_before::<Excerpt>(&Key::Excerpt(ledger, leaf))?;
         let tree_size = around.filter(|(_, it)| it.indices().contains(&leaf)).map_or(leaf, |(first, _)| first);
         Ok(Forgotten { next_offset, time_ms: newest_ms.max(before.time_ms), tree_size, is_done: false })
@@ -194,7 +198,7 @@ impl GlobalLedger {
         let remove = |first: Key, end: Key| self.archive.remove(first.encode()..end.encode());
         remove(Key::Excerpt(ledger, 0), Key::Excerpt(ledger, end))?;
         remove(Key::Hashes(ledger, 0, 0), Key::Hashes(ledger, 0, end / TILE_WIDTH * TILE_WIDTH))?;
-        // That of the cut itself may be needed for the cut's next step.
+        // Keep the countersignatures at the cut's own height, because the cut's next step may need them.
         let key = |height| Key::Countersigned(ledger, height);
         let cut = self.cut_at(ledger).height;
         let mut first_kept = cut;

@@ -1,4 +1,6 @@
-//! Append-only storage for the hashes of the Merkle trees. No row is ever rewritten.
+//! This module stores the hashes of the ledgers' Merkle trees.
+//!
+//! The storage is append-only: no row is ever rewritten.
 
 use super::StoreError;
 use super::keys::Key;
@@ -66,7 +68,8 @@ impl Tiles for StoredTiles<'_> {
             out.extend_from_slice(&found[..taken]);
             at += taken as u64;
 
-            // A block with one entry has a row of one hash, and a search for each of 128 is most of a proof's cost.
+            // Read the remaining rows in one scan. A block with one entry has a row of one hash, and searching for each
+            // of 128 such rows would be most of a proof's cost.
             if at < end {
                 let [first, last] = [at, end - 1].map(|index| Key::Hashes(self.ledger, tile.level, index));
                 for row in self.stage.unshadowed::<Vec<Digest>>(&first, &last) {

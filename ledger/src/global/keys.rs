@@ -1,4 +1,6 @@
-//! The global ledger's keys in the archive. Numbers are big-endian, so keys of one kind and ledger sort numerically.
+//! This module defines the global ledger's keys in the archive.
+//!
+//! Numbers are big-endian, so keys of one kind and ledger sort numerically.
 
 use crate::evidence::Level;
 use crate::keys::{self, BLOCK, GLOBAL};
@@ -67,7 +69,7 @@ pub(super) enum Key<'a> {
     Epoch(LedgerId, Epoch),
     /// A header of a parties-only ledger.
     Header(LedgerId, Height),
-    /// The proof of such a ledger's next replicas, by the height at which an epoch ended.
+    /// The proof of a parties-only ledger's next replicas, by the height at which an epoch ended.
     Succession(LedgerId, Height),
     /// A leaf's [claim](crate::versions) about the batch that starts at an offset. The row is shared with the ledger's
     /// partition.
@@ -84,24 +86,26 @@ pub(super) enum Key<'a> {
     TxnEnd(LedgerId, &'a TxnId, u64),
     /// A transaction with one of our own batches before the cut; the value is that batch's offset.
     OwnTxn(LedgerId, &'a TxnId),
-    /// A topic that began as a private one of our organisation. Once there is a [`Key::Topic`], that counts.
+    /// A topic that began as a private topic of our organisation. Once it has a [`Key::Topic`] too, that row takes
+    /// precedence.
     HomeTopic(TopicId),
     /// A checkpoint with its countersignatures. Rewritten when more of them arrive.
     Countersigned(LedgerId, Height),
-    /// A block that is [unusually large](super::sizes). The value is its ledger, and by how many bytes.
+    /// A block that is [unusually large](super::sizes). The value is the block's ledger and its excess size in bytes.
     Excess(LedgerId, Height),
-    /// What the batches of other organisations than the owner [take](super::sizes) in a range of leaves, by its number. Rewritten
-    /// until the range is full.
+    /// The [estimated bytes](super::sizes) of each writer other than the owner in a range of leaves, by the range's
+    /// number. The row is rewritten until the range is full.
     Writers(LedgerId, u64),
-    /// The erasures that others have [proved](super::deletions) after the last block here. Rewritten when more are.
+    /// The erasures after our last block that other nodes have [proved](super::deletions) to us. The row is rewritten
+    /// when more arrive.
     Heard(LedgerId),
-    /// How much of what was kept before the cut is [removed](super::forget) too.
+    /// How much of the evidence that was kept before the cut has since been [removed](super::forget).
     Forgotten(LedgerId),
-    /// The last of the batches that were removed so. Rewritten when more are.
+    /// The remnants of the last batches whose evidence was removed. The row is rewritten when more evidence is removed.
     LastForgotten(LedgerId),
     /// A leaf of a hidden member's [extract](super::extract), with its proof.
     ExtractLeaf(u64),
-    /// The core's word that this extract was complete, by a running number. The last may be rewritten.
+    /// The core's signed statement that the extract was complete, by a running number. The last row may be rewritten.
     Attestation(u64),
 }
 
@@ -192,17 +196,17 @@ impl Key<'_> {
     }
 }
 
-/// What the keys of all tracks of a ledger start with.
+/// Returns the prefix that the keys of all of a ledger's tracks share.
 pub(super) fn tracks_prefix(ledger: LedgerId) -> Vec<u8> {
     of(DELIVERED, &ledger)
 }
 
-/// What the keys [`Key::TxnEnd`] of a ledger start with.
+/// Returns the prefix of a ledger's [`Key::TxnEnd`] keys.
 pub(super) fn txn_ends_prefix(ledger: LedgerId) -> Vec<u8> {
     of(TXN_END, &ledger)
 }
 
-/// The same for [`Key::OwnTxn`].
+/// Returns the prefix of a ledger's [`Key::OwnTxn`] keys.
 pub(super) fn own_txns_prefix(ledger: LedgerId) -> Vec<u8> {
     of(OWN_TXN, &ledger)
 }

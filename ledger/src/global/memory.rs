@@ -1,6 +1,7 @@
-//! The rows that the global ledger keeps in memory, and reads of those that it does not.
+//! This module keeps the global ledger's frequently read rows in memory, and looks up the rest.
 //!
-//! A deleted topic's blocks may still arrive and must stay provable, but few ask for them. So its rows are only in the archive.
+//! A deleted topic's blocks may still arrive and must stay provable, but they are rarely asked for. Its rows are
+//! therefore kept only in the archive.
 
 use super::epochs::KnownEpoch;
 use super::extract::Extract;
@@ -27,15 +28,16 @@ pub(super) struct Memory {
     pub home_topics: BTreeMap<TopicId, Arc<KnownTopic>>,
     /// The state after the system ledger's last block here.
     pub ledgered: Arc<SystemState>,
-    /// The state after its last [shared](super::sharing) block.
+    /// The state after the system ledger's last [shared](super::sharing) block.
     pub shared: Arc<SystemState>,
-    /// What a hidden member has in place of that ledger.
+    /// The extract that a hidden member has in place of the system ledger.
     pub extract: Arc<Extract>,
-    /// Told anew after each start, since the organisation's ledger keeps it.
+    /// The organisation's private topics and queue. The organisation ledger stores them, so they are set again after
+    /// each start.
     pub home: Arc<Home>,
-    /// Told anew after each start, as the home is.
+    /// The organisation's erasures of its own copies. Like the home, they are set again after each start.
     pub own_erasures: Arc<OwnErasures>,
-    /// `None` until the node has said whose copy this is.
+    /// The node that owns this copy of the global ledger, or `None` until `stand_for` is called.
     pub standpoint: Option<Standpoint>,
     /// The directory: the [newest](Self::newest) state with `home`.
     pub system: Arc<SystemState>,
@@ -47,7 +49,7 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// The extract's state, if this node goes by that.
+    /// Returns the extract's state, if this node uses an extract instead of the system ledger's blocks.
     pub fn extracted(&self) -> Option<&Arc<SystemState>> {
         self.extract.state_beside(self.ledgers.get(&LedgerId::SYSTEM).map_or(0, |row| row.tip.height))
     }
@@ -89,7 +91,8 @@ impl Memory {
         }
     }
 
-    /// Follows a change of the system ledger or the home, and forgets the topics that it has deleted.
+    /// Rebuilds the directory after a change of the system ledger or the home, and drops newly deleted topics from
+    /// memory.
     pub fn renew_directory(&mut self) {
         let mut system = self.newest().with_home_after(&self.home, &self.system);
         if let Some(roster) = self.standpoint.as_ref().and_then(|it| it.alone(self.newest().roster())) {
@@ -107,8 +110,9 @@ impl Memory {
 }
 
 impl GlobalLedger {
-    /// The topic that has this id or name, or had it last. If several organisations use the name, pass `acme.orders` or the id.
-    /// Neither of those ever means a topic that a third party has named so.
+    /// Returns the topic that has this id or name, or had it last. If several organisations use the name, pass the full
+    /// name, such as `acme.orders`, or the id. Neither form ever resolves to a topic that a third party has given that
+    /// text as its name.
     pub fn topic(&self, name: &str) -> Option<Arc<KnownTopic>> {
         if let Some(known) = hex::decode_array(name).and_then(|id| self.topic_by_id(TopicId(id))) {
             return Some(known);
@@ -126,7 +130,8 @@ impl GlobalLedger {
         self.topic_by_id(living.or_else(|| self.latest(|topic| topic.owner == *owner && topic.name == name))?)
     }
 
-    /// Splits `acme.orders`, if acme is or was in the network.
+    /// Splits a full name such as `acme.orders` into owner and plain name, provided that the owner is or was in the
+    /// network.
     pub fn split_full_name<'a>(&self, name: &'a str) -> Option<(OrgId, &'a str)> {
         let (prefix, plain) = name.split_once('.')?;
         let system = self.system();
@@ -138,7 +143,7 @@ impl GlobalLedger {
         self.topics_ever(fits).first().copied()
     }
 
-    /// Searches all topics that there ever were. The newest comes first.
+    /// Returns every topic that `fits`, including deleted ones, newest first.
     pub fn topics_ever(&self, fits: impl Fn(&Topic) -> bool) -> Vec<TopicId> {
         let mut found = Vec::new();
         let stage = Stage::new(&self.archive);
@@ -161,7 +166,7 @@ impl GlobalLedger {
         self.find(id, |memory| memory.topics.get(&id).or_else(|| memory.home_topics.get(&id)).cloned(), read)
     }
 
-    /// Fails if a deleted topic's rows cannot be read. The lookups of topics and tips would take them for absent, so a
+    /// Fails if a deleted topic's rows cannot be read. Lookups of topics and tips treat unreadable rows as absent, so a
     /// report must call this first, or it would show such a topic as empty.
     pub fn check_readable(&self, id: TopicId) -> Result<(), StoreError> {
         if !self.system().is_deleted(id) {
@@ -211,7 +216,8 @@ impl GlobalLedger {
         self.readable(read())?
     }
 
-    /// A row that cannot be read counts as absent. The next command then fails, so that none is decided without it.
+    /// Treats an unreadable row as absent, and records the error. The next command then fails, so that no command is
+    /// decided without the row.
     fn readable<T>(&self, row: Result<T, StoreError>) -> Option<T> {
         row.map_err(|error| *self.damage.lock() = Some(error)).ok()
     }

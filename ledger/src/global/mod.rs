@@ -1,4 +1,4 @@
-//! The global ledger: the certified blocks of every ledger of the network, on every node of the core.
+//! The global ledger holds the certified blocks of all of the network's ledgers, on every node of the core.
 //!
 //! This is the state machine of a Raft group that spans those nodes and carries [`Command`]s. Raft only tolerates
 //! crashes, so nothing that it delivers is trusted. Blocks are accepted only if they continue their ledger's chain and
@@ -7,8 +7,9 @@
 //! rejected command is counted and answered with a reason, and changes nothing else. A Byzantine member of the Raft
 //! group can cause delay, but cannot forge anything.
 //!
-//! A node does not wait for Raft where it keeps a ledger itself: it [feeds](feed) its copy with the same certified blocks, and then
-//! [shares](sharing) them. Its organisation's private topics are only ever fed, and so is all of a member's copy.
+//! A node does not wait for Raft to deliver a ledger that it keeps itself: it [feeds](feed) the same certified blocks
+//! directly into its copy, and then [shares](sharing) them. The blocks of its organisation's private topics arrive only
+//! by feeding, as does everything in a member's copy.
 //!
 //! For topics with `waybill.visibility=parties` (*parties-only* ledgers), commands carry only headers and certificates:
 //! see [`parties`].
@@ -16,12 +17,13 @@
 //! A hidden member has only an [`extract`] of the system ledger.
 //!
 //! # What is kept
-//! Blocks, certificates, each chain's tip, the hashes of the Merkle trees, and all topics including deleted ones. For
-//! receipts and audits there are indices of sends, deliveries, equivocations and reconfigurations. Each command is
-//! written in one atomic batch with Raft's log id, so after a crash Raft resumes from what the archive really holds.
+//! The global ledger stores blocks, certificates, each chain's tip, the hashes of the Merkle trees, and all topics
+//! including deleted ones. For receipts and audits there are indices of sends, deliveries, equivocations and
+//! reconfigurations. Each command is written in one atomic batch with Raft's log id, so after a crash Raft resumes from
+//! what the archive really holds.
 //!
-//! Each node may [cut](GlobalLedger::cut) the blocks of deleted batches off its own copy, and later [forget](GlobalLedger::forget)
-//! what that has kept.
+//! Each node may [cut](GlobalLedger::cut) the blocks of deleted batches off its own copy, and later
+//! [forget](GlobalLedger::forget) the evidence that the cut has kept.
 
 mod anchor;
 mod command;
@@ -190,7 +192,8 @@ impl GlobalLedger {
             epochs: BTreeMap::new(),
             rejected_elsewhere: stage.get(&Key::RejectedElsewhere)?.unwrap_or(0),
         };
-        // The system ledger comes first. Under newer rules the other rows may mean something else, and it says which are deleted.
+        // Load the system ledger first. Under newer rules the other rows may mean something else, and only the system
+        // ledger says which topics are deleted.
         stage.get(&Key::Ledger(LedgerId::SYSTEM))?.into_iter().for_each(|row| memory.know_ledger(row));
         let epochs = |epoch| Key::Epoch(LedgerId::SYSTEM, epoch);
         for row in stage::stored::<KnownEpoch>(&archive, &epochs(0), &epochs(Epoch::MAX)) {
@@ -228,7 +231,7 @@ impl GlobalLedger {
         Ok(ledger)
     }
 
-    /// Reports forged blocks there.
+    /// Makes the global ledger report forged blocks to `findings`.
     pub fn reporting_to(self, findings: Findings) -> Self {
         GlobalLedger { scrutiny: self.scrutiny.reporting_to(findings.clone()), findings, ..self }
     }
@@ -301,7 +304,7 @@ impl GlobalLedger {
         self.memory.read().rejected_elsewhere
     }
 
-    /// Differs after each change of a ledger here.
+    /// A counter that changes whenever any ledger changes on this node.
     pub fn revision(&self) -> u64 {
         self.memory.read().revision
     }
@@ -316,9 +319,10 @@ impl GlobalLedger {
         self.height(LedgerId::SYSTEM)
     }
 
-    /// Calls `watcher` with the current state, and then after each change, in order, on the thread that has
-    /// made it. It is also called when a ledger's replicas change ([`GlobalLedger::membership_of`]). It then gets those
-    /// ledgers, and `None` where anything besides the state may have changed. It must return quickly and must not call `subscribe`.
+    /// Calls `watcher` with the current state, and then after each change, in order, on the thread that made the
+    /// change. The watcher is also called when a ledger's replicas change ([`GlobalLedger::membership_of`]), and its
+    /// second argument then lists those ledgers. That argument is `None` if anything besides the state may have
+    /// changed. The watcher must return quickly and must not call `subscribe`.
     pub fn subscribe(&self, watcher: Watcher) {
         let mut watchers = self.watchers.lock();
         watcher(&self.system(), None);
@@ -331,7 +335,7 @@ impl GlobalLedger {
         watchers.iter().for_each(|watcher| watcher(&system, ledgers));
     }
 
-    /// Whether we have another header than this one at its height.
+    /// Whether we have stored a different header at this header's height.
     fn differs(&self, ledger: LedgerId, header: &Header) -> Result<bool, StoreError> {
         Ok(self.header(ledger, header.height)?.is_some_and(|ours| ours != *header))
     }
@@ -344,7 +348,7 @@ impl GlobalLedger {
         }
     }
 
-    /// A block.
+    /// Returns the block at a height, or `None` if this node does not have the whole block.
     pub fn block(&self, ledger: LedgerId, height: Height) -> Result<Option<Block>, StoreError> {
         Ok(self.block_row(ledger, height)?.map(|row| row.block))
     }
@@ -357,7 +361,8 @@ impl GlobalLedger {
         Stage::new(&self.archive).get(&Key::Block(ledger, height))
     }
 
-    /// The leaves of a block, in order. Of the system ledger, a hidden member has only those that concern it.
+    /// Returns the leaves of a block, in order. For the system ledger, a hidden member has only the leaves that concern
+    /// it.
     pub fn leaves(&self, ledger: LedgerId, height: Height) -> Result<Option<Vec<Leaf>>, StoreError> {
         match (ledger == LedgerId::SYSTEM).then(|| self.extract_in_use()).flatten() {
             Some(extract) if height > extract.height() => Ok(None),

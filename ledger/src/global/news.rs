@@ -1,4 +1,6 @@
-//! What a block adds to the evidence of earlier batches, and what else the receipt archive asks of a ledger.
+//! This module answers the receipt archive's queries about a ledger.
+//!
+//! The main query is which evidence a block adds to earlier batches.
 
 use super::deliveries::RANGES_PER_REPORT_MAX;
 use super::keys::Track;
@@ -8,14 +10,15 @@ use waybill_types::{Height, LedgerId, Offset, OrgId};
 
 /// Evidence that no earlier leaf gave.
 pub(crate) enum News {
-    /// Of one level about one organisation.
+    /// A report of one level about one organisation, with the offsets that it is the first to cover.
     Report { level: Level, org: OrgId, covered: Covered },
     /// This leaf ends a transaction.
     TxnEnd(u64),
 }
 
 impl GlobalLedger {
-    /// The news of a block about the offsets before `end`, without commits, rewrites and drops. None if the block is cut off.
+    /// Returns the new evidence in a block about the offsets before `end`, except for commits, rewrites and drops. The
+    /// result is empty if the block has been cut off.
     pub(crate) fn news(&self, ledger: LedgerId, height: Height, end: Offset) -> Result<Vec<News>, StoreError> {
         let Some(row) = self.block_row(ledger, height)? else { return Ok(Vec::new()) };
         let leaves = row.leaves()?;
@@ -37,7 +40,7 @@ impl GlobalLedger {
         Ok(news)
     }
 
-    /// The leaf that has first dropped the file which begins at this offset.
+    /// Returns the index of the first leaf that dropped the file which begins at this offset.
     pub fn dropped_at(&self, ledger: LedgerId, file: Offset) -> Result<Option<u64>, StoreError> {
         let Some(batch) = self.sent_at(ledger, file)? else { return Ok(None) };
         Ok(self.drops(ledger, &batch)?.values().map(|drop| drop.leaf_index).min())

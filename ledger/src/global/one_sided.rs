@@ -1,4 +1,6 @@
-//! Finds deliveries that only one of their two parties has reported. The other may hold its evidence back.
+//! This module finds deliveries that only one of their two parties has reported.
+//!
+//! In such a case, the other party may be holding its evidence back.
 
 use super::keys::{Key, Track};
 use super::stage::Stage;

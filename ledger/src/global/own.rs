@@ -1,6 +1,7 @@
-//! What stays an organisation's own, whatever becomes of grants and partners: the batches that it has sent or signed for.
+//! This module gives an organisation access to the batches that it has sent or signed for.
 //!
-//! A node's copy of the global ledger keeps their evidence after its replicas have stopped, so nothing here needs one.
+//! They remain its own, whatever becomes of grants and partners. A node's copy of the global ledger keeps their
+//! evidence after its replicas have stopped, so nothing here needs a replica.
 
 use super::keys::Key;
 use super::stage::{Stage, stored};
@@ -23,7 +24,7 @@ use waybill_types::{LedgerId, NodeId, Offset, OrgId};
 /// How many of a ledger's first batches are searched for one of ours.
 const FIRST_BATCHES: usize = 256;
 
-/// Whose copy of the global ledger this is.
+/// The organisation and node that own this copy of the global ledger.
 #[derive(Debug)]
 pub(super) struct Standpoint {
     org: OrgId,
@@ -33,12 +34,13 @@ pub(super) struct Standpoint {
 }
 
 impl Standpoint {
-    /// Has the keys count that our root has certified since our removal.
+    /// Tells `scrutiny` to accept the keys that our root has certified since our organisation was removed from the
+    /// network.
     pub fn teach(&self, scrutiny: &Scrutiny) {
         self.told.since_removal().for_each(|part| scrutiny.learn_own(part));
     }
 
-    /// The roster to go by, if the organisation has been removed while this was one of its nodes.
+    /// Returns the roster to use if the organisation was removed from the network while this node belonged to it.
     pub fn alone(&self, ledgered: &Roster) -> Option<Arc<Roster>> {
         if self.told.is_alone() {
             return Some(self.told.clone());
@@ -49,8 +51,9 @@ impl Standpoint {
 }
 
 impl GlobalLedger {
-    /// Says which node has this copy, and what it knows of the network from elsewhere. If either shows that its organisation has been
-    /// removed, [`system`](Self::system) is [alone](crate::state_machine::SystemState::alone).
+    /// Sets which node owns this copy, and the roster that the node knows from its own files. If that roster or the
+    /// system ledger shows that the organisation has been removed, [`system`](Self::system) becomes the state of the
+    /// organisation [alone](crate::state_machine::SystemState::alone).
     pub fn stand_for(&self, org: OrgId, node: NodeId, told: Arc<Roster>) {
         let standpoint = Standpoint { org, node, told };
         standpoint.teach(&self.scrutiny);
@@ -123,8 +126,8 @@ impl GlobalLedger {
     }
 
     /// Lets an organisation read its own copy of a batch that it can no longer pull, although its signature is not in
-    /// our copy of the ledger. That may have come too late for the ledger, or in a block that a former reader does not
-    /// get. The caller must rule out an erasure.
+    /// our copy of the ledger. The signature may have come too late for the ledger, or be in a block that a former
+    /// reader does not get. The caller must rule out an erasure.
     pub fn authorise_unsigned_copy(&self, org: &OrgId, entry: &Arc<BatchEntry>) -> Option<ReadPermit> {
         let is_out_of_reach = entry.last_offset() < self.out_of_reach_before(entry.ledger, org);
         let is_shown = !entry.is_marker() && entry.withheld.is_none();
@@ -163,7 +166,8 @@ impl GlobalLedger {
                 return Ok(true);
             }
         }
-        // Those rows leave out the owner, and what earlier releases have stored.
+        // The `Writers` rows omit the owner's batches and those that earlier releases stored, so search the first
+        // batches too.
         Ok(self.row_sent_from(ledger, 0, FIRST_BATCHES)?.iter().any(|batch| batch.sender == *org))
     }
 }

@@ -1,10 +1,10 @@
-//! Parties-only ledgers, whose blocks are not sent to the whole network ([`Visibility::Parties`]).
+//! This module handles parties-only ledgers ([`Visibility::Parties`]), whose blocks are not sent to all nodes.
 //!
 //! Every node has their headers and certificates, which show how far the ledger has got, that it has a single history,
-//! and who orders it. Who sent what to whom is only in the blocks. A node that has the blocks
-//! [feeds](GlobalLedger::feed) its own copy of the global ledger with them, and can then answer audits and
-//! export receipts as for any other ledger. Whether a command is accepted never depends on these blocks, because every
-//! node must decide alike.
+//! and who sequences it. Only the blocks say who sent what to whom. A node that has the blocks
+//! [feeds](GlobalLedger::feed) its own copy of the global ledger with them, and can then answer audits and export
+//! receipts as for any other ledger. Whether a command is accepted never depends on these blocks, because every node
+//! must decide alike.
 
 use super::GlobalLedger;
 use super::anchor::{Change, Decided, refusal};
@@ -102,7 +102,8 @@ impl GlobalLedger {
             verify_inclusion(&new.leaf.hash(), new.leaf_index, last.tree_size, &new.path, &last.tree_root)
         };
         let is_proved = match taken_over(&new.leaf) {
-            // No header has the leaf yet. The root's signature says where it will be, and that no shared header is left out.
+            // No header covers a takeover's leaf yet. Instead, the root's signature fixes the leaf's position, and
+            // shows that no shared header is left out.
             Some(takeover) => {
                 let Header { height, tree_size, .. } = takeover.last;
                 takeover.follows(row.tip.cluster, current)

@@ -1,4 +1,4 @@
-//! The values stored under the global ledger's keys.
+//! These types are the values stored under the global ledger's keys.
 
 use crate::partition::{Boundary, ChainEnd, Tip};
 use crate::state_machine::Topic;
@@ -10,8 +10,8 @@ use waybill_types::{Certificate, Height, Offset, codec_struct};
 pub(super) struct LedgerRow {
     /// Where its whole blocks end.
     pub tip: Tip,
-    /// How far commands have [shared](super::sharing) it, unless that is the tip. Of a parties-only ledger they bring only headers,
-    /// which can also be ahead.
+    /// How far commands have [shared](super::sharing) the ledger, or `None` if exactly up to the tip. For a
+    /// parties-only ledger, commands deliver only headers, so this can also be ahead of the tip.
     pub headers: Option<ChainEnd>,
     /// How many commands about it were rejected.
     pub rejected: u64,
@@ -33,7 +33,7 @@ impl LedgerRow {
         LedgerRow { tip, headers: None, rejected: 0, log_start: None, cut, sifted, removed: 0 }
     }
 
-    /// Where the chain ends that all nodes get from commands.
+    /// Returns the end of the part of the chain that all nodes get from commands.
     pub fn shared(&self) -> ChainEnd {
         self.headers.unwrap_or(self.tip.end())
     }
@@ -52,7 +52,7 @@ impl LedgerRow {
 /// A topic that was created, whether or not it was deleted since.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownTopic {
-    /// The topic.
+    /// The topic as it was when it was created, published or last given partitions.
     pub topic: Topic,
     /// The system ledger leaf that created it, published it or last added partitions to it. A private topic has none.
     pub leaf_index: u64,

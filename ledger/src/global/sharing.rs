@@ -1,8 +1,9 @@
-//! What Raft's commands have *shared* with all nodes, and the commands that share more.
+//! This module tracks what Raft's commands have *shared* with all nodes, and builds commands to share more.
 //!
-//! A node that has [fed](super::feed) itself knows more, and must not let that decide. If it accepted a command that the others
-//! reject, it would count blocks as shared that they never get. So a command is judged by the shared part of its ledger and by the
-//! shared part of the system ledger, and snapshots end there too. Private topics are in neither.
+//! A node that has [fed](super::feed) its own copy knows more than the others, and that knowledge must not affect its
+//! decisions. If it accepted a command that the others reject, it would count blocks as shared that they never get. A
+//! command is therefore judged only by the shared part of its ledger and of the system ledger, and snapshots end there
+//! too. Private topics are in neither shared part.
 
 use super::anchor::Change;
 use super::command::{Anchor, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Skip, Succession};
@@ -25,7 +26,7 @@ impl GlobalLedger {
         self.row(ledger).map_or(0, |row| row.shared().height)
     }
 
-    /// Whether we hold blocks or an epoch that all nodes should know of, and that no command has brought.
+    /// Whether we hold blocks or an epoch that all nodes should know of, but that no command has delivered yet.
     pub fn has_unshared(&self, ledger: LedgerId) -> Result<bool, StoreError> {
         let Some((row, terms)) = self.known(ledger).filter(|_| !self.system().is_at_home(ledger.topic)) else {
             return Ok(false);
@@ -33,8 +34,8 @@ impl GlobalLedger {
         Ok(row.tip.height > row.shared().height || self.shared_term(&row, &terms)? != terms.current())
     }
 
-    /// The command that shares what follows a height. `None` if there is nothing, if we lack it, or if the other nodes do not know the
-    /// ledger yet.
+    /// Builds the command that shares the part of a ledger after a height. Returns `None` if there is nothing to share,
+    /// if we lack the blocks, or if the other nodes do not know the ledger yet.
     pub fn next_command(&self, ledger: LedgerId, after: Height) -> Result<Option<Command>, CutError> {
         let Some((row, terms)) = self.known_to_core(ledger) else { return Ok(None) };
         let is_for_all = self.visibility(ledger) == Visibility::Network;
@@ -47,7 +48,7 @@ impl GlobalLedger {
             let succession = Succession::prove(&self.view(ledger), term.membership.epoch, last.tree_size)?;
             return Ok(succession.map(Command::Succession));
         }
-        // One certificate is good for one epoch.
+        // A certificate is valid for only one epoch, so stop at the epoch's end.
         let end = terms.end_of(after + 1).unwrap_or(Height::MAX).min(row.tip.height);
         let end = end.min(after + BLOCKS_PER_ANCHOR_MAX as Height);
         if end <= after {
@@ -80,7 +81,8 @@ impl GlobalLedger {
         }))
     }
 
-    /// At a member, which gets no commands: notes that the core has a ledger up to a height, or will get it from its own replicas.
+    /// Notes that the core has a ledger up to a height, or will get it from its own replicas. This is for members,
+    /// which receive no commands.
     pub fn note_shared(&self, ledger: LedgerId, height: Height) -> Result<(), StoreError> {
         let _one_at_a_time = self.writer.lock();
         let Some((mut row, _)) = self.known(ledger) else { return Ok(()) };
@@ -94,7 +96,7 @@ impl GlobalLedger {
         Ok(())
     }
 
-    /// At a member: notes that the core has taken a command of ours, and has its ledger up to a height.
+    /// Notes, at a member, that the core has accepted one of our commands and now has its ledger up to `height`.
     pub fn note_taken(&self, command: Command, height: Height) -> Result<(), StoreError> {
         let Command::Succession(succession) = &command else { return self.note_shared(command.ledger(), height) };
         let _one_at_a_time = self.writer.lock();
@@ -107,13 +109,14 @@ impl GlobalLedger {
         Ok(())
     }
 
-    /// Like [`known_to_all`](Self::known_to_all). At a hidden member, if its extract has the ledger.
+    /// Like [`known_to_all`](Self::known_to_all), except that a hidden member checks whether its extract has the
+    /// ledger.
     fn known_to_core(&self, ledger: LedgerId) -> Option<(LedgerRow, Terms)> {
         let Some(system) = self.memory.read().extracted().cloned() else { return self.known_to_all(ledger) };
         has_ledger(&system, ledger).then(|| self.known(ledger)).flatten()
     }
 
-    /// Like [`known`](Self::known), if the shared part of the system ledger has the ledger.
+    /// Like [`known`](Self::known), but only if the shared part of the system ledger has the ledger.
     pub(super) fn known_to_all(&self, ledger: LedgerId) -> Option<(LedgerRow, Terms)> {
         self.is_known_to_all(ledger).then(|| self.known(ledger)).flatten()
     }
@@ -128,7 +131,8 @@ impl GlobalLedger {
         self.told_term(row.tip.ledger, row.shared().height, terms)
     }
 
-    /// The same once the ledger is shared up to a height. The epochs of a parties-only ledger need commands of their own.
+    /// Returns the newest epoch that all nodes know once the ledger is shared up to `height`. The epochs of a
+    /// parties-only ledger become known only through `Succession` commands.
     fn told_term<'t>(&self, ledger: LedgerId, height: Height, terms: &'t Terms) -> Result<&'t Term, StoreError> {
         let next = terms.at(height + 1);
         if next.base == 0 || self.visibility(ledger) == Visibility::Network {
@@ -141,7 +145,7 @@ impl GlobalLedger {
     }
 }
 
-/// Whether a partition is on the system ledger, or its topic was.
+/// Whether the system ledger has this partition, or has deleted its topic.
 fn has_ledger(system: &SystemState, ledger: LedgerId) -> bool {
     system.is_deleted(ledger.topic)
         || system.topic(ledger.topic).is_some_and(|topic| (ledger.partition as usize) < topic.partitions.len())

@@ -1,8 +1,9 @@
-//! Keeps, from the blocks before a cut, everything that receipts for our organisation's batches need.
+//! Sifting keeps, from the blocks before a cut, everything that our organisation's receipts need.
 //!
 //! A batch is *our own* if we sent it, or if evidence about it names us. Its index rows are kept, the envelopes with
 //! its leaves become [`Excerpt`]s, and the bottom tiles of the Merkle tree are kept where they contain such leaves. The
-//! tree's upper levels are kept whole. So is the first countersigned checkpoint after each excerpt, with the tile in which it ends.
+//! tree's upper levels are kept whole. The first countersigned checkpoint after each excerpt is also kept, with the
+//! tile in which it ends.
 
 use super::deliveries::{Covered, SentBatch, SentRun};
 use super::keys::{Key, Track, tracks_prefix, txn_ends_prefix};
@@ -31,7 +32,8 @@ pub(super) struct Sift<'a> {
 }
 
 impl Sift<'_> {
-    /// Each step depends on the rows that the previous ones kept.
+    /// Sifts this part of the ledger. The order matters, because each step depends on the rows that the previous steps
+    /// kept.
     pub fn run(&self) -> Result<(), StoreError> {
         self.batches()?;
         self.envelopes()?;
@@ -193,7 +195,8 @@ impl Sift<'_> {
         Ok(())
     }
 
-    /// Drops the countersigned checkpoints that are not the first after any excerpt. That of the cut itself waits for the next cut.
+    /// Drops the countersigned checkpoints that are not the first after any excerpt. The checkpoint at the cut itself
+    /// is left for the next cut to decide.
     fn countersignatures(&self) -> Result<(), StoreError> {
         let archive = &self.global.archive;
         let key = |height| Key::Countersigned(self.ledger, height);
@@ -215,7 +218,8 @@ impl Sift<'_> {
         Ok(())
     }
 
-    /// Drops the rewrites of others' batches. Those of our own say which commitments a receiver's root has.
+    /// Drops the rewrites of others' batches. Rewrites of our own batches are kept, because they say which commitments
+    /// a receiver's root covers.
     fn rewrites(&self) -> Result<(), StoreError> {
         let archive = &self.global.archive;
         let key = |offset| Key::Rewritten(self.ledger, offset, 0).encode();
@@ -229,7 +233,7 @@ impl Sift<'_> {
         Ok(())
     }
 
-    /// The sizes of the tree at the countersigned checkpoints up to the cut, as far as they exceed this one.
+    /// Returns the tree sizes of the countersigned checkpoints up to the cut that are larger than `tree_size`.
     fn countersigned_sizes(&self, tree_size: u64) -> Result<BTreeSet<u64>, StoreError> {
         let key = |height| Key::Countersigned(self.ledger, height).encode();
         let mut sizes = BTreeSet::new();

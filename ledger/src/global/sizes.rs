@@ -1,7 +1,8 @@
-//! Estimates how much this node stores for each organisation, without reading any block.
+//! This module estimates how much this node stores for each organisation, without reading any block.
 //!
-//! Nearly all entries are about the same size, so counting them is enough. The few blocks that are much larger, such as those that load
-//! a contract, get a row of their own. A batch in another organisation's topic counts for both its sender and the owner.
+//! Nearly all entries are about the same size, so counting them is enough. The few blocks that are much larger, such as
+//! those that load a contract, get a row of their own. A batch in another organisation's topic counts for both its
+//! sender and the owner.
 
 use super::keys::{self, Key};
 use super::rows::LedgerRow;
@@ -12,24 +13,26 @@ use crate::state_machine::SystemState;
 use std::collections::BTreeMap;
 use waybill_types::{Block, LedgerEntry, LedgerId, OrgId};
 
-/// What stays of every ledger, even after a cut.
+/// The estimated bytes that remain of every ledger, even after a cut.
 const LEDGER_BYTES: u64 = 4096;
-/// A header, and its share of certificates.
+/// The estimated size of a block's header and its share of certificates.
 const BLOCK_BYTES: u64 = 400;
-/// An entry, and its share of the indices.
+/// The estimated size of an entry and its share of the indices.
 const LEAF_BYTES: u64 = 300;
 /// A block that is at least this much larger than its number of entries suggests is counted by its size.
 const EXCESS_BYTES_MIN: u64 = 2048;
-/// What a writer's batches in one block bring besides their entries: that block, and two with the evidence of their delivery.
+/// The overhead of a writer's batches in one block, besides their own entries: that block, and two more with the
+/// evidence of their delivery.
 const DELIVERY_BYTES: u64 = 3 * BLOCK_BYTES + 2 * LEAF_BYTES;
-/// Writers' bytes are summed up for so many leaves, a few megabytes, and a cut frees them together.
+/// The number of leaves over which one row sums the writers' bytes. They amount to a few megabytes, which a cut frees
+/// together.
 const LEAVES_PER_ROW: u64 = if cfg!(test) { 64 } else { 4096 };
 
 type BytesByOrg = BTreeMap<OrgId, u64>;
 
 impl GlobalLedger {
-    /// About how many bytes each organisation takes here: the ledgers of its topics, and its batches in those of others. Deleted topics
-    /// count too. Reads a row of every ledger.
+    /// Estimates how many bytes each organisation occupies here, with the ledgers of its topics and with its batches in
+    /// others' topics. Deleted topics count too. This reads a row of every ledger.
     pub fn bytes_by_organisation(&self) -> Result<BTreeMap<OrgId, u64>, StoreError> {
         let stage = Stage::new(&self.archive);
         let usual = stage.each::<LedgerRow>(keys::LEDGER).map(|row| row.map(|row| (row.tip.ledger, usual_bytes(&row))));
@@ -50,7 +53,8 @@ impl GlobalLedger {
             let Some(owner) = system.on_ledger().owner_of(ledger.topic) else { continue };
             add(&mut by_organisation, owner.clone(), ledger_bytes);
             for (writer, bytes) in writers.remove(&ledger).unwrap_or_default() {
-                // A cut leaves the row in which it ends, and deliveries can share blocks.
+                // Cap the estimate at the ledger's size. It can be too high, because a cut keeps the row in which it
+                // ends, and deliveries can share blocks.
                 add(&mut by_organisation, writer, bytes.min(ledger_bytes));
             }
         }
@@ -69,7 +73,7 @@ fn usual_bytes(row: &LedgerRow) -> u64 {
     LEDGER_BYTES.saturating_add(blocks).saturating_add(leaves)
 }
 
-/// Notes a block with so many leaves, if it is unusually large.
+/// Stages a block's excess size, if the block is unusually large for its number of leaves.
 pub(super) fn stage_excess(stage: &mut Stage<'_>, ledger: LedgerId, block: &Block, leaves: usize) {
     let excess = (block.body.len() as u64).saturating_sub(leaves as u64 * LEAF_BYTES);
     if excess >= EXCESS_BYTES_MIN && ledger != LedgerId::SYSTEM {
@@ -77,8 +81,8 @@ pub(super) fn stage_excess(stage: &mut Stage<'_>, ledger: LedgerId, block: &Bloc
     }
 }
 
-/// Counts a block's batches from other organisations than the owner, rejected ones included. Readers' entries are not counted, or an
-/// owner could use up their limits.
+/// Counts a block's batches from organisations other than the owner, including rejected batches. Readers' entries are
+/// not counted, because an owner could then use up its readers' limits.
 pub(super) fn stage_writers(
     stage: &mut Stage<'_>,
     ledger: LedgerId,
@@ -103,7 +107,7 @@ pub(super) fn stage_writers(
     Ok(())
 }
 
-/// The row for the block after which a ledger has so many leaves.
+/// Returns the key of the row that counts the block after which the ledger has `tree_size` leaves.
 pub(super) fn writers_key(ledger: LedgerId, tree_size: u64) -> Key<'static> {
     Key::Writers(ledger, tree_size / LEAVES_PER_ROW)
 }

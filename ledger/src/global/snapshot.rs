@@ -1,9 +1,9 @@
-//! Writes and installs snapshots of the global ledger's [shared](super::sharing) part, as a stream and in bounded memory.
+//! This module writes and installs snapshots of the global ledger's [shared](super::sharing) part.
 //!
-//! A snapshot is not trusted. It consists of blocks and their certificates, and the receiver verifies each chain as if
-//! its blocks had arrived in commands. It replaces nothing: stored blocks stay, and new ones are appended. If the
-//! stream breaks or the node crashes midway, everything appended so far is still certified. Raft's log id is set last,
-//! and replayed commands or a resent snapshot skip what is already stored.
+//! Snapshots are streamed in bounded memory, and are not trusted. A snapshot consists of blocks and their certificates,
+//! and the receiver verifies each chain as if its blocks had arrived in commands. It replaces nothing: stored blocks
+//! stay, and new ones are appended. If the stream breaks or the node crashes midway, everything appended so far is
+//! still certified. Raft's log id is set last, and replayed commands or a resent snapshot skip what is already stored.
 //!
 //! # Stream
 //! The stream consists of frames `kind: u8 | length: u32 | payload | CRC-32C: u32`. Integers are big-endian, and the
@@ -11,8 +11,8 @@
 //! followed by *blocks* and *certificates* in height order. The *end* frame holds the SHA-256 of everything before it.
 //!
 //! The system ledger comes first, since it names the other ledgers' replicas. A parties-only ledger has *headers*
-//! instead of blocks, and a *succession* before each certificate that ends an epoch or covers a takeover. Any other ledger that has been cut
-//! starts with its *cut*.
+//! instead of blocks, and a *succession* before each certificate that ends an epoch or covers a takeover. Any other
+//! ledger that has been cut starts with its *cut*.
 
 use super::anchor::Change;
 use super::command::{ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Rejected, Succession};
@@ -57,7 +57,7 @@ codec_struct!(LedgerHeading { ledger, height, rejected });
 
 /// A range of a ledger that ends with one certificate.
 struct Range {
-    /// It names the certificate's signer, so it is applied first.
+    /// A takeover within the range. It names the certificate's signer, so it is applied first.
     takeover: Option<Succession>,
     command: Command,
     succession: Option<Succession>,
@@ -99,9 +99,9 @@ pub enum SnapshotError {
     /// It has blocks that are not certified, or that contradict stored ones.
     #[error("the snapshot's blocks of {ledger} were rejected: {rejected}")]
     Refused {
-        /// The ledger.
+        /// The ledger whose blocks were rejected.
         ledger: LedgerId,
-        /// The reason.
+        /// Why the blocks were rejected.
         rejected: Rejected,
     },
 }
@@ -157,7 +157,7 @@ impl GlobalLedger {
         let part = |row: LedgerRow| {
             let ledger = row.tip.ledger;
             let shared = row.shared().height;
-            // A private topic may have been cut further here than where it was shared from.
+            // A formerly private topic may have been cut here beyond the height up to which it is shared.
             let is_cut = shared > 0 && self.visibility(ledger) == Visibility::Network;
             LedgerHeading {
                 ledger,
@@ -241,7 +241,7 @@ impl GlobalLedger {
         Ok(())
     }
 
-    /// Reads up to the next certificate. That is never more than one command delivered.
+    /// Reads frames up to the next certificate. A range is never larger than what one command can deliver.
     fn read_range(
         &self,
         ledger: LedgerId,

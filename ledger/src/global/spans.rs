@@ -1,5 +1,6 @@
-//! Iterates over a ledger's batches and all its tracks in step. A track is looked up again only after its current range
-//! ends.
+//! This module splits a ledger's batches into spans of offsets that have the same evidence.
+//!
+//! It iterates over the batches and all tracks in step, and looks a track up again only after its current range ends.
 
 use super::keys::Track;
 use super::{Covered, LedgerView, SentBatch, StoreError};
@@ -14,7 +15,7 @@ pub(crate) struct Span {
     pub batch: SentBatch,
     pub first: Offset,
     pub last: Offset,
-    /// The first leaf for each level and organisation, sorted in that order. None is older than the `Send`.
+    /// The first leaf for each level and organisation, sorted in that order. No leaf is older than the batch's `Send`.
     pub evidence: Vec<(Level, OrgId, u64)>,
 }
 
@@ -71,7 +72,7 @@ impl LedgerView<'_> {
                 })
             })
             .filter(|track| !matches!(track.level, Level::Sent | Level::Dropped) && !track.level.is_of_txn());
-        // The owner erases whole batches, a sender its own records.
+        // A sender's erasures of its own records are on a separate track from the owner's erasures of whole batches.
         let own_erasures = Track { level: Level::Erased, org: sender, by: Some(sender) };
         let mut positions = Vec::new();
         for track in tracks.chain([own_erasures]) {

@@ -1,4 +1,6 @@
-//! A write buffer for one command. Reads see the staged rows, so a command can build on its own writes.
+//! A stage is the write buffer for one command.
+//!
+//! Reads see the staged rows, so a command can build on its own writes.
 
 use super::StoreError;
 use super::keys::Key;
@@ -72,7 +74,8 @@ impl<'a> Stage<'a> {
         numbered(staged.into_iter().chain(stored).min_by_key(|(key, _)| *key))
     }
 
-    /// The rows in `first..=last` as [`stored`] gives them. None while any row is staged, which could shadow them.
+    /// Returns the rows in `first..=last` as [`stored`] does. It returns nothing while any row is staged, because a
+    /// staged row could shadow them.
     pub(super) fn unshadowed<T: Codec>(
         &self,
         first: &Key<'_>,
@@ -86,7 +89,7 @@ impl<'a> Stage<'a> {
         self.each(kind).collect()
     }
 
-    /// The same, read as the iterator advances.
+    /// Iterates lazily over all stored rows whose keys start with this byte.
     pub(super) fn each<T: Codec>(&self, kind: u8) -> impl Iterator<Item = Result<T, StoreError>> + use<'a, T> {
         self.archive.scan(&[kind]).map(|row| {
             let (key, row) = row?;

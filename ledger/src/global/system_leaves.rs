@@ -1,4 +1,4 @@
-//! Reads the system ledger's history, from its blocks or from a hidden member's extract.
+//! This module reads the system ledger's history, from its blocks or from a hidden member's extract.
 
 use super::{GlobalLedger, StoreError};
 use crate::state_machine::SystemState;
@@ -8,7 +8,8 @@ use waybill_types::entry::SystemChange;
 use waybill_types::{Height, Leaf, LedgerEntry, LedgerId, NetworkChange, Outcome};
 
 impl GlobalLedger {
-    /// The first block of the system ledger after a height that may have leaves here. A hidden member has none of most.
+    /// Returns the height of the first block of the system ledger after `after` that may have leaves on this node. A
+    /// hidden member has no leaves of most blocks.
     pub fn next_system_block(&self, after: Height) -> Option<Height> {
         match self.extract_in_use() {
             Some(extract) => extract.leaves().map(|leaf| leaf.height).find(|height| *height > after),
@@ -16,7 +17,8 @@ impl GlobalLedger {
         }
     }
 
-    /// At a hidden member: the last block before a time, in milliseconds since 1970, of which it has a leaf, or else 0.
+    /// Returns the height of the last block before `time_ms` (in milliseconds since 1970) of which our extract has a
+    /// leaf, or 0 if there is no such block. Returns `None` if this node uses no extract.
     pub fn last_extracted_before(&self, time_ms: u64) -> Option<Height> {
         Some(self.extract_in_use()?.leaves().rfind(|leaf| leaf.time_ms < time_ms).map_or(0, |leaf| leaf.height))
     }

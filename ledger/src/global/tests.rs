@@ -1,5 +1,6 @@
-//! Anchoring, every kind of rejection, snapshots, receipts from the global ledger, and the same chains through the
-//! partition that replicas run.
+//! These tests cover the global ledger's anchoring, every kind of rejection, snapshots and receipts.
+//!
+//! They also run the same chains through the partition code that replicas use.
 
 mod cut;
 mod epochs;

@@ -1,4 +1,4 @@
-//! A view of one ledger within the global ledger, as a source for receipts.
+//! This module presents one ledger within the global ledger as a source for receipts.
 
 use super::hashes::StoredTiles;
 use super::keys::Key;
@@ -35,7 +35,8 @@ impl<'a> LedgerView<'a> {
         self.global.system()
     }
 
-    /// Applies `keep` to each envelope that has one of these ascending leaves, reading each block once. None if a leaf is not here.
+    /// Applies `keep` to each envelope that contains one of these leaves, which must be ascending. Each block is read
+    /// once. Returns `None` if a leaf is not stored here.
     pub(crate) fn map_excerpts<T>(
         &self,
         mut leaves: &[u64],
@@ -80,13 +81,14 @@ impl<'a> LedgerView<'a> {
         Ok(excerpt.into_iter().map(|(_, excerpt)| excerpt).collect())
     }
 
-    /// The tree's hashes from the last gap before a leaf on.
+    /// Returns the tree's hashes, starting from the last gap before a leaf.
     fn tiles<'s>(&self, stage: &'s Stage<'s>, index: u64) -> Result<StoredTiles<'s>, StoreError> {
         let gap = stage.at_or_before::<Gap>(&Key::Gap(self.ledger, index))?;
         Ok(StoredTiles { stage, ledger: self.ledger, base: gap.map(|(_, gap)| gap.tree).unwrap_or_default() })
     }
 
-    /// The root of the tree when it had so many leaves, at least one. `None` if a cut has taken a hash that this needs.
+    /// Returns the root that the tree had at `tree_size` leaves, which must be at least one. Returns `None` if a cut
+    /// has removed a hash that is needed.
     pub(super) fn root_at(&self, tree_size: u64) -> Result<Option<Digest>, StoreError> {
         let stage = Stage::new(&self.global.archive);
         match subtree_root(&self.tiles(&stage, tree_size - 1)?, 0, tree_size) {
@@ -112,7 +114,8 @@ impl<'a> LedgerView<'a> {
         index < self.global.cut_at(self.ledger).tree_size
     }
 
-    /// The proof that is kept with a leaf whose block is not here: one of an extract, or one before the cut that ended an epoch.
+    /// Returns the stored proof of a leaf whose block is not here. Such proofs exist for the leaves of an extract, and
+    /// for leaves before the cut that ended an epoch.
     fn kept_proof(&self, index: u64) -> Result<Option<Proved>, StoreError> {
         if let Some(extract) = self.global.extract_in_use().filter(|_| self.ledger == LedgerId::SYSTEM) {
             return Ok(extract.proved(index).cloned());

@@ -1,5 +1,6 @@
-//! Walks over one ledger's batches and their evidence. A search in the archive costs as much as reading hundreds of rows, so
-//! both are read ahead.
+//! This module walks over one ledger's batches and their evidence.
+//!
+//! It reads both ahead, because one search in the archive costs as much as reading hundreds of rows.
 
 use super::deliveries::first_evidence;
 use super::keys::Track;
@@ -20,7 +21,7 @@ pub struct Walk<'a> {
     pages: Pages<'a, SentBatch, StoreError>,
     /// The batches of the current page that have not been returned yet.
     batches: VecDeque<SentBatch>,
-    /// By the fields of a [`Track`].
+    /// The ranges that have been read ahead for each track, keyed by the fields of its [`Track`].
     tracks: HashMap<(Level, OrgId, Option<OrgId>), Window>,
 }
 
@@ -28,12 +29,12 @@ pub struct Walk<'a> {
 #[derive(Debug, Default)]
 struct Window {
     ranges: VecDeque<Covered>,
-    /// Whether the track has no later ones.
+    /// Whether the track has no ranges after these.
     is_last: bool,
 }
 
 impl GlobalLedger {
-    /// Begins at the batch that contains an offset, or else at the next batch.
+    /// Starts a walk at the batch that contains `from`, or at the next batch if none does.
     pub fn walk(&self, ledger: LedgerId, from: Offset) -> Walk<'_> {
         let pages = self.sent_pages(ledger, from..).page_size(READ_AHEAD);
         Walk { global: self, ledger, pages, batches: VecDeque::new(), tracks: HashMap::new() }
@@ -46,7 +47,7 @@ impl Walk<'_> {
         self.ledger
     }
 
-    /// Returns `None` at the ledger's end.
+    /// Returns the next batch, or `None` at the ledger's end.
     pub fn next_batch(&mut self) -> Result<Option<SentBatch>, StoreError> {
         if self.batches.is_empty() {
             self.batches = self.pages.next_page()?.into();

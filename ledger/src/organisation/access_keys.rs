@@ -1,7 +1,7 @@
-//! Users' access keys for the S3 endpoint.
+//! This module stores users' access keys for the S3 endpoint.
 //!
-//! Checking an S3 signature takes the secret itself, so a hash will not do. Each secret is here once for each node, encrypted to a
-//! key that the node keeps outside its data directory.
+//! Checking an S3 signature requires the secret itself, so storing a hash is not enough. Each secret is stored once for
+//! each node, encrypted to a key that the node keeps outside its data directory.
 
 use super::Organisation;
 use super::users::Users;
@@ -19,17 +19,17 @@ pub const ANONYMOUS: &str = "ANONYMOUS";
 
 /// The public key to which secrets are encrypted for a node.
 pub type Recipient = [u8; 32];
-/// One secret, for each node that can read it.
+/// The encrypted copies of one secret, one for each node that can read it.
 pub type Secrets = BTreeMap<Recipient, Bytes>;
 
 /// One access key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessKey {
-    /// Whose ACLs and quotas apply.
+    /// The user whose ACLs and quotas apply to the key.
     pub user: String,
-    /// In milliseconds since 1970.
+    /// When the key was created, in milliseconds since 1970.
     pub created_ms: u64,
-    /// Its secret.
+    /// The key's secret, encrypted for each node.
     pub secrets: Secrets,
 }
 codec_struct!(AccessKey { user, created_ms, secrets });
@@ -37,7 +37,7 @@ codec_struct!(AccessKey { user, created_ms, secrets });
 /// An organisation's keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyList {
-    /// By their ids.
+    /// The keys, by access key id.
     pub keys: BTreeMap<String, Arc<AccessKey>>,
     /// The nodes that have asked for the secrets.
     pub recipients: BTreeMap<NodeId, Recipient>,
@@ -72,7 +72,7 @@ pub enum KeyOutcome {
 codec_enum!(KeyOutcome as u8);
 
 impl Organisation {
-    /// The access keys. While the caller holds them, a change makes another allocation.
+    /// Returns the access keys. A later change copies the list, so the caller's view stays as it is.
     pub fn access_keys(&self) -> Arc<KeyList> {
         self.state.read().access_keys.clone()
     }
@@ -101,7 +101,7 @@ impl KeyList {
         KeyOutcome::Changed
     }
 
-    /// Keys go with their user, so that a later user of that name does not inherit them.
+    /// Removes the keys of deleted users, so that a later user of the same name does not inherit them.
     pub(super) fn keep_those_of(&mut self, users: &Users) {
         self.keys.retain(|_, key| key.has_user(users));
     }

@@ -1,7 +1,8 @@
-//! Kafka ACLs for the organisation's own users, with Kafka's semantics.
+//! This module stores and evaluates Kafka ACLs for the organisation's own users.
 //!
-//! Deny rules take precedence over allow rules. Read, Write, Delete and Alter each imply Describe. Rules between
-//! organisations are on the system ledger instead ([`Grant`](waybill_types::access::Grant)).
+//! The semantics are Kafka's. Deny rules take precedence over allow rules, and Read, Write, Delete and Alter each imply
+//! Describe. Permissions between organisations are on the system ledger instead
+//! ([`Grant`](waybill_types::access::Grant)).
 
 use super::AddressRange;
 use super::command::{Answer, Refusal};
@@ -33,7 +34,7 @@ macro_rules! kafka_enum {
                 Self::from_repr(u8::try_from(code).ok()?)
             }
 
-            /// Its code in Kafka's protocol.
+            /// Returns the variant's code in Kafka's protocol.
             pub const fn code(self) -> i8 {
                 self as i8
             }
@@ -56,7 +57,7 @@ kafka_enum! {
         TransactionalId = 5,
         /// A delegation token.
         DelegationToken = 6,
-        /// A user.
+        /// One of the organisation's users, as the resource that is acted on.
         User = 7,
     }
 }
@@ -131,7 +132,7 @@ pub struct Acl {
     pub principal: String,
     /// The client's address, or `*`.
     pub host: String,
-    /// The operation.
+    /// The operation that the rule allows or denies.
     pub operation: AclOperation,
     /// Whether it is allowed or denied.
     pub allow: bool,
@@ -164,7 +165,8 @@ pub enum Verdict {
     Allowed,
     /// A rule denies it, or the resource has rules and none of them allows it.
     Denied,
-    /// None allows it, but its only rules are those for `*`, which say nothing about this name.
+    /// No rule allows it, but the only rules that apply are those for `*`, which say nothing about this particular
+    /// name.
     OnlyWildcard,
     /// No rule applies to this resource.
     NoRule,
@@ -191,7 +193,8 @@ impl Entry {
         AddressRange::parse(&self.host).is_some_and(|range| host.parse().is_ok_and(|host| range.contains(host)))
     }
 
-    /// An IPv6 address has many spellings. Kafka's is `0:0:0:0:0:0:0:1`, with a zone after `%` if the address has one.
+    /// Compares IPv6 addresses by value, since one address has many spellings. Kafka's is `0:0:0:0:0:0:0:1`, with a
+    /// zone after `%` if the address has one.
     fn is_at_ipv6(&self, host: &str) -> bool {
         let address = |text: &str| text.trim_matches(['[', ']']).split('%').next()?.parse::<std::net::Ipv6Addr>().ok();
         host.contains(':') && address(host).is_some_and(|host| address(&self.host) == Some(host))

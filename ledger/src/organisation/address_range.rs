@@ -1,4 +1,6 @@
-//! An ACL's host in CIDR notation (RFC 4632), such as `10.1.0.0/16` or `2001:db8::/32`.
+//! This module parses and matches an ACL's host in CIDR notation (RFC 4632).
+//!
+//! Examples are `10.1.0.0/16` and `2001:db8::/32`.
 
 use std::net::IpAddr;
 
@@ -10,9 +12,11 @@ pub struct AddressRange {
 }
 
 impl AddressRange {
-    /// `None` unless the text is an address, a slash, and a number of bits that the address has.
+    /// Parses a range. Returns `None` unless the text is an address, a slash, and a prefix length that is valid for
+    /// that address.
     ///
-    /// As in Kafka, an IPv4-mapped range such as `::ffff:10.0.0.0/104` is refused. Its clients count as IPv4, so it would match nobody.
+    /// As in Kafka, an IPv4-mapped range such as `::ffff:10.0.0.0/104` is refused. Clients with such addresses count as
+    /// IPv4, so the range would match nobody.
     pub fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/').filter(|(_, bits)| !bits.starts_with('+'))?;
         let address: IpAddr = address.parse().ok()?;
@@ -21,7 +25,8 @@ impl AddressRange {
         (prefix_bits <= bits_max && address == address.to_canonical()).then_some(AddressRange { address, prefix_bits })
     }
 
-    /// As in Kafka, the first and the last address belong to a range, and none of the other version of IP does.
+    /// Returns whether the range contains an address. As in Kafka, it includes its first and last address, and no
+    /// address of the other IP version.
     pub fn contains(&self, address: IpAddr) -> bool {
         let same_bits = match (self.address, address) {
             (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),

@@ -1,6 +1,7 @@
-//! The organisation's alerts: the [findings](crate::findings) of all its nodes, with repeats folded.
+//! This module stores the organisation's alerts.
 //!
-//! Raft may apply a command twice, so each of them is idempotent.
+//! An alert is one of the [findings](crate::findings) of any of its nodes, with repeats folded into it. Raft may apply
+//! a command twice, so every command is idempotent.
 
 use crate::findings::{Finding, Subject};
 use std::collections::BTreeMap;
@@ -14,15 +15,15 @@ const ALERTS_MAX: usize = 1000;
 /// A finding and its repeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alert {
-    /// Counts from 1, and is never reused.
+    /// The alert's id. Ids count from 1 and are never reused.
     pub id: u64,
-    /// The latest one.
+    /// The most recent of the alert's findings.
     pub finding: Finding,
-    /// When the first one came, in milliseconds since 1970.
+    /// When the first finding was raised, in milliseconds since 1970.
     pub first_ms: u64,
-    /// When the latest one came.
+    /// When the latest finding was raised, in milliseconds since 1970.
     pub last_ms: u64,
-    /// How many there were.
+    /// How many findings have been folded into the alert.
     pub count: u64,
     /// Set once an operator has marked it as expected.
     pub expected: Option<Expected>,
@@ -32,7 +33,7 @@ codec_struct!(Alert { id, finding, first_ms, last_ms, count, expected });
 /// Who marked an alert as expected, and when.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
-    /// The user.
+    /// The user who marked the alert.
     pub by: String,
     /// Milliseconds since 1970.
     pub at_ms: u64,
@@ -44,7 +45,7 @@ codec_struct!(Expected { by, at_ms });
 pub enum AlertCommand {
     /// Adds findings.
     Raise(Raise),
-    /// Marks the alert with this id. The first mark stays.
+    /// Marks the alert with this id as expected. If it is already marked, the first mark stays.
     Expect((u64, Expected)),
 }
 codec_enum!(AlertCommand { 1 => Raise(it), 2 => Expect(it) });
@@ -52,11 +53,12 @@ codec_enum!(AlertCommand { 1 => Raise(it), 2 => Expect(it) });
 /// What one node has found since its last command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Raise {
-    /// Which node.
+    /// The node that reports the findings.
     pub node: NodeId,
-    /// Its clock. Two commands of a node never have the same time, so this also identifies a repeated command.
+    /// The time on that node's clock, in milliseconds since 1970. Two commands of one node never have the same time, so
+    /// this also identifies a repeated command.
     pub time_ms: u64,
-    /// Each with how often it was raised.
+    /// The findings, each with the number of times that it was raised.
     pub findings: Vec<(Finding, u64)>,
 }
 codec_struct!(Raise { node, time_ms, findings });
@@ -112,7 +114,8 @@ impl AlertList {
         let key = finding.key();
         let earlier =
             self.alerts.values_mut().rfind(|alert| alert.finding.subject == key.0 && alert.finding.key() == key);
-        // The detector keeps quiet about what is expected, so what it still reports goes beyond that.
+        // Do not fold unusual behaviour into an alert that is marked as expected. The detector keeps quiet about what
+        // is expected, so anything that it still reports goes beyond that.
         let earlier = earlier.filter(|alert| alert.expected.is_none() || finding.unusual.is_none());
         if let Some(alert) = earlier.filter(|alert| time_ms.saturating_sub(alert.last_ms) < FOLD_WITHIN_MS) {
             alert.finding = finding;

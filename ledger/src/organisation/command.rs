@@ -1,4 +1,4 @@
-//! The commands of the organisation ledger, and its answers.
+//! This module defines the commands of the organisation ledger and the answers to them.
 
 use super::access_keys::{KeyChange, KeyOutcome};
 use super::acls::AlterAcls;
@@ -32,7 +32,7 @@ pub enum Command {
     SaveGroup(SaveGroup),
     /// The group coordinator saves the changes of a share group. Needs rules 0.4.
     SaveShareGroup(SaveShareGroup),
-    /// Notes what a group calls its topics. Needs rules 0.4.
+    /// Records the names that a group uses for its topics. Needs rules 0.4.
     NoteTopics(NoteTopics),
     /// Deletes a group and its offsets.
     DeleteGroup(String),
@@ -64,23 +64,24 @@ pub enum Command {
     Txn(TxnCommand),
     /// Replaces the settings of a group or broker.
     Configure(Configure),
-    /// The event log changes.
+    /// Changes the event log.
     Events(EventCommand),
-    /// Alerts are raised or marked.
+    /// Raises alerts, or marks one as expected.
     Alerts(AlertCommand),
-    /// Partitions get other leaders.
+    /// Changes which gateways lead partitions.
     Leaders(Vec<LeaderChange>),
-    /// Private topics change, or partners' access does.
+    /// Changes a private topic, or partners' access to our topics.
     Home(HomeCommand),
-    /// A part of the state from a backup. Needs rules 0.3.
+    /// Carries one part of a snapshot that is restored from a backup. Needs rules 0.3.
     Restore(RestorePart),
-    /// Access keys change. Needs rules 0.3.
+    /// Changes the S3 access keys. Needs rules 0.3.
     AccessKeys(KeyChange),
-    /// A partner's budget changes, or what we keep of its topics. Needs rules 0.4.
+    /// Changes a partner's budget, or which of its topics we keep. Needs rules 0.4.
     Partners(PartnerChange),
     /// A sink reports what it has yet to write, or has been removed. Needs rules 0.4.
     Sink((SinkId, Option<Unwritten>)),
-    /// Erases the organisation's own copies of some batches. Needs rules 0.4, or that the organisation has been removed.
+    /// Erases the organisation's own copies of some batches. Needs rules 0.4, unless the organisation has been removed
+    /// from the network.
     EraseOwn(OwnErasure),
     /// A receipt archive reports how far it has come, or has been removed. Needs rules 0.4.
     ReceiptArchive((SinkId, Option<Archived>)),
@@ -124,7 +125,7 @@ codec_enum!(Command {
 /// A coordinator's command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AsCoordinator {
-    /// Its epoch.
+    /// The epoch in which the coordinator was appointed.
     pub epoch: u64,
     /// An encoded [`Command`] that has no epoch of its own.
     pub command: Bytes,
@@ -132,7 +133,8 @@ pub struct AsCoordinator {
 codec_struct!(AsCoordinator { epoch, command });
 
 impl Command {
-    /// False for the frequent commands that cannot change what a client may read, and where.
+    /// Returns whether the command may change what a client may read, or at which node. It is false only for the
+    /// frequent commands that cannot.
     pub(super) fn may_change_access(&self) -> bool {
         let is_routine = |command: &Command| {
             matches!(
@@ -154,7 +156,7 @@ impl Command {
 /// Offsets that a group commits together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffsets {
-    /// The group.
+    /// The name of the group that commits.
     pub group: String,
     /// The offsets. One that exceeds a limit is skipped without affecting the others.
     pub entries: Vec<OffsetCommit>,
@@ -164,7 +166,7 @@ codec_struct!(CommitOffsets { group, entries });
 /// One partition's part of a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommit {
-    /// The topic.
+    /// The id of the partition's topic.
     pub topic: TopicId,
     /// The partition's index.
     pub partition: u32,
@@ -190,7 +192,7 @@ codec_struct!(CommittedOffset { offset, leader_epoch, metadata, time_ms });
 /// Offsets to delete from a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteOffsets {
-    /// The group.
+    /// The name of the group whose offsets are deleted.
     pub group: String,
     /// The topic and partition of each offset to delete.
     pub partitions: Vec<(TopicId, u32)>,
@@ -200,9 +202,9 @@ codec_struct!(DeleteOffsets { group, partitions });
 /// The coordinator's state of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaveGroup {
-    /// The group.
+    /// The name of the group that is saved.
     pub group: String,
-    /// Its state, as the coordinator encodes it.
+    /// The group's state, as the coordinator encodes it.
     pub metadata: Bytes,
 }
 codec_struct!(SaveGroup { group, metadata });
@@ -214,7 +216,7 @@ pub enum Configured {
     Group(String),
     /// One of our nodes, or all of them.
     Broker(Option<NodeId>),
-    /// How we read a topic, whoever owns it.
+    /// Our organisation's own choices for reading a topic, whoever owns it.
     Reading(TopicId),
 }
 codec_enum!(Configured { 1 => Group(it), 2 => Broker(it), 3 => Reading(it) });
@@ -222,7 +224,7 @@ codec_enum!(Configured { 1 => Group(it), 2 => Broker(it), 3 => Reading(it) });
 /// Replaces all settings of a group or broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Configure {
-    /// The resource.
+    /// The resource whose settings are replaced.
     pub resource: Configured,
     /// Names and values.
     pub settings: Vec<(String, String)>,
@@ -276,7 +278,7 @@ pub enum Answer {
     Txn(ProducerEpoch),
     /// Why the step was refused.
     TxnRefused(TxnError),
-    /// Whether it had settings before.
+    /// Whether the resource had settings before.
     Configured(bool),
     /// False if the command was outdated.
     Events(bool),
@@ -284,7 +286,7 @@ pub enum Answer {
     Alerts(Vec<u64>),
     /// For each change of a leader, whether it is in force.
     Leaders(Vec<bool>),
-    /// What became of a change at home.
+    /// The result of a change to private topics or to partners' access.
     Home(HomeAnswer),
     /// Whether the state is now that of the backup. Otherwise more parts must follow.
     Restored(bool),
@@ -294,7 +296,7 @@ pub enum Answer {
     Partners,
     /// The report of a sink or a receipt archive is in force.
     Sink,
-    /// Whether the erasure is recorded. It is not if the partition has too many.
+    /// Whether the erasure was recorded. It is not if it is invalid, or the partition has too many erasures.
     ErasedOwn(bool),
 }
 codec_enum!(Answer {
@@ -328,9 +330,9 @@ codec_enum!(Answer {
 /// A contiguous range of producer ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIds {
-    /// The first.
+    /// The lowest id of the range.
     pub first: i64,
-    /// How many.
+    /// The number of ids in the range.
     pub count: u32,
 }
 codec_struct!(ProducerIds { first, count });

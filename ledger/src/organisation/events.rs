@@ -1,7 +1,7 @@
-//! The organisation's event log: recent events in a single order, a read cursor per ledger, and each webhook's
-//! progress.
+//! This module stores the organisation's event log.
 //!
-//! Raft may apply a command twice, so each of them is idempotent.
+//! It holds recent events in a single order, a cursor that says how far each ledger has been read, and each webhook's
+//! progress. Raft may apply a command twice, so every command is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use waybill_types::codec::{Codec, DecodeError, Reader};
@@ -10,7 +10,7 @@ use waybill_types::{Height, LedgerId, NodeId, Offset, codec_enum, codec_struct};
 /// One event. Its offset is its position in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
-    /// Its type, like `sent`.
+    /// The event's type, such as `sent`.
     pub kind: String,
     /// When it happened, in milliseconds since 1970.
     pub time_ms: u64,
@@ -24,7 +24,8 @@ pub struct Event {
 codec_struct!(Event { kind, time_ms, topic, full_name, data });
 
 impl Event {
-    /// Its approximate size in memory. Identical on every machine, since it determines what the log retains.
+    /// Returns the event's approximate size in memory. The result must be identical on every machine, since it
+    /// determines what the log retains.
     pub fn size_bytes(&self) -> u64 {
         const OVERHEAD_BYTES: usize = 128;
         (OVERHEAD_BYTES + self.kind.len() + self.topic.len() + self.full_name.len() + self.data.len()) as u64
@@ -40,7 +41,7 @@ pub struct Cursor {
     pub taken: u32,
     /// Whether the organisation was a party to the topic after `height`.
     pub is_party: bool,
-    /// Whether the topic had a contract then.
+    /// Whether the topic had a contract after `height`.
     pub has_contract: bool,
 }
 codec_struct!(Cursor { height, taken, is_party, has_contract });
@@ -63,13 +64,14 @@ codec_enum!(EventCommand { 1 => Start(it), 2 => Append(it), 3 => SetWebhooks(it)
 /// Events together with the cursors after them, so that a crash neither loses nor repeats any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Append {
-    /// The [`EventLog::revision`] that this was built on. It is ignored if the log has moved on.
+    /// The [`EventLog::revision`] on which this command was built. The command is ignored if the log has moved on
+    /// since.
     pub revision: u64,
-    /// In order.
+    /// The events to append, in order.
     pub events: Vec<Event>,
     /// The cursors that have moved.
     pub cursors: BTreeMap<LedgerId, Cursor>,
-    /// The id of the last alert that has its event now.
+    /// The id of the last alert whose event is in the log after this command.
     pub last_alert: u64,
     /// Whether every ledger was read to its end.
     pub is_complete: bool,
@@ -88,7 +90,7 @@ pub struct WebhookState {
 }
 codec_struct!(WebhookState { nodes, next });
 
-/// The log.
+/// The organisation's recent events, with the progress of the ledgers' cursors and of the webhooks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct EventLog {
     started_ms: Option<u64>,
@@ -151,7 +153,7 @@ impl EventLog {
         self.cursors.get(&ledger).copied()
     }
 
-    /// The id of the last alert that has its event; 0 if none has.
+    /// Returns the id of the last alert whose event has been appended, or 0 if there is none.
     pub fn last_alert(&self) -> u64 {
         self.last_alert
     }

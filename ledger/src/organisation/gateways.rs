@@ -1,5 +1,6 @@
-//! State shared by the gateways of one organisation: their client addresses, the group coordinator, and a shared
-//! secret.
+//! This module stores the state that the gateways of one organisation share.
+//!
+//! That state is their addresses for clients, the current group coordinator, and a shared secret.
 
 use super::command::{Answer, Refusal};
 use bytes::Bytes;
@@ -18,7 +19,7 @@ pub const SECRET_BYTES: usize = 32;
 /// A listener as advertised to clients, like an entry of Kafka's `advertised.listeners`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdvertisedListener {
-    /// Its name, the same at all nodes of the organisation.
+    /// The listener's name, which is the same at all nodes of the organisation.
     pub name: String,
     /// Host name or address.
     pub host: String,
@@ -32,7 +33,7 @@ codec_struct!(AdvertisedListener { name, host, port });
 pub struct Registration {
     /// The node, and its Kafka broker id.
     pub node: NodeId,
-    /// In the order of its configuration.
+    /// The node's listeners, in the order of its configuration.
     pub listeners: Vec<AdvertisedListener>,
 }
 codec_struct!(Registration { node, listeners });
@@ -48,7 +49,7 @@ impl Registration {
 /// The current group coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Coordination {
-    /// The node.
+    /// The node that coordinates the groups.
     pub node: NodeId,
     /// Increases by one with each appointment. Writes from an earlier epoch's coordinator are refused.
     pub epoch: u64,
@@ -75,7 +76,7 @@ impl Gateways {
         self.coordinator
     }
 
-    /// Keeps the coordinator's epoch, which must go on increasing.
+    /// Forgets all registered nodes. The coordinator's epoch is kept, because it must go on increasing.
     pub(super) fn forget_nodes(&mut self) {
         self.registered.clear();
     }

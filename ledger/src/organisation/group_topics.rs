@@ -1,4 +1,7 @@
-//! What a consumer group calls its topics, and which it has waited for. Its offsets know topics only by their ids.
+//! This module records the topic names that a consumer group uses.
+//!
+//! A group's offsets identify topics only by id, so the names must be stored separately. The module also records the
+//! names that a group used before they meant a topic.
 
 use std::collections::BTreeMap;
 use waybill_types::ids::TopicId;
@@ -6,26 +9,27 @@ use waybill_types::{codec_enum, codec_struct};
 
 /// The most names of each kind that one group has. Further ones are not noted.
 pub const GROUP_TOPICS_MAX: usize = 1000;
-/// Longer than any topic's name with its owner's before it.
+/// An upper bound in bytes on a full name, which is a topic's name with its owner's in front.
 pub const FULL_NAME_BYTES_MAX: usize = 320;
 
 /// One group's names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupTopics {
-    /// The name under which it last committed for a topic, unless that was the listed one.
+    /// For each topic, the name under which the group last committed, unless that is the name under which the topic is
+    /// listed.
     pub committed_as: BTreeMap<TopicId, String>,
-    /// The names that it used before they meant a topic.
+    /// The names that the group used before they meant a topic.
     pub early: BTreeMap<String, EarlyStart>,
 }
 codec_struct!(GroupTopics { committed_as, early });
 
-/// How far a group is that started before its topic.
+/// The state of a group that subscribed to a topic before the topic existed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 #[repr(u8)]
 pub enum EarlyStart {
-    /// Its members may not know the topic's partitions.
+    /// The group's members may not know the topic's partitions yet.
     Waiting = 1,
-    /// They have them, or were told to rebalance.
+    /// The members have the topic's partitions, or have been told to rebalance.
     Told = 2,
 }
 codec_enum!(EarlyStart as u8);
@@ -33,7 +37,7 @@ codec_enum!(EarlyStart as u8);
 /// Changes of a group's names. `None` removes an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NoteTopics {
-    /// The group.
+    /// The name of the group.
     pub group: String,
     /// See [`GroupTopics::committed_as`].
     pub committed_as: BTreeMap<TopicId, Option<String>>,
@@ -48,7 +52,7 @@ impl GroupTopics {
         self.committed_as.is_empty() && self.early.is_empty()
     }
 
-    /// Whether the note is worth writing.
+    /// Returns whether applying the note would change anything, and so whether it is worth writing.
     pub fn is_changed_by(&self, note: &NoteTopics) -> bool {
         note.committed_as.iter().any(|(topic, name)| changes(&self.committed_as, topic, name.as_ref()))
             || note.early.iter().any(|(name, start)| changes(&self.early, name, start.as_ref()))

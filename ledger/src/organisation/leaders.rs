@@ -1,4 +1,4 @@
-//! Which of the organisation's gateways leads each partition for its clients.
+//! This module records which of the organisation's gateways leads each partition for its clients.
 
 use std::collections::BTreeMap;
 use waybill_types::{LedgerId, NodeId, codec_struct};
@@ -9,7 +9,7 @@ const ASSIGNMENTS_MAX: usize = 1_000_000;
 /// A partition's leader, and its last move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// The leader.
+    /// The gateway to which clients are directed.
     pub leader: NodeId,
     /// The leader before it; none if the partition has never moved.
     pub former: Option<NodeId>,
@@ -17,7 +17,7 @@ pub struct Assignment {
     pub preferred: NodeId,
     /// When the partition moved, in milliseconds since 1970.
     pub since_ms: u64,
-    /// For how long from then on load does not move it again.
+    /// How long after `since_ms` the partition is not moved again because of load.
     pub stay_ms: u64,
     /// Starts at 1 and grows by one with each change.
     pub version: u64,
@@ -27,9 +27,10 @@ codec_struct!(Assignment { leader, former, preferred, since_ms, stay_ms, version
 /// Replaces or removes a partition's assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderChange {
-    /// The partition.
+    /// The partition whose assignment changes.
     pub ledger: LedgerId,
-    /// Ignored unless it has the next version, so that neither a retry nor a decision from an outdated view undoes a move.
+    /// The new assignment, or `None` to remove it. A new assignment is ignored unless it has the next version, so that
+    /// neither a retry nor a decision from an outdated view undoes a move.
     pub assignment: Option<Assignment>,
 }
 codec_struct!(LeaderChange { ledger, assignment });

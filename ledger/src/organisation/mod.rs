@@ -1,10 +1,12 @@
-//! The organisation ledger: one organisation's private state. It holds consumer groups, committed offsets, producer
-//! ids, transactions, users, ACLs, quotas, topic names, private topics, events and the list of gateways.
+//! This module is the organisation ledger, which holds one organisation's private state.
 //!
-//! A deterministic state machine under a Raft group of the organisation's own nodes. Commands and answers are
-//! [`Codec`] values; the state lives in memory and is small, so that a snapshot is one encoded value.
+//! That state includes consumer groups, committed offsets, producer ids, transactions, users, ACLs, quotas, topic
+//! names, private topics, events and the list of gateways.
 //!
-//! A group's metadata is opaque here: the group protocol's state machine belongs to the gateway.
+//! The ledger is a deterministic state machine, replicated by a Raft group of the organisation's own nodes. Commands
+//! and answers are [`Codec`] values. The state lives in memory and is small, so a snapshot is a single encoded value.
+//!
+//! A group's metadata is opaque here, because the group protocol's state machine belongs to the gateway.
 
 pub mod access_keys;
 mod acls;
@@ -84,8 +86,9 @@ pub struct Organisation {
 }
 
 impl Organisation {
-    /// An empty ledger for an organisation that has lost all its nodes at once `times` times. It skips the producer ids
-    /// that may have been handed out before, because partitions still remember their sequence numbers.
+    /// Creates an empty ledger for an organisation that has lost all its nodes. `times` is the number of such total
+    /// losses. The ledger skips the producer ids that may have been handed out before, because partitions still
+    /// remember their sequence numbers.
     pub fn after_total_loss(prefix: u16, times: u16) -> Result<Self, DecodeError> {
         let ledger = Self::new(prefix)?;
         ledger.state.write().skip_producer_ids(u64::from(times) << 32);
@@ -149,7 +152,7 @@ impl Organisation {
         self.state.read().groups.get(name)?.metadata.clone()
     }
 
-    /// What a group calls its topics, and which it has waited for.
+    /// Returns the names that a group uses for its topics, and the names that it used before they meant a topic.
     pub fn group_topics(&self, name: &str) -> Arc<GroupTopics> {
         self.state.read().groups.get(name).map(|group| group.topics.clone()).unwrap_or_default()
     }
@@ -159,7 +162,7 @@ impl Organisation {
         self.state.read().settings.get(resource).cloned().unwrap_or_default()
     }
 
-    /// The value of one setting of how we read a topic.
+    /// Returns the value of one of our organisation's own settings for reading a topic.
     pub fn reading(&self, topic: TopicId, name: &str) -> Option<String> {
         let state = self.state.read();
         state
@@ -170,7 +173,7 @@ impl Organisation {
             .map(|(_, value)| value.clone())
     }
 
-    /// The same for all topics that have it, in the order of their ids.
+    /// Returns the value of one reading setting for every topic that has it, in the order of the topics' ids.
     pub fn readings(&self, name: &str) -> Vec<(TopicId, String)> {
         let state = self.state.read();
         let of_topic = |(resource, settings): (&Configured, &Vec<(String, String)>)| match resource {
@@ -217,12 +220,13 @@ impl Organisation {
         self.state.read().leaders.assignments.keys().copied().collect()
     }
 
-    /// Differs after every change of an assignment. It is not the same at all nodes.
+    /// Returns a counter that changes whenever an assignment changes. Its value is local to this node.
     pub fn assignments_revision(&self) -> u64 {
         self.assignments_revision.load(Ordering::Acquire)
     }
 
-    /// Differs after every change of what a name means, who may read it, or at which node. It is not the same at all nodes.
+    /// Returns a counter that changes whenever the meaning of a topic name, the permission to read it, or the node that
+    /// serves it may have changed. Its value is local to this node.
     pub fn access_revision(&self) -> u64 {
         self.access_revision.load(Ordering::Acquire)
     }

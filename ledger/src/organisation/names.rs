@@ -1,4 +1,6 @@
-//! The topic names that the organisation's clients use for anything other than its existing topics.
+//! This module stores what the organisation's topic names mean, apart from the names of its own existing topics.
+//!
+//! A name can be bound to a partner's topic, reserved for a future topic of our own, or awaited by clients.
 
 use super::command::{Answer, Refusal};
 use crate::state_machine::check_topic_name;
@@ -50,7 +52,7 @@ impl NameTarget {
 /// See [`NameTarget::Bound`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Binding {
-    /// The topic.
+    /// The partner's topic that the name stands for.
     pub topic: PartnerTopic,
     /// Who bound the name.
     pub by: BoundBy,
@@ -59,16 +61,17 @@ pub struct Binding {
 }
 codec_struct!(Binding { topic, by, shown_as });
 
-/// Who has bound a name, which decides whether it carries writes.
+/// The party that bound a name. This decides whether clients may write under the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BoundBy {
     /// The first client that used the topic.
     Client,
-    /// The same, after clients had seen the name as an empty topic.
+    /// The first client that used the topic, after clients had already seen the name as an empty, awaited topic.
     WaitingClient,
-    /// An operator.
+    /// An operator, who bound the name explicitly.
     Operator,
-    /// It was bound before rules 0.4, and the organisation could write when they came into force.
+    /// The name was bound before rules 0.4, and the organisation could write to the topic when those rules came into
+    /// force.
     Upgrade,
 }
 codec_enum!(BoundBy { 1 => Client, 2 => WaitingClient, 3 => Operator, 4 => Upgrade });
@@ -79,7 +82,7 @@ codec_enum!(BoundBy { 1 => Client, 2 => WaitingClient, 3 => Operator, 4 => Upgra
 pub struct PartnerTopic {
     /// The topic's owner.
     pub owner: OrgId,
-    /// Its owner's name for it.
+    /// The name that the owner has given the topic.
     pub name: String,
 }
 codec_struct!(PartnerTopic { owner, name });
@@ -115,9 +118,9 @@ codec_enum!(NameChange { 1 => Bind(it), 2 => Await(it), 3 => Free(it), 4 => Repl
 pub struct ReplaceName {
     /// The name that clients use.
     pub name: String,
-    /// The target that it must have.
+    /// The target that the name must currently have.
     pub was: Option<NameTarget>,
-    /// The one that it gets.
+    /// The name's new target.
     pub with: NameTarget,
 }
 codec_struct!(ReplaceName { name, was, with });
@@ -150,7 +153,7 @@ const UPGRADED: u32 = 0x8000_0000;
 pub(super) struct Names {
     by_name: BTreeMap<String, NameTarget>,
     pub is_upgraded: bool,
-    /// Derived: the names of each partner's topic.
+    /// An index derived from `by_name`: the names that are bound to each partner's topic.
     of_partners: BTreeMap<PartnerTopic, BTreeSet<String>>,
 }
 

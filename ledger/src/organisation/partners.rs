@@ -1,4 +1,6 @@
-//! How much each partner may make our nodes hold, and which partners' topics we use or have dropped.
+//! This module stores each partner's budget, which limits how much that partner can make our nodes hold.
+//!
+//! It also records which partners' topics we use or have dropped.
 
 use super::Organisation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,21 +9,22 @@ use waybill_types::{NodeId, OrgId, TopicId, codec_enum, codec_struct};
 
 /// The default budget for copies of one partner's batches, at each node.
 pub const BYTES_DEFAULT: u64 = 100_000_000_000;
-/// The default budget for partitions of one partner's topics. They take about 100 MB of memory.
+/// The default budget for partitions of one partner's topics. That many partitions take about 100 MB of memory.
 pub const PARTITIONS_DEFAULT: u32 = 1_000;
 
-/// What an organisation's ledger says about its partners. Whom it accepts is on the system ledger, where senders see it.
+/// What an organisation's ledger records about its partners. Which partners it accepts is recorded on the system ledger
+/// instead, where senders can see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partners {
-    /// What operators have set.
+    /// The budgets that operators have set.
     pub limits: BTreeMap<OrgId, Limit>,
-    /// The most bytes that one of our nodes had of each partner when budgets came into force.
+    /// For each partner, the most bytes that any of our nodes stored when budgets came into force.
     at_upgrade: BTreeMap<OrgId, u64>,
-    /// The nodes that have reported those.
+    /// The nodes that have reported how many bytes they stored when budgets came into force.
     pub measured: BTreeSet<NodeId>,
     /// Partners' topics that our clients have read or written. All our nodes follow them, whatever the budget.
     pub used: BTreeSet<TopicId>,
-    /// Partners' topics of which no node keeps copies while we have no part in them.
+    /// Partners' topics of which no node keeps copies for as long as we are not a party to them.
     pub dropped: BTreeSet<TopicId>,
 }
 codec_struct!(Partners { limits, at_upgrade, measured, used, dropped });
@@ -43,7 +46,8 @@ pub enum PartnerChange {
     Limit((OrgId, Limit)),
     /// Returns a budget to the default.
     Reset(OrgId),
-    /// What a node had of each partner when budgets came into force. Only its first report counts.
+    /// Reports how many bytes a node stored of each partner when budgets came into force. Only a node's first report
+    /// counts.
     Measured((NodeId, BTreeMap<OrgId, u64>)),
     /// Clients have used these topics.
     Use(BTreeSet<TopicId>),
@@ -55,14 +59,16 @@ pub enum PartnerChange {
 codec_enum!(PartnerChange { 1 => Limit(it), 2 => Reset(it), 3 => Measured(it), 4 => Use(it), 5 => Drop(it), 6 => Keep(it) });
 
 impl Organisation {
-    /// Budgets, and partners' topics that are used or dropped. While the caller holds them, a change makes another allocation.
+    /// Returns the budgets, and the partners' topics that are used or dropped. A later change copies them, so the
+    /// caller's view stays as it is.
     pub fn partners(&self) -> Arc<Partners> {
         self.state.read().partners.clone()
     }
 }
 
 impl Partners {
-    /// A partner's budget of bytes. The default is at least twice what it had at the upgrade.
+    /// Returns a partner's budget in bytes. Unless an operator has set one, it is at least twice what we stored of that
+    /// partner when budgets came into force.
     pub fn bytes_max(&self, partner: &OrgId) -> u64 {
         let default = self.at_upgrade.get(partner).map_or(0, |bytes| bytes.saturating_mul(2)).max(BYTES_DEFAULT);
         self.limits.get(partner).and_then(|limit| limit.bytes).unwrap_or(default)

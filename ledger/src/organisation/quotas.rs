@@ -1,5 +1,7 @@
-//! Quotas for users and clients (KIP-13, KIP-546). The ledger stores them, and each gateway enforces the byte rates. The others
-//! have no effect, and need rules 0.3.
+//! This module stores the quotas of users and clients (KIP-13, KIP-546).
+//!
+//! Each gateway enforces the byte rates. The other kinds of quota have no effect, and can be stored only under rules
+//! 0.3 or later.
 
 use super::command::{Answer, Refusal};
 use std::collections::BTreeMap;
@@ -49,7 +51,8 @@ pub struct QuotaEntity {
     /// `None` if the quota does not depend on the user. `Some(None)` is the default for users without a quota of their
     /// own.
     pub user: Option<Option<String>>,
-    /// The same for the client id.
+    /// `None` if the quota does not depend on the client id. `Some(None)` is the default for client ids without a quota
+    /// of their own.
     pub client_id: Option<Option<String>>,
 }
 codec_struct!(QuotaEntity { user, client_id });
@@ -57,7 +60,7 @@ codec_struct!(QuotaEntity { user, client_id });
 /// Adds, changes or removes one quota.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaChange {
-    /// The entity.
+    /// The user, client id or combination whose quota changes.
     pub entity: QuotaEntity,
     /// The rate to limit.
     pub key: QuotaKey,

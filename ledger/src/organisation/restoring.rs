@@ -1,4 +1,6 @@
-//! Gives a ledger that has begun anew the state from a backup. That goes through the log, so that later nodes get it too.
+//! This module restores a new organisation ledger from the snapshot in a backup.
+//!
+//! The snapshot is sent in parts through the Raft log, so that nodes which join later get it too.
 
 use super::Organisation;
 use super::command::{Answer, Command, Refusal};
@@ -11,17 +13,17 @@ use waybill_types::codec::{Codec, DecodeError};
 use waybill_types::codec_struct;
 use waybill_types::txn::Ending;
 
-/// Well below the limit of a command.
+/// The size of one part of the snapshot, which is well below the size limit of a command.
 const PART_BYTES: usize = 4 << 20;
 
-/// A part of the snapshot that replaces the ledger's state once its last part has come.
+/// One part of a snapshot. The snapshot replaces the ledger's state once its last part has arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestorePart {
-    /// How many bytes come before it.
+    /// The position of this part in the snapshot, in bytes.
     pub offset: u64,
-    /// Its bytes.
+    /// The content of this part.
     pub bytes: Bytes,
-    /// Whether the snapshot ends with it.
+    /// Whether this is the snapshot's last part.
     pub is_last: bool,
 }
 codec_struct!(RestorePart { offset, bytes, is_last });
@@ -29,15 +31,18 @@ codec_struct!(RestorePart { offset, bytes, is_last });
 /// What a successor takes from the snapshot of an organisation whose nodes are all lost.
 #[derive(Debug)]
 pub struct Inheritance {
-    /// To be applied in order.
+    /// The commands that restore the state, to be applied in order.
     pub commands: Vec<Command>,
     /// The producer id and number of each transaction that is known to be committed, and may lack markers.
     pub committed: BTreeSet<(i64, u64)>,
 }
 
 impl Inheritance {
-    /// Leaves out what concerns the lost nodes, and all transactional ids: their producers may have had later epochs since, so they
-    /// get new producer ids.
+    /// Prepares a backup's snapshot for a successor.
+    ///
+    /// The lost nodes' registrations and leader assignments are left out. So are all transactional ids: their producers
+    /// may have had later epochs since the backup, so they must get new producer ids. The offsets of transactions that
+    /// are known to be committed are kept.
     pub fn of(snapshot: &Bytes) -> Result<Self, DecodeError> {
         let mut state = State::from_bytes(snapshot)?;
         let mut committed = BTreeSet::new();
@@ -62,14 +67,15 @@ impl Inheritance {
 }
 
 impl Organisation {
-    /// The producer id that is handed out next. All earlier ones of this organisation are lower.
+    /// Returns the producer id that will be handed out next. All earlier ids of this organisation are lower.
     pub fn next_producer_id(&self) -> i64 {
         self.state.read().next_producer_id()
     }
 }
 
 impl State {
-    /// A part may be repeated, and a first part begins again.
+    /// Adds one part of a snapshot, and installs the snapshot after its last part. A part may be repeated, and a part
+    /// at offset 0 starts the transfer again.
     pub(super) fn restore(&mut self, RestorePart { offset, bytes, is_last }: RestorePart) -> Result<Answer, Refusal> {
         let offset = usize::try_from(offset).ok().filter(|offset| *offset <= self.arriving.len());
         self.arriving.truncate(offset.ok_or(Refusal::Malformed)?);

@@ -1,6 +1,7 @@
-//! How far share groups (KIP-932) have come in each partition.
+//! This module stores how far share groups (KIP-932) have got in each partition.
 //!
-//! A position's start is stored as the group's committed offset, so that lag, evidence and limits work as for any group.
+//! A position's start offset is stored as the group's committed offset, so that lag, evidence and limits work as they
+//! do for any group.
 
 use super::Organisation;
 use super::command::{Answer, CommittedOffset, Refusal, SaveGroup};
@@ -39,7 +40,7 @@ codec_struct!(Outstanding { first, count, deliveries, dead_letter });
 pub enum DeadLetter {
     /// A member has rejected it.
     Rejected = 1,
-    /// Its last delivery has failed.
+    /// The record's last permitted delivery has failed.
     Exhausted = 2,
 }
 codec_enum!(DeadLetter as u8);
@@ -65,13 +66,14 @@ impl SharePosition {
 /// The changes of one share group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SaveShareGroup {
-    /// The group.
+    /// The name of the share group.
     pub group: String,
-    /// Refused unless it exceeds the stored one, so that a write which has timed out cannot undo a later one.
+    /// The version of this save. The save is refused unless it exceeds the stored version, so that a write which has
+    /// timed out cannot undo a later one.
     pub version: u64,
-    /// By the coordinator's clock, in milliseconds since 1970.
+    /// The time of the save by the coordinator's clock, in milliseconds since 1970.
     pub time_ms: i64,
-    /// Its members as the coordinator encodes them, if they have changed.
+    /// The group's members as the coordinator encodes them, if they have changed.
     pub members: Option<Bytes>,
     /// The positions that have changed.
     pub positions: BTreeMap<LedgerId, SharePosition>,
@@ -83,9 +85,9 @@ codec_struct!(SaveShareGroup { group, version, time_ms, members, positions, is_w
 /// What a share group has besides its committed offsets.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Shares {
-    /// 0 for any other kind of group.
+    /// The version of the last save, or 0 if the group is not a share group.
     pub(super) version: u64,
-    /// Only those with outstanding records.
+    /// The positions that have outstanding records. The committed offset fully describes any other position.
     pub(super) positions: BTreeMap<LedgerId, SharePosition>,
 }
 codec_struct!(Shares { version, positions });

@@ -1,25 +1,28 @@
-//! What the organisation's sinks and receipt archives may still have to write. All its nodes keep that, since any may have pulled it.
+//! This module records what the organisation's sinks and receipt archives may still have to write.
 //!
-//! A sink lists files, because it writes them in any order. A receipt archive follows the ledgers, and names a [`Mark`] in each.
+//! All of the organisation's nodes keep that data until it is written, since any of them may be the one that pulled it.
+//! A sink reports a list of files, because it writes them in any order. A receipt archive follows the ledgers in order,
+//! so it reports a [`Mark`] in each.
 
 use super::Organisation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::{Height, LedgerId, NodeId, Offset, TopicId, codec_struct};
 
-/// How many single files are listed for one sink.
+/// The maximum number of files that are listed individually for one sink. All files after those count as unwritten.
 const EARLIER_MAX: usize = 1024;
 
-/// A sink's node, and a hash of its topic's name and its path.
+/// Identifies a sink by its node, and by a hash of its topic's name and its path.
 pub type SinkId = (NodeId, u64);
 
 /// What each sink has last reported.
 pub type Sinks = BTreeMap<SinkId, Unwritten>;
 
-/// At least the files that one sink has yet to write, each by the offset of its first batch.
+/// A set that contains at least the files that one sink has yet to write. Each file is identified by the offset of its
+/// first batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unwritten {
-    /// Their topic.
+    /// The topic that the files are in.
     pub topic: TopicId,
     from: Offset,
     earlier: BTreeSet<Offset>,
@@ -27,19 +30,19 @@ pub struct Unwritten {
 codec_struct!(Unwritten { topic, from, earlier });
 
 impl Unwritten {
-    /// These files, and all that begin at `from` or later.
+    /// Creates the set of the files in `earlier`, and of all files that begin at `from` or later.
     pub fn new(topic: TopicId, mut earlier: BTreeSet<Offset>, from: Offset) -> Self {
         let from = earlier.iter().nth(EARLIER_MAX).map_or(from, |unlisted| from.min(*unlisted));
         earlier.split_off(&from);
         Unwritten { topic, from, earlier }
     }
 
-    /// Whether a file is among them.
+    /// Returns whether the sink may still have to write the file that begins at this offset.
     pub fn contains(&self, file: Offset) -> bool {
         file >= self.from || self.earlier.contains(&file)
     }
 
-    /// No file before this offset is among them.
+    /// Returns the lowest offset at which an unwritten file may begin.
     pub fn first(&self) -> Offset {
         self.earlier.first().copied().unwrap_or(self.from)
     }
@@ -48,12 +51,14 @@ impl Unwritten {
 /// What each receipt archive has last reported, by its node and a hash of its path.
 pub type ReceiptArchives = BTreeMap<SinkId, Archived>;
 
-/// How far a receipt archive has come. As a report, it has only the marks that have moved.
+/// How far a receipt archive has got in each ledger. When it is sent as a report, it contains only the marks that have
+/// moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Archived {
-    /// Whether it takes content, so that payloads wait for it, and not only cuts.
+    /// Whether the archive stores content too. If so, payloads are not deleted until it has them. Otherwise only the
+    /// cutting of ledgers waits for it.
     pub has_content: bool,
-    /// It has yet to begin with any other ledger.
+    /// The archive's progress in each ledger. It has not begun with a ledger that is missing here.
     pub marks: BTreeMap<LedgerId, Mark>,
 }
 codec_struct!(Archived { has_content, marks });
@@ -61,15 +66,15 @@ codec_struct!(Archived { has_content, marks });
 /// A state of a ledger. An archive that has passed it needs nothing that the ledger had removed by then.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
-    /// The last block.
+    /// The height of the last block in this state.
     pub height: Height,
-    /// The first leaf after it.
+    /// The index of the first leaf after that block.
     pub tree_size: u64,
-    /// The first offset after it.
+    /// The first offset after that block.
     pub next_offset: Offset,
-    /// Its time, in milliseconds since 1970.
+    /// The time of that block, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The log start, or else [`Self::DELETED`] or [`Self::CLOSED`].
+    /// The log start offset, or one of the special values [`Self::DELETED`] and [`Self::CLOSED`].
     pub deleted_before: Offset,
 }
 codec_struct!(Mark { height, tree_size, next_offset, time_ms, deleted_before });
@@ -87,12 +92,12 @@ impl Mark {
 }
 
 impl Organisation {
-    /// The receipt archives of all nodes, also of those that have left.
+    /// Returns the receipt archives of all nodes, including nodes that have left.
     pub fn receipt_archives(&self) -> Arc<ReceiptArchives> {
         self.state.read().receipt_archives.clone()
     }
 
-    /// The sinks of all nodes, also of those that have left.
+    /// Returns the sinks of all nodes, including nodes that have left.
     pub fn sinks(&self) -> Arc<Sinks> {
         self.state.read().sinks.clone()
     }

@@ -1,4 +1,6 @@
-//! The state behind the organisation ledger: rules, limits and its encoding.
+//! This module holds the organisation ledger's state, and applies commands to it.
+//!
+//! It also defines the state's limits and the encoding of its snapshots.
 
 use super::access_keys::KeyList;
 use super::acls::Acls;
@@ -78,7 +80,8 @@ pub(super) struct Group {
     pub(super) shares: Shares,
 }
 
-/// Its topics and shares have sections of their own, which snapshots of earlier versions lack.
+/// Encodes only the metadata and offsets. A group's `topics` and `shares` have sections of their own, which snapshots
+/// of earlier versions lack.
 impl Codec for Group {
     fn encode(&self, out: &mut Vec<u8>) {
         self.metadata.encode(out);
@@ -120,10 +123,11 @@ pub(super) struct State {
     pub(super) txns: Txns,
     pub(super) events: EventLog,
     pub(super) alerts: AlertList,
-    /// Replaced by each change, so that readers can tell that there was one.
+    /// The private topics and queued changes of access. Each change replaces the `Arc`, so that readers can tell that
+    /// there was one.
     pub(super) home: Arc<Home>,
     pub(super) settings: BTreeMap<Configured, Vec<(String, String)>>,
-    /// The first parts of a snapshot from a backup.
+    /// The parts of a backup's snapshot that have arrived so far during a restore.
     pub(super) arriving: Vec<u8>,
 }
 
@@ -399,7 +403,8 @@ impl State {
     }
 
     fn txn(&mut self, command: TxnCommand) -> Result<ProducerEpoch, TxnError> {
-        // Limits are checked here: once a commit is decided, its offsets must be stored.
+        // Check the limits when offsets are added to a transaction. It would be too late at the commit, whose offsets
+        // must be stored once it is decided.
         if let TxnStep::Add(AddToTxn { offsets: Some(commit), .. }) = &command.step
             && !self.has_room_for(commit)
         {
@@ -449,8 +454,11 @@ impl State {
     }
 }
 
-/// Each millisecond has 16 ids. If the count is ahead of the clock already, as after a wrong clock, it moves on to where it agrees with
-/// the clock in its low 32 bits. Those repeat every three days, so histories that begin at different times still get different ids.
+/// Returns a count of used producer ids that is derived from the clock, at 16 ids per millisecond.
+///
+/// If `used` is already ahead of the clock, as after a wrong clock, the count moves on to the next value that agrees
+/// with the clock in its low 32 bits. Those bits repeat every three days, so histories that begin at different times
+/// still get different ids.
 fn producer_ids_by(time_ms: u64, used: u64) -> u64 {
     let by_clock = time_ms.saturating_mul(16).min(PRODUCER_IDS_MAX / 2);
     if by_clock >= used {

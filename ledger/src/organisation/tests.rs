@@ -1,4 +1,4 @@
-//! Every command and its refusals, and the snapshot's one encoding.
+//! These tests cover the organisation ledger's commands, their refusals, and the snapshot's canonical encoding.
 
 mod txns;
 

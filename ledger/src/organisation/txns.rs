@@ -1,4 +1,4 @@
-//! The state machine of Kafka's transaction coordinator (KIP-98, KIP-360, KIP-890).
+//! This module is the state machine of Kafka's transaction coordinator (KIP-98, KIP-360, KIP-890).
 //!
 //! ```text
 //! Empty, or Complete ── partitions or offsets ──▶ Ongoing ── end, time-out, new producer ──▶ Prepare ── markers written ──▶ Complete
@@ -17,19 +17,21 @@ use waybill_types::{LedgerId, codec_enum, codec_struct};
 pub const TRANSACTIONAL_ID_EXPIRATION_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// The longest transactional id, in bytes.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 1024;
-/// Generous, because Flink uses a new id for each checkpoint of each task.
+/// The maximum number of transactional ids. It is generous, because Flink uses a new id for each checkpoint of each
+/// task.
 const TRANSACTIONAL_IDS_MAX: usize = 1_000_000;
 /// How many groups one transaction can commit offsets for.
 const GROUPS_PER_TXN_MAX: usize = 100;
-/// As in Kafka, no producer gets the highest epoch: it gets a new id instead.
+/// The last epoch that a producer gets under one id. As in Kafka, `i16::MAX` is never used: the producer gets a new id
+/// instead.
 const EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// One instance of a transactional producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerEpoch {
-    /// Its producer id.
+    /// The instance's producer id.
     pub id: i64,
-    /// Its epoch.
+    /// The instance's producer epoch. A higher epoch fences the instances with lower ones.
     pub epoch: i16,
 }
 codec_struct!(ProducerEpoch { id, epoch });
@@ -41,7 +43,7 @@ pub struct TxnCommand {
     pub id: String,
     /// The submitting node's clock, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The step.
+    /// The operation to apply to the transactional id.
     pub step: TxnStep,
 }
 codec_struct!(TxnCommand { id, time_ms, step });
@@ -62,12 +64,12 @@ pub enum TxnStep {
 }
 codec_enum!(TxnStep { 1 => Init(it), 2 => Add(it), 3 => End(it), 4 => Complete(it), 5 => Expire(it) });
 
-/// A producer starts, and fences those before it.
+/// Initialises a producer, and fences earlier instances with the same transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InitTxn {
-    /// Its `transaction.timeout.ms`.
+    /// The producer's `transaction.timeout.ms`.
     pub timeout_ms: u32,
-    /// Its current id and epoch, if it only wants to bump the epoch.
+    /// The producer's current id and epoch, if it only wants to bump the epoch.
     pub current: Option<ProducerEpoch>,
 }
 codec_struct!(InitTxn { timeout_ms, current });
@@ -75,13 +77,13 @@ codec_struct!(InitTxn { timeout_ms, current });
 /// Adds partitions or offsets to a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddToTxn {
-    /// The producer.
+    /// The producer that makes the request, which must currently hold the transactional id.
     pub producer: ProducerEpoch,
     /// Whether this may start a new transaction.
     pub may_begin: bool,
-    /// Partitions that are to get its marker.
+    /// The partitions that must get the transaction's marker.
     pub partitions: Vec<LedgerId>,
-    /// Offsets that are committed with it.
+    /// The offsets that are stored if the transaction commits.
     pub offsets: Option<CommitOffsets>,
 }
 codec_struct!(AddToTxn { producer, may_begin, partitions, offsets });
@@ -89,7 +91,7 @@ codec_struct!(AddToTxn { producer, may_begin, partitions, offsets });
 /// A producer ends its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTxn {
-    /// The producer.
+    /// The producer that asks to end its transaction.
     pub producer: ProducerEpoch,
     /// Commit or abort.
     pub ending: Ending,
@@ -117,13 +119,13 @@ codec_enum!(TxnError { 1 => UnknownProducer, 2 => Fenced, 3 => Prepared, 4 => In
 /// The phase of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TxnPhase {
-    /// The producer has not begun one.
+    /// The producer has not begun a transaction.
     Empty,
-    /// It is open.
+    /// The transaction is open.
     Ongoing,
-    /// Its end is decided.
+    /// The transaction's commit or abort is decided, and its markers still have to be written.
     Prepare,
-    /// Its markers are written.
+    /// The transaction's markers have been written to all its partitions.
     Complete,
 }
 codec_enum!(TxnPhase { 1 => Empty, 2 => Ongoing, 3 => Prepare, 4 => Complete });
@@ -136,9 +138,10 @@ pub type TxnOffsets = BTreeMap<String, BTreeMap<LedgerId, CommittedOffset>>;
 pub struct Txn {
     /// The producer that holds the id.
     pub producer: ProducerEpoch,
-    /// The same producer before its last epoch bump, in case it missed the response.
+    /// The producer's id and epoch before its last epoch bump. They are kept in case it missed the response and
+    /// retries.
     previous: Option<ProducerEpoch>,
-    /// Its `transaction.timeout.ms`.
+    /// The producer's `transaction.timeout.ms`.
     pub timeout_ms: u32,
     /// The transaction's phase.
     pub phase: TxnPhase,
@@ -250,7 +253,8 @@ impl Txn {
         match self.phase {
             TxnPhase::Ongoing => {}
             TxnPhase::Prepare if end.bumps_epoch => return Err(TxnError::Prepared),
-            // Such a producer cannot know whether one of its batches has begun a transaction.
+            // A producer of protocol 2 cannot know whether one of its batches has begun a transaction, so it may abort
+            // although none is open.
             _ if end.bumps_epoch && end.ending == Ending::Abort => self.begin(time_ms),
             _ => return Err(TxnError::InvalidState),
         }
@@ -301,7 +305,7 @@ impl Txn {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Txns {
     by_id: BTreeMap<String, Txn>,
-    /// Derived: those whose transaction is ongoing or prepared.
+    /// An index derived from `by_id`: the ids whose transaction is ongoing or prepared.
     active: BTreeSet<String>,
 }
 
@@ -311,12 +315,12 @@ impl Txns {
         self.by_id.get(id)
     }
 
-    /// All, in the order of their ids.
+    /// Returns all transactional ids with their state, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = (&String, &Txn)> {
         self.by_id.iter()
     }
 
-    /// Those whose transaction is ongoing or prepared.
+    /// Returns the transactional ids whose transaction is ongoing or prepared.
     pub fn active(&self) -> impl Iterator<Item = (&String, &Txn)> {
         self.active.iter().filter_map(|id| self.by_id.get_key_value(id))
     }

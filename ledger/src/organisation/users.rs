@@ -1,4 +1,4 @@
-//! The organisation's users and their SCRAM credentials (RFC 5802, KIP-554).
+//! This module stores the organisation's users and their SCRAM credentials (RFC 5802, KIP-554).
 //!
 //! Passwords are never stored. A SCRAM credential lets a server verify a login, but anyone who reads it still has to
 //! guess the password.
@@ -111,9 +111,9 @@ impl UserChange {
 pub struct SetCredential {
     /// The user's name.
     pub user: String,
-    /// The mechanism.
+    /// The mechanism for which the credential is set.
     pub mechanism: ScramMechanism,
-    /// The credential.
+    /// The salt, iteration count and keys to store.
     pub credential: ScramCredential,
 }
 codec_struct!(SetCredential { user, mechanism, credential });
@@ -123,7 +123,7 @@ codec_struct!(SetCredential { user, mechanism, credential });
 pub struct DeleteCredential {
     /// The user's name.
     pub user: String,
-    /// The mechanism.
+    /// The mechanism whose credential is deleted.
     pub mechanism: ScramMechanism,
 }
 codec_struct!(DeleteCredential { user, mechanism });

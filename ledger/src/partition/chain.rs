@@ -1,5 +1,7 @@
-//! How a body becomes a block. Replicas that execute and nodes that only verify share this code. They differ only in
-//! where the outcomes come from.
+//! Turns a body into the next block of a chain.
+//!
+//! Replicas that execute blocks and nodes that only verify them share this code. They differ only in where the outcomes
+//! come from.
 
 use bytes::Bytes;
 use waybill_types::codec_struct;
@@ -13,17 +15,17 @@ use waybill_types::{
 /// The end of a chain: everything needed to append or verify the next block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tip {
-    /// The network.
+    /// The network that the ledger belongs to.
     pub network: NetworkId,
-    /// The ledger.
+    /// The ledger that this chain records.
     pub ledger: LedgerId,
-    /// The cluster that orders it.
+    /// The cluster that sequences the ledger.
     pub cluster: ClusterId,
-    /// The last block; 0 before the first.
+    /// The height of the last block, or 0 before the first.
     pub height: Height,
-    /// The hash of its header; zero before the first.
+    /// The hash of the last block's header, or zero before the first block.
     pub head: Digest,
-    /// Its executed time, in milliseconds since 1970.
+    /// The last block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
     /// The offset that the next batch gets.
     pub next_offset: Offset,

@@ -1,7 +1,7 @@
-//! Read access to the state of a topic's WebAssembly contract.
+//! Reads the state of a topic's WebAssembly contract, and its rulings on batches.
 //!
-//! Stored entries never change. Quarantined batches are listed in the state machine's state, rejected ones have a row each, and all
-//! others are readable.
+//! Stored batch entries never change, so a batch's status is looked up when it is read. Quarantined batches are listed
+//! in the state machine's state, each rejected batch has a row in the archive, and all other batches are readable.
 
 use super::{BatchEntry, ReadError, Reader, Withheld};
 use crate::keys::{Key, trailing_number};
@@ -26,7 +26,7 @@ impl Reader {
             && overlay.config.as_ref().is_some_and(|config| config.conditions.contract.is_some())
     }
 
-    /// What the contract's ordered hooks have used on this node.
+    /// Returns the fuel that this node has spent on the contract's hooks while executing blocks.
     pub fn contract_fuel(&self) -> Fuel {
         self.shared.overlay.read().custom.fuel
     }
@@ -36,7 +36,7 @@ impl Reader {
         self.shared.overlay.read().custom.quarantine.clone()
     }
 
-    /// Runs the contract's `on_fetch`. Fetches are not ordered on the ledger, so it uses this node's clock.
+    /// Runs the contract's `on_fetch`. Fetches are not sequenced on the ledger, so the hook uses this node's clock.
     pub fn may_fetch(&self, org: &OrgId, entry: &BatchEntry, now_ms: u64) -> Result<(), FetchDenied> {
         let bound = {
             let overlay = self.shared.overlay.read();

@@ -1,14 +1,14 @@
 //! A *cut* replaces a ledger's blocks up to some height, so that nodes can drop them.
 //!
-//! It can be verified knowing only the ledger's first replicas:
+//! A node can verify a cut even if it knows only the ledger's first replicas:
 //!
 //! ```text
 //! first replicas -> the vote that ended each epoch -> the replicas at the cut -> certificate -> state machine, end of chain and tree
 //!                                                  -> the replicas at an `Advance` -> all batches before the cut are deleted
 //! ```
 //!
-//! So a dishonest node cannot make another one skip a batch that is still in the log. Cuts are created by the [global
-//! ledger](crate::global).
+//! A dishonest node therefore cannot make another node skip a batch that is still in the log. Cuts are created by the
+//! [global ledger](crate::global).
 
 use super::head::{Head, Snapshot, SnapshotError};
 use super::{SignedLeaf, Tip};
@@ -54,11 +54,11 @@ pub struct VerifiedCut {
 /// The position just after a block, as a height, an offset and a leaf index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Boundary {
-    /// The block; 0 at the ledger's beginning.
+    /// The block's height, or 0 at the beginning of the ledger.
     pub height: Height,
-    /// The first offset after it.
+    /// The first offset after the block.
     pub next_offset: Offset,
-    /// The first leaf after it.
+    /// The index of the first leaf after the block.
     pub tree_size: u64,
 }
 codec_struct!(Boundary { height, next_offset, tree_size });
@@ -89,12 +89,12 @@ impl Cut {
         }
     }
 
-    /// The last block that it replaces.
+    /// Returns the height of the last block that the cut replaces.
     pub fn height(&self) -> Height {
         self.tip.height
     }
 
-    /// Its header.
+    /// Returns the header of the last block that the cut replaces.
     pub fn header(&self) -> &Header {
         &self.header
     }
@@ -104,7 +104,7 @@ impl Cut {
         self.tip.next_offset
     }
 
-    /// That block's time, in milliseconds since 1970.
+    /// Returns the time of the last block that the cut replaces, in milliseconds since 1970.
     pub fn time_ms(&self) -> u64 {
         self.tip.time_ms
     }
@@ -162,7 +162,7 @@ impl Proved {
         }
     }
 
-    /// A ledger's epochs, from the leaves that have ended each since the first.
+    /// Verifies the leaves that ended each epoch, starting with the first epoch, and returns the ledger's epochs.
     pub(crate) fn follow_epochs(
         ends: &[Proved],
         ledger: LedgerId,
@@ -198,7 +198,8 @@ impl Proved {
         proof.verify(&self.certificate, &replicas.members).is_ok()
     }
 
-    /// Whether the replicas of its time have certified the leaf.
+    /// Whether the leaf is under a valid certificate of this ledger, signed by the replicas of the certificate's
+    /// height.
     pub(crate) fn holds(&self, ledger: LedgerId, ordered_by: &Cluster, terms: &Terms) -> bool {
         let checkpoint = &self.certificate.checkpoint;
         (checkpoint.network, checkpoint.ledger, checkpoint.cluster) == (ordered_by.network, ledger, ordered_by.id)

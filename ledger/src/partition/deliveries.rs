@@ -1,10 +1,11 @@
-//! An index that finds the first leaf proving that an offset reached an organisation, for each kind of evidence.
+//! This index finds the first leaf that proves that an offset reached an organisation.
 //!
-//! Reports cover ranges that may overlap, repeat and arrive in any order, and may be malicious. The index is an
-//! interval tree: each range is stored at the smallest node that contains it, in a binary tree over all offsets. The
-//! range then spans the node's middle, so only its first offset matters in the left half, and only its last in the
-//! right half. A new report is stored only if it reaches further than those already at the node. Later reports
-//! therefore reach further, and the first report to cover an offset is the one that reaches just far enough.
+//! It is kept for each kind of evidence. Reports cover ranges that may overlap, repeat and arrive in any order, and may
+//! be malicious. The index is an interval tree: each range is stored at the smallest node that contains it, in a binary
+//! tree over all offsets. The range then spans the node's middle, so only its first offset matters in the left half,
+//! and only its last offset in the right half. A new report is stored only if it reaches further than the reports
+//! already at the node. Later reports therefore reach further, and the first report to cover an offset is the one that
+//! reaches just far enough.
 //!
 //! A report thus costs at most two rows and two lookups, whatever was reported before. A search costs two lookups per
 //! level and organisation.
@@ -40,7 +41,7 @@ impl Node {
         (0..=bits(end.saturating_sub(1))).map(move |level| Node { level, index: offset >> level })
     }
 
-    /// The half that has `offset`. A node of a single offset has no right one.
+    /// Returns the half of this node that contains `offset`. A node that spans a single offset has only a left half.
     fn half_of(self, offset: u64) -> Half {
         match self.level.checked_sub(1) {
             Some(below) if (offset >> below) & 1 == 1 => Half::Right,
@@ -48,7 +49,7 @@ impl Node {
         }
     }
 
-    /// A range's rows at its node.
+    /// Returns the rows that store a range at this node: for each half, how far the range reaches.
     fn rows(self, first: u64, last: u64) -> impl Iterator<Item = (Half, u64)> {
         let right = (self.half_of(last) == Half::Right).then_some((Half::Right, last));
         [(Half::Left, first)].into_iter().chain(right)
@@ -96,7 +97,7 @@ pub(super) fn new_rows(
 
 /// Removes the nodes whose offsets are all before `end`.
 pub(super) fn remove_before(archive: &Archive, ledger: LedgerId, end: u64) -> Result<(), TableError> {
-    /// Index, half and reach.
+    /// The size of the part of a key that follows the level: the index, the half and the reach.
     const BYTES_BEHIND_LEVEL: usize = 17;
     let all = keys::delivered_prefix(ledger);
     let mut from = all.clone();

@@ -1,4 +1,4 @@
-//! The errors of a partition, one enum per operation.
+//! Defines the errors of a partition, with one enum for each operation.
 
 use crate::state_machine::BeginError;
 use waybill_storage::table::TableError;
@@ -14,7 +14,7 @@ pub enum OpenError {
     /// The stored data is inconsistent: [`forget`](super::forget) the ledger and rebuild it from the journal.
     #[error("the derived state is damaged: {0}")]
     Corrupt(&'static str),
-    /// It belongs to a different network or cluster.
+    /// The stored state belongs to a different network or cluster.
     #[error("the derived state belongs to a different cluster")]
     OtherCluster,
 }
@@ -25,7 +25,7 @@ pub enum ApplyError {
     /// Bodies must be applied in order, without gaps.
     #[error("sequence {got} cannot follow height {height}")]
     OutOfOrder {
-        /// The last block.
+        /// The height of the last executed block.
         height: Height,
         /// The sequence that was given.
         got: Height,
@@ -47,18 +47,19 @@ pub enum ApplyError {
 /// Why a certificate cannot be applied to this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertifiedError {
-    /// It belongs to a different network, ledger, cluster or epoch.
+    /// The certificate belongs to a different network, ledger, cluster or epoch.
     #[error("the certificate belongs to a different cluster or epoch")]
     OtherCluster,
-    /// It belongs to a later epoch, but the last block of the previous one, at this height, is not certified yet.
+    /// The certificate belongs to a later epoch, but the previous epoch's last block, at this height, is not certified
+    /// yet.
     #[error(
         "the certificate belongs to a later epoch, but the previous epoch's last height, {0}, is not certified yet"
     )]
     EpochNotCertified(Height),
-    /// Its block is not executed yet.
+    /// The certified block has not been executed here yet.
     #[error("the certificate is for height {0}, which has not been executed")]
     NotExecuted(Height),
-    /// No checkpoint was made at its height.
+    /// This replica has no checkpoint at the certificate's height.
     #[error("the certificate is for height {0}, where no checkpoint was made")]
     NoCheckpoint(Height),
     /// A quorum certified a different state than this replica computed. The replica must stop and report it.
@@ -84,7 +85,7 @@ pub enum VerifyError {
     /// The blocks span two epochs: the first one ends at this height.
     #[error("the epoch ends at height {0}, but more blocks follow")]
     CrossesEpoch(Height),
-    /// The blocks have a takeover that does not fit them, or that no known root has signed.
+    /// The blocks contain a takeover that does not match them, or that no known root has signed.
     #[error("the takeover around height {0} is not what the root of the lost replicas has signed")]
     NotTakenOver(Height),
     /// The heights are not consecutive.

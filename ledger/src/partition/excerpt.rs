@@ -1,4 +1,6 @@
 //! Splits a stored block into its leaves, envelope by envelope.
+//!
+//! An archived block holds only the body and the outcomes, so its leaves are rebuilt whenever they are needed.
 
 use super::chain::decode_agreed;
 use super::{BlockRow, ReadError, SignedLeaf};
@@ -50,7 +52,8 @@ impl BlockRow {
         decode_agreed(&self.block.body).map_err(|_| ReadError::Corrupt("a block's body"))
     }
 
-    /// The leaf of the first block's configuration, which is in no envelope, and the envelopes that executed.
+    /// Splits the block into the envelopes that were executed. For the first block, also returns the leaf of the
+    /// configuration, which is in no envelope.
     pub fn parts(&self) -> Result<(Option<Leaf>, Vec<Excerpt>), ReadError> {
         let Header { height, time_ms, tree_size, .. } = self.block.header.clone();
         let body = self.body()?;

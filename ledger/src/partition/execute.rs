@@ -1,4 +1,6 @@
 //! Runs a block's ledger entries through the state machine and collects the results.
+//!
+//! The results go to the overlay, where readers find them, and to the caller that applied the block.
 
 use super::chain::{Execution, Place};
 use super::overlay::Delivery;
@@ -49,16 +51,19 @@ pub struct Applied {
 pub struct ExecutedEnvelope {
     /// The envelope's header.
     pub header: EnvelopeHeader,
-    /// Where its outcomes are in [`Applied::outcomes`]: one for each of its ledger entries, in order.
+    /// The range of [`Applied::outcomes`] that belongs to this envelope, with one outcome for each of its ledger
+    /// entries, in order.
     pub outcomes: Range<usize>,
     /// The size of its ledger entries that an honest node would not have sent: see [`Applied::wasted`].
     pub wasted_bytes: u64,
-    /// The size of its other ledger entries that appended nothing: evidence, changes, and what clients got wrong.
+    /// The size of the envelope's other ledger entries that appended nothing: evidence, changes, and entries rejected
+    /// because of a client's mistake.
     pub overhead_bytes: u64,
 }
 
 impl Applied {
-    /// The envelope, index and outcome of each executed ledger entry, for answering those who wait for it.
+    /// Returns the envelope, index and outcome of each executed ledger entry, so that waiting submitters can be
+    /// answered.
     pub fn answers(&self) -> impl Iterator<Item = (&EnvelopeHeader, u32, Outcome)> {
         self.envelopes.iter().flat_map(|envelope| {
             let outcomes = self.outcomes.get(envelope.outcomes.clone()).unwrap_or_default();
@@ -128,7 +133,7 @@ impl Executed {
 pub(super) struct Executing<'a> {
     state_machine: &'a mut StateMachine,
     ledger: LedgerId,
-    /// How far the organisation of the current ledger entry had committed before it.
+    /// The highest offset that the current ledger entry's organisation had committed before this entry.
     committed_before: Offset,
     /// The first offset of the Kafka transaction that the current batch or marker belongs to, if it had already begun.
     txn_begun_at: Option<Offset>,

@@ -1,7 +1,7 @@
-//! Read access to files.
+//! Reads the files of a topic, and finds out which of them have been dropped.
 //!
-//! Stored entries never change. Uploads are listed in the state machine's state, dropped files have a row each, and all others are
-//! complete.
+//! Stored batch entries never change, so a file's status is looked up when its batches are read. Uploads are listed in
+//! the state machine's state, each dropped file has a row in the archive, and all other files are complete.
 
 use super::{BatchEntry, ReadError, Reader, Withheld};
 use crate::keys::Key;
@@ -13,9 +13,10 @@ use std::sync::Arc;
 use waybill_types::files::DropReason;
 use waybill_types::{Codec, Height, Offset, OrgId, codec_struct};
 
-/// [`Reader::drops_after`] ends with the block that brings it to this many.
+/// [`Reader::drops_after`] stops reading the archive after the block that brings its result to this many drops.
 const DROPS_AT_ONCE: usize = 4096;
-/// A search for pieces reads twice as many entries with each step, since most files have two.
+/// A search for pieces starts by reading this many entries, and doubles the number with each step. It starts small
+/// because most files have only two pieces.
 const STEP_MIN: usize = 4;
 /// The drops of files that are closer together than this are read in one scan of the archive.
 const NEARBY_OFFSETS: Offset = 1024;
@@ -23,30 +24,31 @@ const NEARBY_OFFSETS: Offset = 1024;
 /// One file of a recorded [`DropFiles`](waybill_types::files::DropFiles).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dropped {
-    /// The file.
+    /// The dropped file, identified by its first offset.
     pub file: Offset,
-    /// Why.
+    /// Why the file was dropped.
     pub reason: DropReason,
-    /// Who dropped it, unless that was the topic's owner.
+    /// The organisation that dropped the file. `None` if that was the topic's owner.
     pub by: Option<OrgId>,
-    /// The block.
+    /// The height of the block that recorded the drop.
     pub height: Height,
     pub(super) leaf_index: u64,
 }
 codec_struct!(Dropped { file, reason, by, height, leaf_index });
 
 impl Dropped {
-    /// Whether it counts, if the file is from this sender.
+    /// Whether the drop applies to a file from `sender`. The owner may drop any file, and other organisations only
+    /// their own.
     pub fn counts_for(&self, sender: &OrgId) -> bool {
         self.by.as_ref().is_none_or(|by| by == sender)
     }
 }
 
-/// The batches of some files in the order of their offsets, a page at a time. A page may be empty.
+/// An iterator over the batches of some files, in offset order, a page at a time. A page may be empty.
 #[derive(Debug)]
 pub struct Pieces {
     reader: Reader,
-    /// Those whose manifests have not come yet.
+    /// The files whose manifests the search has not reached yet.
     files: BTreeSet<Offset>,
     pages: Pages<'static>,
     through: Height,
@@ -67,7 +69,7 @@ impl Iterator for Pieces {
         }
         entries.retain(|entry| {
             if entry.file() != Some(entry.base_offset) {
-                // A drop can name any offset.
+                // No file begins at this offset, so stop searching for one. A drop can name any offset.
                 self.files.remove(&entry.base_offset);
             }
             entry
@@ -79,7 +81,7 @@ impl Iterator for Pieces {
 }
 
 impl Reader {
-    /// Whether the topic is one of files.
+    /// Whether the topic carries files.
     pub fn has_files(&self) -> bool {
         self.shared.overlay.read().config.as_ref().is_some_and(|config| config.has_files)
     }
@@ -89,13 +91,14 @@ impl Reader {
         self.shared.overlay.read().uploads.clone()
     }
 
-    /// The batches that these files had by the end of a block.
+    /// Returns the batches that these files had by the end of the block at height `through`.
     pub fn pieces(&self, files: impl IntoIterator<Item = Offset>, through: Height) -> Pieces {
         let pages = self.pages_as_sent(..).growing(STEP_MIN, PAGE_SIZE);
         Pieces { reader: self.clone(), files: files.into_iter().collect(), pages, through }
     }
 
-    /// The drops of the next blocks after this one that have any, in order. None only if there are no more.
+    /// Returns the next drops recorded above `height`, in order and in whole blocks. The result is empty only if there
+    /// are no more drops.
     pub fn drops_after(&self, height: Height) -> Result<Vec<Dropped>, ReadError> {
         // Read memory first, so that a row moving to the archive is not missed.
         let recent: Vec<_> = {
@@ -118,7 +121,7 @@ impl Reader {
         Ok(drops)
     }
 
-    /// Fills in what has become of the files of these entries.
+    /// Marks the entries whose files have been dropped, erased, quarantined or rejected.
     pub(super) fn with_files(&self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         if entries.iter().all(|entry| entry.send.piece.is_none()) {
             return Ok(entries);

@@ -1,5 +1,7 @@
-//! Moves executed blocks to the archive. The partition's task takes a [`Flush`], another thread writes it, and the task
-//! then drops the blocks from memory.
+//! Moves executed blocks from memory to the archive.
+//!
+//! The partition's task takes a [`Flush`], and another thread writes it, because writing may block. The task then drops
+//! the blocks from memory.
 
 use super::deliveries::new_rows;
 use super::files::Dropped;

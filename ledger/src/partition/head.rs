@@ -1,8 +1,8 @@
-//! The *head* of a ledger: its latest state without the history, which is enough to execute and sign further blocks.
+//! The *head* of a ledger is its latest state without the history.
 //!
-//! A replica that is far behind can vote again as soon as it has the head, while its ledger is still fetching the
-//! missing blocks. It need not trust the peer that sent it: a quorum has certified the whole state, including the
-//! state machine's.
+//! The head is enough to execute and sign further blocks. A replica that is far behind can therefore vote again as soon
+//! as it has the head, while its ledger is still fetching the missing blocks. The replica need not trust the peer that
+//! sent the head, because a quorum has certified the whole state, including the state machine's.
 
 use super::chain::{Tip, decode_agreed};
 use super::error::ApplyError;
@@ -39,10 +39,10 @@ pub(super) struct Certified {
 /// Why a snapshot is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// It does not decode, or its epochs are not consecutive.
+    /// The snapshot does not decode, or its epochs are not consecutive.
     #[error("it is not a valid snapshot")]
     Garbled,
-    /// It belongs to a different ledger.
+    /// The snapshot belongs to a different ledger.
     #[error("it belongs to a different ledger or cluster")]
     OtherLedger,
     /// No quorum of the expected epoch has signed its checkpoint.
@@ -76,7 +76,8 @@ pub struct Head {
 }
 
 impl Reader {
-    /// The newest certified state, for a peer that is far behind; none before the first certificate since the start.
+    /// Encodes the newest certified state for a peer that is far behind. Returns `None` until a checkpoint has been
+    /// certified since the ledger was opened.
     pub fn snapshot(&self) -> Option<Bytes> {
         let certified = self.shared.overlay.read().certified.clone()?;
         let Certified { certificate, header, applied } = &*certified;
@@ -173,7 +174,7 @@ impl Head {
         &self.tip
     }
 
-    /// The replicas that order the next block.
+    /// The replicas that sequence the next block.
     pub fn membership(&self) -> &Arc<Membership> {
         &self.state_machine.terms().current().membership
     }
@@ -184,13 +185,13 @@ impl Head {
     }
 }
 
-/// What replicas sign at the end of a chain.
+/// Builds the checkpoint that replicas sign for the last block of a chain.
 pub(super) fn checkpoint(tip: &Tip, state_machine: &mut StateMachine, header: &Header) -> Checkpoint {
     Checkpoint {
         network: tip.network,
         ledger: tip.ledger,
         cluster: tip.cluster,
-        // The block's own epoch, which the block may just have ended.
+        // Use the block's own epoch rather than the current one, because this block may just have ended its epoch.
         epoch: state_machine.terms().at(header.height).membership.epoch,
         height: header.height,
         head: tip.head,

@@ -1,4 +1,6 @@
-//! One local ledger. It executes the bodies that PBFT has decided, in order, and serves reads of the results.
+//! A partition is one local ledger, with its state and its history.
+//!
+//! It executes the bodies that PBFT has decided, in order, and serves reads of the results.
 //!
 //! | who | holds | does |
 //! |---|---|---|
@@ -13,14 +15,14 @@
 //!
 //! # Epochs
 //! An epoch ends with the block in which a quorum of its members agrees on the next membership. The next block and its
-//! checkpoint belong to the next epoch. So an epoch's own replicas certify its last height, and the certified state
-//! includes their successors. [`Applied::next_membership`] reports the change, and [`Partition::ended`] reports the old
-//! epoch until that certificate arrives. Only a [takeover](waybill_types::takeover) ends an epoch after the fact.
+//! checkpoint belong to the next epoch. An epoch's own replicas therefore certify its last height, and the certified
+//! state names their successors. [`Applied::next_membership`] reports the change, and [`Partition::ended`] reports the
+//! old epoch until that certificate arrives. Only a [takeover](waybill_types::takeover) ends an epoch retroactively.
 //!
 //! # Catching up from far behind
 //! A replica that is far behind takes a peer's [snapshot](Reader::snapshot) of a certified height, and executes later
 //! blocks on a [`Head`], so that it can vote again at once. The ledger itself fetches every block that a peer still
-//! has, and only [skips](Partition::skip_to) to a [`Cut`] if no peer has them.
+//! has, and [skips](Partition::skip_to) to a [`Cut`] only if no peer has the blocks.
 //!
 //! # Recovery
 //! [`Partition::open`] loads the state of the last flush from the archive, or starts empty. The caller then replays the
@@ -94,7 +96,8 @@ use waybill_types::{
 
 /// The minimum amount of derived state that is worth a flush to the archive.
 const FLUSH_BYTES: usize = 256 << 10;
-/// The system ledger is flushed after this many blocks. A start executes the rest again, and hashes much of the state for each.
+/// The system ledger is flushed after this many blocks. A restart executes the unflushed blocks again, and hashes much
+/// of the state for each of them.
 const SYSTEM_FLUSH_BLOCKS: Height = 512;
 
 /// One local ledger, owned by one task. No method blocks, and only [`Partition::open`] reads the disk.
@@ -103,7 +106,7 @@ pub struct Partition {
     shared: Arc<Shared>,
     checkpoint_interval: u64,
     tip: Tip,
-    /// Every epoch so far, as the state machine has them.
+    /// A copy of the state machine's list of all epochs so far.
     terms: Terms,
     /// None before the first block.
     state_machine: Option<StateMachine>,
@@ -127,9 +130,9 @@ struct Pending {
 }
 
 impl Partition {
-    /// Opens a ledger in the state of its last flush, or empty. `membership` is that of its first epoch, from the
-    /// system ledger or the genesis; later ones are on the ledger itself. A checkpoint is made every
-    /// `checkpoint_interval` heights, and whenever a body asks for one.
+    /// Opens a ledger in the state of its last flush, or empty if it has never been flushed. `membership` names the
+    /// replicas of the first epoch, and comes from the system ledger or the genesis; later memberships are on the
+    /// ledger itself. A checkpoint is made every `checkpoint_interval` heights, and whenever a body asks for one.
     pub fn open(
         archive: Archive,
         network: NetworkId,
@@ -149,7 +152,8 @@ impl Partition {
             }
             None => (Tip::new(network, ledger, cluster), None, Totals::default()),
         };
-        // Other rows are ignored without the state, and thousands of short ledgers may never have been flushed.
+        // Skip the lookups for a ledger without stored state, whose other rows would be ignored anyway. A node may have
+        // thousands of short ledgers that have never been flushed.
         let is_stored = tip.height > 0;
         let cut = if is_stored { shortened::stored_cut(&archive, ledger).map_err(open_error)? } else { None };
         let base = cut.map(|cut| cut.tip);
@@ -346,12 +350,12 @@ impl Partition {
         self.shared.overlay.write().flushed(flushed.height, flushed.tree_size);
     }
 
-    /// Where the chain ends: what [`verify_range`] continues from.
+    /// Returns the end of the chain, from which [`verify_range`] continues.
     pub fn tip(&self) -> &Tip {
         &self.tip
     }
 
-    /// The last executed block; 0 before the first.
+    /// Returns the height of the last executed block, or 0 before the first.
     pub fn executed_height(&self) -> Height {
         self.tip.height
     }
@@ -371,7 +375,7 @@ impl Partition {
         self.flushed_height
     }
 
-    /// The replicas that order the next block.
+    /// The replicas that sequence the next block.
     pub fn membership(&self) -> &Arc<Membership> {
         &self.terms.current().membership
     }
@@ -398,7 +402,7 @@ impl Partition {
         self.state_machine.as_ref().map(StateMachine::origins).unwrap_or_default()
     }
 
-    /// The last height of an epoch that is over, if it is executed and not certified.
+    /// Returns the last height of the oldest epoch that has ended, but whose last block is not certified yet.
     fn epoch_to_certify(&self) -> Option<Height> {
         let over = self.terms.later().iter().map(|term| term.base);
         over.into_iter().find(|last| *last > self.stable_height)

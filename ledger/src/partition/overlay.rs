@@ -1,8 +1,8 @@
-//! The in-memory part of a ledger: everything executed but not yet archived, plus the newest entries, which are read
-//! most.
+//! The overlay is the part of a ledger that is kept in memory.
 //!
-//! Rows only move from here to the archive, and are written there before they are dropped here. So a reader that misses
-//! a row here will find it there.
+//! It holds everything that has been executed but not yet archived, plus the newest entries, which are read most. Rows
+//! only ever move from the overlay to the archive, and are written to the archive before the overlay drops them. A
+//! reader that misses a row in the overlay will therefore find it in the archive.
 
 use super::head::Certified;
 use super::rows::{BlockRow, TimedEntry, Totals};
@@ -19,8 +19,8 @@ use std::sync::Arc;
 use waybill_types::entry::Config;
 use waybill_types::{Certificate, Height, Offset, OrgId};
 
-/// How many of the newest entries stay in memory after they are flushed: consumers read the end of the log. Small,
-/// since a node has thousands of partitions, and the archive has a cache too.
+/// How many of the newest entries stay in memory after they are flushed, because consumers mostly read the end of the
+/// log. The number is small, since a node has thousands of partitions, and the archive has a cache too.
 const RECENT_ENTRIES: usize = 256;
 /// The approximate size of an entry in memory.
 const ENTRY_BYTES: usize = 320;
@@ -48,9 +48,9 @@ pub(super) struct Overlay {
     pub config: Option<Arc<Config>>,
     pub submitters: Arc<Submitters>,
     pub involved: Arc<Involved>,
-    /// Ascending, without gaps, up to `height`.
+    /// The unflushed blocks, ascending and without gaps, up to `height`.
     pub blocks: VecDeque<Arc<BlockRow>>,
-    /// Ascending, without gaps, up to `next_offset`.
+    /// The newest batch entries, ascending and without gaps, up to `next_offset`.
     pub entries: VecDeque<TimedEntry>,
     pub deliveries: VecDeque<Delivery>,
     pub rewrites: VecDeque<Arc<Recorded>>,
@@ -58,10 +58,10 @@ pub(super) struct Overlay {
     pub notices: VecDeque<Notice>,
     pub drops: VecDeque<Dropped>,
     pub tiles: MemoryTiles,
-    /// Ascending; those not yet in the archive.
+    /// The certificates that are not in the archive yet, by ascending height.
     pub certificates: VecDeque<Arc<Certificate>>,
     pub latest_certificate: Option<Arc<Certificate>>,
-    /// For peers that are far behind.
+    /// The newest certified state, which is sent as a snapshot to peers that are far behind.
     pub certified: Option<Arc<Certified>>,
     pub block_bytes: usize,
     /// The chain's end at the cut that the partition has skipped to.
@@ -117,7 +117,8 @@ impl Overlay {
         self.custom.quarantine.first().unwrap_or(self.next_offset).max(self.log_start)
     }
 
-    /// The end of the skipped blocks.
+    /// Returns the position after the blocks that the partition has skipped, or the start of the ledger if it has
+    /// skipped none.
     pub fn skipped(&self) -> Boundary {
         self.base.as_ref().map(Tip::boundary).unwrap_or_default()
     }
@@ -130,7 +131,7 @@ impl Overlay {
         self.blocks.push_back(Arc::new(block));
     }
 
-    /// Drops what is in the archive: everything up to `height`, when the tree had `tree_size` leaves.
+    /// Drops the rows that a flush has archived: everything up to `height`, at which the tree had `tree_size` leaves.
     pub fn flushed(&mut self, height: Height, tree_size: u64) {
         while let Some(block) = self.blocks.front().filter(|block| block.block.header.height <= height) {
             self.block_bytes = self.block_bytes.saturating_sub(bytes_of(block));

@@ -1,4 +1,7 @@
-//! Read access to a partition's ledger, for gateways, connectors, the anchor and receipts.
+//! A `Reader` gives read access to a partition's ledger.
+//!
+//! Gateways, connectors, the anchor and receipts use it while the partition's task goes on executing blocks. It looks
+//! in the overlay first and then in the archive, so callers need not know what has been flushed.
 
 use super::BatchEntry;
 use super::deliveries;
@@ -46,7 +49,7 @@ pub(super) struct Shared {
     /// The replicas of the first epoch.
     pub membership: Arc<Membership>,
     pub terms: RwLock<Terms>,
-    /// Only held briefly: never while reading the disk or hashing.
+    /// This lock is held only briefly, and never while reading the disk or hashing.
     pub overlay: RwLock<Overlay>,
     /// Every rewrite is in a leaf below this index. 0 if there are no rewrites.
     pub rewritten: AtomicU64,
@@ -55,10 +58,10 @@ pub(super) struct Shared {
     pub own_erasures: RwLock<Option<OwnErasures>>,
 }
 
-/// The organisation's own erasures on a partition that has any.
+/// The ranges of a partition in which this organisation has erased its own copies. It exists only if there are any.
 pub(super) struct OwnErasures {
     ranges: Vec<(Offset, Offset)>,
-    /// The ledger's erasures when they were last looked at, and those together with ours.
+    /// A cache of two lists: the ledger's erasures as last seen, and the same erasures merged with `ranges`.
     combined: (Erasures, Erasures),
 }
 
@@ -71,27 +74,27 @@ impl OwnErasures {
 
 /// The ledger's current state.
 impl Reader {
-    /// The network.
+    /// Returns the id of the network that the ledger belongs to.
     pub fn network(&self) -> NetworkId {
         self.shared.network
     }
 
-    /// The ledger.
+    /// Returns the id of the ledger that this reader reads.
     pub fn ledger(&self) -> LedgerId {
         self.shared.ledger
     }
 
-    /// The cluster that orders it.
+    /// The cluster that sequences the ledger.
     pub fn cluster(&self) -> ClusterId {
         self.shared.cluster
     }
 
-    /// The replicas that order the next block.
+    /// The replicas that sequence the next block.
     pub fn membership(&self) -> Arc<Membership> {
         self.shared.terms.read().current().membership.clone()
     }
 
-    /// The replicas that ordered, or will order, a height.
+    /// The replicas that sequenced, or will sequence, the block at this height.
     pub fn membership_at(&self, height: Height) -> Arc<Membership> {
         self.shared.terms.read().at(height).membership.clone()
     }
@@ -106,7 +109,8 @@ impl Reader {
         self.config().map(|config| self.shared.terms.read().rules(config.rules))
     }
 
-    /// Where the log ends for consumers: at the first batch that is quarantined.
+    /// Returns the offset at which the log ends for consumers: the first quarantined batch or, if there is none, the
+    /// log end.
     pub fn high_watermark(&self) -> Offset {
         self.shared.overlay.read().high_watermark()
     }
@@ -127,7 +131,8 @@ impl Reader {
         self.shared.overlay.read().log_start
     }
 
-    /// The erased offsets, with those of which we have erased [our own copies](Erasure::is_own).
+    /// Returns the erasures on the ledger, together with the ranges in which this organisation has erased [its own
+    /// copies](Erasure::is_own).
     pub fn erasures(&self) -> Erasures {
         let of_ledger = self.shared.overlay.read().erasures.clone();
         match &*self.shared.own_erasures.read() {
@@ -140,8 +145,9 @@ impl Reader {
         own.insert(OwnErasures::new(ranges, of_ledger)).combined.1.clone()
     }
 
-    /// Makes these batches count as erased for all readers. The ledger's state is unaffected. Ranges are only ever added, so a shorter
-    /// list than the last is out of date.
+    /// Makes the batches in these ranges count as erased for every `Reader` of this partition. The ledger's state is
+    /// unaffected. Ranges are only ever added, so a list that is shorter than the previous one is out of date, and is
+    /// ignored.
     pub fn erase_own(&self, ranges: Vec<(Offset, Offset)>) {
         let of_ledger = self.shared.overlay.read().erasures.clone();
         let mut own = self.shared.own_erasures.write();
@@ -158,7 +164,7 @@ impl Reader {
             && !self.erasures().touch(entry.base_offset, entry.last_offset())
     }
 
-    /// When and why something was erased.
+    /// Returns the time of the block that recorded an erasure, and the reason that was given for it.
     pub fn reason_of(&self, erasure: &Erasure) -> Result<(u64, String), ReadError> {
         let row = self.row(erasure.height)?.ok_or(ReadError::Corrupt("the block of an erasure"))?;
         let entries = row.body()?.envelopes.into_iter().flat_map(|envelope| envelope.entries);
@@ -174,7 +180,7 @@ impl Reader {
         Ok((row.block.header.time_ms, reason.ok_or(ReadError::Corrupt("the block of an erasure"))?))
     }
 
-    /// The last executed block; 0 before the first.
+    /// Returns the height of the last executed block, or 0 before the first.
     pub fn executed_height(&self) -> Height {
         self.shared.overlay.read().height
     }
@@ -235,7 +241,8 @@ impl Reader {
         Pages::new(offsets, move |from, count| reader.entries_as_sent(from, count))
     }
 
-    /// At most `max_entries` batches in order, beginning with the one that contains `from_offset`. Those that were cut off are left out.
+    /// Returns at most `max_entries` batches in order, beginning with the batch that contains `from_offset`. Batches
+    /// that a cut has removed are left out.
     pub(crate) fn entries(&self, from_offset: Offset, max_entries: usize) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         self.as_of_now(self.entries_as_sent(from_offset, max_entries)?)
     }
@@ -281,7 +288,7 @@ impl Reader {
         Ok(self.as_of_now(sent.into_iter().collect())?.pop())
     }
 
-    /// How many offsets and bytes were ordered at or after a time of the ledger. Deleted batches do not count.
+    /// Returns how many offsets and bytes were sequenced at or after this ledger time. Deleted batches do not count.
     pub fn sent_since(&self, time_ms: u64) -> Result<(u64, u64), ReadError> {
         let Some(first) = self.first_entry(|timed| timed.entry.time_ms >= time_ms)? else { return Ok((0, 0)) };
         Ok((self.log_end_offset().abs_diff(first.base_offset), self.bytes_sent_from(first.base_offset)?))
@@ -294,7 +301,7 @@ impl Reader {
 
     /// The total size of the batches from an offset on, as originally sent.
     pub fn bytes_sent_from(&self, offset: Offset) -> Result<u64, ReadError> {
-        // A batch counts as a whole, also if the offset lies within it.
+        // The first batch counts in full, even if the offset lies in the middle of it.
         let Some(first) = self.timed_entry_at(offset)? else { return Ok(0) };
         let before = first.so_far.bytes.saturating_sub(first.entry.send.size_bytes.into());
         Ok(self.shared.overlay.read().totals.bytes.saturating_sub(before))
@@ -333,8 +340,9 @@ impl Reader {
         Ok(by_time.max(by_bytes).min(self.high_watermark()).max(log_start))
     }
 
-    /// The first batch before `end` whose records have no timestamps and that was ordered at `oldest_ms` or later, or else `end`. Kafka
-    /// goes by a segment's last change for such records.
+    /// Returns the offset of the first batch before `end` that has no record timestamps and was sequenced at
+    /// `oldest_ms` or later. Returns `end` if there is no such batch. Retention dates these records by their block, as
+    /// Kafka dates them by their segment's last modification.
     fn first_without_time(&self, oldest_ms: i64, end: Offset) -> Result<Offset, ReadError> {
         let young = self.first_entry(|timed| timed.entry.time_ms >= oldest_ms.unsigned_abs())?;
         let start = young.map_or(end, |entry| entry.base_offset);
@@ -397,7 +405,8 @@ impl Reader {
         Ok(row.and_then(|run| run.iter().find(|timed| timed.entry.last_offset() >= offset).cloned()))
     }
 
-    /// The archived run of batches that starts at `offset`, or else the last run before it.
+    /// Returns the archived run of batches that starts at `offset` or, failing that, the last run that starts before
+    /// it.
     fn stored_run(&self, offset: Offset) -> Result<Option<Run>, ReadError> {
         if let Some(run) = self.recent_run(offset) {
             return Ok(Some(run));
@@ -408,14 +417,17 @@ impl Reader {
         row.map(|(key, row)| Ok(self.shared.runs.keep(self.parse_run(&key, &row)?))).transpose()
     }
 
-    /// Rows before the log start may have been cut since they were read.
+    /// Returns the cached run that contains `offset`. The cache is not used before the log start, where rows may have
+    /// been cut since they were cached.
     fn recent_run(&self, offset: Offset) -> Option<Run> {
         self.shared.runs.with(offset).filter(|_| offset >= self.log_start_offset())
     }
 
-    /// Adds up to `wanted` archived batches from an offset on: at least one, if there is any.
+    /// Appends up to `wanted` archived batches to `entries`, starting at `from`. Appends at least one if the archive
+    /// has any.
     fn stored_entries(&self, from: Offset, wanted: usize, entries: &mut Vec<Arc<BatchEntry>>) -> Result<(), ReadError> {
-        /// A search of the archive costs more than decoding a run, so one that is read in order is read ahead.
+        /// How many runs are read ahead for a caller that reads sequentially. Searching the archive costs more than
+        /// decoding a run.
         const RUNS_AHEAD: usize = 4;
         let full = entries.len() + wanted;
         let mut add = |run: &Run| {
@@ -500,7 +512,7 @@ impl Reader {
         Ok(Some(row.signed_leaf(index)?.ok_or(ReadError::Corrupt("a block's outcomes"))?))
     }
 
-    /// The block that has this leaf.
+    /// Returns the height of the block that contains this leaf.
     pub fn height_of_leaf(&self, index: u64) -> Result<Option<Height>, ReadError> {
         Ok(self.row_of_leaf(index)?.map(|row| row.block.header.height))
     }
@@ -556,7 +568,7 @@ impl Reader {
         Ok(None)
     }
 
-    /// The offset itself or, if takeovers have skipped it, the first after their gaps.
+    /// Returns `offset` unchanged or, if takeovers have skipped it, the first offset after their gaps.
     pub fn after_gaps(&self, mut offset: Offset) -> Result<Offset, ReadError> {
         while self.membership().epoch > 0
             && let Some(gap) = self.entry_at(offset)?.filter(|entry| entry.is_gap() && entry.base_offset <= offset)
@@ -578,7 +590,7 @@ impl Reader {
         epochs.into_iter().map(takeover).filter_map(Result::transpose)
     }
 
-    /// How many offsets from this one on takeovers have skipped.
+    /// Counts the offsets at or after `offset` that takeovers have skipped.
     pub fn skipped_from(&self, offset: Offset) -> Result<u64, ReadError> {
         let mut skipped = 0;
         for takeover in self.takeovers().rev() {
@@ -642,7 +654,8 @@ impl Reader {
         }
     }
 
-    /// Who has verified and stored the batch at `offset` ([`Receive`](waybill_types::entry::Receive)).
+    /// The organisations that have verified and stored the batch at `offset`
+    /// ([`Receive`](waybill_types::entry::Receive)).
     pub fn receives(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
         self.delivered(DeliveryKind::Received, None, offset)
     }
@@ -653,12 +666,13 @@ impl Reader {
         self.delivered(DeliveryKind::Committed, None, offset)
     }
 
-    /// Who has claimed that the batch at `offset` was [not served](waybill_types::claims::NotServed).
+    /// The organisations that have claimed that the batch at `offset` was [not
+    /// served](waybill_types::claims::NotServed).
     pub fn claims(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
         self.delivered(DeliveryKind::NotServed, None, offset)
     }
 
-    /// Who has refused the batch that begins at `offset`, because it fails the contract's `check`.
+    /// The organisations that have refused the batch that begins at `offset`, because it fails the contract's `check`.
     pub fn failed_checks(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
         self.delivered(DeliveryKind::FailedCheck, None, offset)
     }
@@ -690,7 +704,7 @@ impl Reader {
             }
             overlay.next_offset
         };
-        // What is in the archive is older than what is in memory.
+        // Archived deliveries are older than those in memory, so they take precedence.
         let stored =
             deliveries::stored(&self.shared.archive, self.shared.ledger, (kind, by), offset as u64, end as u64)?;
         leaves.extend(stored.ok_or(ReadError::Corrupt("a delivery"))?);

@@ -1,4 +1,6 @@
-//! Reads batches with their current payloads, where senders have rewritten some: see [`versions`](crate::versions).
+//! Reads batches with their current payloads on a ledger where senders have rewritten some.
+//!
+//! Stored batch entries never change, so rewrites are applied on each read: see [`versions`](crate::versions).
 
 use super::reader::Reader;
 use super::{BatchEntry, Key};
@@ -30,8 +32,8 @@ impl Reader {
         self.shared.rewritten.load(Ordering::Relaxed)
     }
 
-    /// The first offsets of the batches named by rewrites at or after `from_leaf`, each with how many name it, and the
-    /// `from_leaf` for the next call.
+    /// Finds the batches that rewrites at or after `from_leaf` name. Returns each batch's first offset with the number
+    /// of those rewrites that name it, and the `from_leaf` for the next call.
     pub fn rewritten_since(&self, from_leaf: u64) -> Result<(BTreeMap<Offset, u32>, u64), ReadError> {
         let end = self.shared.rewritten.load(Ordering::Relaxed);
         let mut counts = BTreeMap::new();
@@ -42,7 +44,8 @@ impl Reader {
             |offsets: Vec<Offset>| offsets.into_iter().for_each(|offset| *counts.entry(offset).or_default() += 1);
         let recent = self.shared.overlay.read().rewrites.clone();
         let recent: Vec<_> = recent.iter().filter(|recorded| (from_leaf..end).contains(&recorded.leaf_index)).collect();
-        // A flush may have archived some of those by now.
+        // A flush may have archived some of the recent rewrites by now. Stop before the first of them, so that none is
+        // counted twice.
         let key = |leaf| Key::Rewrite(self.shared.ledger, leaf).encode();
         for row in self.shared.archive.range(key(from_leaf)..key(recent.first().map_or(end, |first| first.leaf_index)))
         {
@@ -64,7 +67,7 @@ impl Reader {
         Ok(pages.has_reached_end())
     }
 
-    /// The same batches, each with its current payload.
+    /// Updates each of these batches to describe its current payload instead of the one that was originally sent.
     pub(super) fn with_current_payloads(&self, sent: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         let (Some(first), Some(last), true) = (sent.first(), sent.last(), self.is_rewritten()) else { return Ok(sent) };
         let offsets = first.base_offset..=last.base_offset;
@@ -81,7 +84,7 @@ impl Reader {
         Ok(sent.into_iter().map(|entry| claims.apply(entry)).collect())
     }
 
-    /// By how many bytes rewrites have shortened the batches from the log start on.
+    /// Returns the number of bytes that rewrites have removed from the batches at or after the log start.
     pub(super) fn saved_bytes(&self) -> Result<u64, ReadError> {
         let log_start = self.log_start_offset();
         let rewritten = self.shared.rewritten.load(Ordering::Relaxed);
@@ -115,7 +118,8 @@ impl Reader {
         Ok(begin)
     }
 
-    /// Stops when `wanted` returns false.
+    /// Calls `wanted` for each batch from `from` on, with the batch as it was sent and as it is now. Stops when
+    /// `wanted` returns false.
     fn each_as_sent_and_now(
         &self,
         from: Offset,

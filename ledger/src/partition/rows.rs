@@ -1,4 +1,4 @@
-//! The values stored under the partitions' [keys](crate::keys::Key).
+//! Encodes the values that are stored under the partitions' [keys](crate::keys::Key).
 
 use super::{BatchEntry, InTxn, Tip};
 use crate::state_machine::Snapshot;
@@ -17,7 +17,7 @@ pub(super) const ENTRIES_PER_ROW: usize = if cfg!(test) { 3 } else { 64 };
 pub(super) struct Totals {
     /// The largest timestamp, or `i64::MIN` before the first batch.
     pub max_timestamp_ms: i64,
-    /// The total size of their payloads.
+    /// The total size of the batches' payloads in bytes, as originally sent.
     pub bytes: u64,
 }
 codec_struct!(Totals { max_timestamp_ms, bytes });
@@ -38,9 +38,9 @@ impl Totals {
     }
 }
 
-/// The state at a height, stored under [`Key::Applied`](crate::keys::Key::Applied) and
-/// [`Key::StateMachine`](crate::keys::Key::StateMachine). The encoding here is that of the first row, which gives the height of
-/// the second.
+/// The ledger's state at a height. The tip and totals are stored under [`Key::Applied`](crate::keys::Key::Applied), and
+/// the state machine under [`Key::StateMachine`](crate::keys::Key::StateMachine). `to_bytes` encodes only the first
+/// row, whose tip gives the height of both.
 #[derive(Clone, Debug)]
 pub(super) struct AppliedRow {
     pub tip: Tip,

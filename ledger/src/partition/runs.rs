@@ -1,4 +1,7 @@
-//! The runs of batches that were last read from the archive, decoded. A consumer or a partner that is behind asks for each many times.
+//! Caches the decoded runs of batches that were last read from the archive.
+//!
+//! A consumer or a partner that is behind asks for each run many times, and would otherwise cause a search and a
+//! decoding each time.
 
 use super::rows::TimedEntry;
 use parking_lot::Mutex;
@@ -6,16 +9,16 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use waybill_types::Offset;
 
-/// Over all ledgers of the process. That is about 4 MB.
+/// The most runs that are cached, over all ledgers of the process. That many take about 4 MB.
 const RUNS_MAX: usize = 128;
 
 /// The batches of one row.
 pub(super) type Run = Arc<Vec<TimedEntry>>;
 
-/// Owns the runs, so that idle ledgers hold none.
+/// The cached runs of all ledgers, newest first. This list owns the runs, so that idle ledgers keep none alive.
 static NEWEST: Mutex<VecDeque<Run>> = Mutex::new(VecDeque::new());
 
-/// Those of one ledger.
+/// Weak references to the cached runs that belong to one ledger.
 #[derive(Debug, Default)]
 pub(super) struct RecentRuns(Mutex<Vec<Weak<Vec<TimedEntry>>>>);
 

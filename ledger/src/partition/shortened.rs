@@ -1,4 +1,6 @@
-//! A partition without its first blocks: it has skipped to another node's [`Cut`], or this node has cut them off.
+//! Handles a partition that lacks its first blocks.
+//!
+//! Either the partition has skipped to another node's [`Cut`], or this node has cut the blocks off itself.
 
 use super::cut::{Boundary, Cut, VerifiedCut};
 use super::overlay::Overlay;
@@ -24,7 +26,7 @@ impl Reader {
         stored_cut(&self.shared.archive, self.ledger())
     }
 
-    /// The height of that cut, or 0 if there is none.
+    /// The height of the last cut that the partition skipped to, or 0 if there is none.
     pub fn skipped_height(&self) -> Height {
         self.shared.overlay.read().skipped().height
     }

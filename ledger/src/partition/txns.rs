@@ -1,7 +1,8 @@
-//! Read access to Kafka transactions and producers.
+//! Reads the state of Kafka transactions and idempotent producers.
 //!
-//! An entry is stored with the first offset of its transaction, and never changes. The outcome is looked up on each
-//! read: open transactions are in the state machine's state, aborted ones have a row each, and all others are committed.
+//! A batch entry is stored with the first offset of its transaction, and never changes. The transaction's outcome is
+//! looked up on each read: open transactions are in the state machine's state, each aborted transaction has a row in
+//! the archive, and all others are committed.
 
 use super::{BatchEntry, InTxn, ReadError, Reader};
 use crate::keys::{Key, trailing_number};
@@ -38,7 +39,8 @@ impl Reader {
 
     /// The idempotent producers, by their ids and organisations.
     pub fn producers(&self) -> Result<BTreeMap<(i64, OrgId), LastBatch>, ReadError> {
-        // Sharing the state machine's live state would cost a copy for each block. Memory is read first: rows move from there to the archive.
+        // Combine the last flushed state with the recent entries, because sharing the state machine's live state would
+        // cost a copy for each block. Read memory first, so that a row moving to the archive is not missed.
         let recent = self.shared.overlay.read().entries.clone();
         let flushed = self.shared.archive.get(Key::StateMachine(self.ledger()).encode())?;
         let flushed = flushed.map(|row| Snapshot::from_bytes(&Bytes::copy_from_slice(&row))).transpose();

@@ -1,5 +1,6 @@
-//! Verifies blocks that other nodes executed against a quorum's certificate. Used for catching up and by the global
-//! ledger.
+//! Verifies blocks that other nodes have executed, against a quorum's certificate.
+//!
+//! A ledger that is catching up uses this, and so does the global ledger.
 
 use super::chain::{Execution, Place, Tip, decode_body};
 use super::error::VerifyError;
@@ -23,7 +24,7 @@ pub struct Verified {
 /// A certified block, decoded.
 #[derive(Clone, Debug)]
 pub struct VerifiedBlock {
-    /// The header.
+    /// The block's header, which matches its body and outcomes.
     pub header: Header,
     /// The executed ledger entries with their outcomes, in order; the first is leaf `header.tree_size - leaves.len()`.
     pub leaves: Vec<Leaf>,
@@ -60,7 +61,7 @@ impl Verified {
 pub struct ChainEnd {
     /// The last header's height; 0 before the first.
     pub height: Height,
-    /// Its hash; zero before the first.
+    /// The hash of the last header, or zero before the first.
     pub head: Digest,
 }
 codec_struct!(ChainEnd { height, head });
@@ -144,8 +145,8 @@ pub fn verify_range(
     verify_range_by(&Keyring::default(), tip, blocks, certificate, membership)
 }
 
-/// Like [`verify_range`]. The blocks may also include a takeover from `membership` by a root in the keyring, and then have
-/// the successor's certificate.
+/// Works like [`verify_range`], but also accepts a takeover from `membership` that a root in the keyring has signed. In
+/// that case the certificate must be the successor's.
 pub(crate) fn verify_range_by(
     keyring: &Keyring,
     tip: &Tip,
@@ -240,7 +241,7 @@ impl Tip {
     }
 }
 
-/// Takes the outcomes from the block.
+/// An `Execution` that takes the outcomes from the block instead of running the state machine.
 struct Recorded<'a> {
     outcomes: slice::Iter<'a, Outcome>,
     leaves: Vec<Leaf>,

@@ -1,4 +1,7 @@
-//! A receipt as it arrives: bare, inside a certificate's page, or as text whose line ends or encoding a mail program has changed.
+//! This module extracts a receipt from a file, in whichever form it arrives.
+//!
+//! The receipt may be bare, inside a certificate's HTML page, or text whose line ends or encoding a mail program has
+//! changed.
 
 use super::{ParseError, VerifyError};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -7,15 +10,17 @@ use std::io::{Chain, Cursor, Read};
 use waybill_storage::text_file;
 use waybill_types::DecodeError;
 
-/// The most that is read of a file in text: several times the largest certificate, so that one may also come in UTF-16.
+/// The size limit of a text file. It is several times the largest certificate, so that a certificate also fits in
+/// UTF-16.
 const TEXT_BYTES_MAX: u64 = 64 << 20;
 const BINARY_TITLES: [&[u8]; 2] = [b"waybill-receipt@v2", b"waybill-receipt@v3"];
 const TEXT_TITLE: &str = "waybill-receipt@v1\n";
 
-/// What a file holds. Nothing of it is verified yet.
+/// The receipt in a file, and any certificate around it. Neither is verified yet.
 #[derive(Debug)]
 pub struct Arrived<R> {
-    /// The receipt as it was exported, for [`stories`](super::stories). A file that is no receipt is passed on as it is.
+    /// The receipt as it was exported, for [`stories`](super::stories). A file that is not a receipt is passed on
+    /// unchanged.
     pub receipt: Chain<Cursor<Bytes>, R>,
     /// The certificate around it, if there is one.
     pub page: Option<Page>,
@@ -26,7 +31,7 @@ pub struct Arrived<R> {
 pub struct Page(String);
 
 impl<R: Read> Arrived<R> {
-    /// Reads a file in text to its end, and of a binary receipt only the title.
+    /// Reads a text file to its end. Of a binary receipt it reads only the title, so that the rest can be streamed.
     pub fn read(mut input: R) -> Result<Self, VerifyError> {
         let mut start = Vec::new();
         let unreadable = |error: std::io::Error| VerifyError::Unreadable(error.to_string());
@@ -60,7 +65,7 @@ impl Page {
         &self.0
     }
 
-    /// The bytes in the only element with this id.
+    /// Decodes the Base64 in the element with this id. Fails unless the page has exactly one such element.
     pub fn block(&self, id: &str) -> Result<Bytes, VerifyError> {
         let malformed = |what| ParseError::Encoding(DecodeError::Invalid(what));
         let opening = Self::opening(id);
@@ -73,7 +78,8 @@ impl Page {
         Ok(bytes.map_err(|_| malformed("the certificate is damaged: its data is not Base64"))?.into())
     }
 
-    /// No text that the page displays can contain this, since HTML escapes `>`.
+    /// Returns the end of the element's opening tag. No text that the page displays can contain this, since HTML
+    /// escapes `>`.
     fn opening(id: &str) -> String {
         format!("id=\"{id}\">")
     }

@@ -1,5 +1,6 @@
-//! The changes of the network and the cards that go into a receipt: those of its signers, and no others. So a receipt does not grow with the
-//! network.
+//! This module selects the changes of the network and the cards that a receipt carries.
+//!
+//! A receipt carries only those of its own signers, so that its size does not grow with the network.
 
 use super::SystemSource;
 use crate::keyring::Keyring;
@@ -12,7 +13,7 @@ pub(super) struct Carried {
     keyring: Keyring,
     rules: Rules,
     signers: BTreeSet<OrgId>,
-    /// Those of them that have signed an entry or a request.
+    /// The signers that have signed an entry or a request, rather than only a checkpoint.
     parties: BTreeSet<OrgId>,
 }
 
@@ -34,7 +35,7 @@ impl Carried {
         self.signers.extend(organisations.into_iter().cloned());
     }
 
-    /// Adds all, for a receipt whose signers are not looked up.
+    /// Adds every organisation, for a receipt whose signers are not looked up.
     pub fn add_all(&mut self) {
         self.signers.extend(self.keyring.keys().map(|member| member.org.clone()));
     }
@@ -47,7 +48,7 @@ impl Carried {
         leaf.origin.iter().for_each(|(header, _)| self.add_entry(header.origin, &leaf.entry));
     }
 
-    /// Adds whoever has signed an entry, and a request within it.
+    /// Adds the organisation that signed an entry, and the organisation that signed any request within it.
     pub fn add_entry(&mut self, origin: NodeId, entry: &LedgerEntry) {
         let actor = self.keyring.keys_of(origin).next().map(|member| &member.org);
         let requester = if let LedgerEntry::Retrieve(retrieve) = entry { Some(&retrieve.receiver) } else { None };
@@ -57,17 +58,19 @@ impl Carried {
         }
     }
 
-    /// The cards that the parties had when the first batch was sent, in milliseconds since 1970.
+    /// Returns the cards that the parties had at `sent_ms`, the time when the first batch was sent, in milliseconds
+    /// since 1970.
     pub fn cards(&self, system: &dyn SystemSource, sent_ms: u64) -> Vec<SignedCard> {
         self.parties.iter().filter_map(|org| system.card_at(org, sent_ms)).collect()
     }
 
-    /// Under older rules a partner may run a release that cannot read any.
+    /// Returns the changes that certify the signers' keys. Under older rules there are none, because a partner may run
+    /// a release that cannot read them.
     pub fn changes(&self) -> Vec<NetworkChange> {
         if self.rules.keys_need_roots() { self.keyring.changes_for(&self.signers) } else { Vec::new() }
     }
 
-    /// The changes that a verifier must have besides.
+    /// Returns the changes that a verifier must get from elsewhere, because the receipt cannot carry them.
     pub fn expected(&self) -> &[NetworkChange] {
         if self.rules.keys_need_roots() { &[] } else { self.keyring.changes() }
     }

@@ -1,4 +1,4 @@
-//! A batch in a receipt, and its check against the commitments that a story proves.
+//! This module checks a batch in a receipt against the commitments that a story proves.
 
 use super::{Level, ParseError, Story, VerifyError};
 use crate::manifest::Manifest;
@@ -9,10 +9,11 @@ use waybill_types::digest::Hasher;
 use waybill_types::entry::SendEntry;
 use waybill_types::{Codec, Commitment, DecodeError, Offset, OrgId, Salt};
 
-/// Reads all records of a Kafka batch, with offsets that count from 0. This crate knows no codecs, so its caller brings that.
+/// Reads all records of a Kafka batch, with offsets that count from 0. This crate has no Kafka codecs, so the caller
+/// supplies this function.
 pub type ReadBatch = fn(&Bytes) -> Result<Vec<Record>, String>;
 
-/// All that is needed to compute a commitment.
+/// A batch with everything else that is needed to recompute its commitment.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("Opening({} bytes)", batch.len())]
 pub struct Opening {
@@ -27,15 +28,15 @@ pub struct Opening {
 /// A record, as its producer wrote it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// Its offset.
+    /// The record's offset in its partition, or within the batch as a `ReadBatch` function returns it.
     pub offset: Offset,
-    /// In milliseconds since 1970, by the producer's clock.
+    /// The record's timestamp, in milliseconds since 1970, by the producer's clock.
     pub timestamp_ms: i64,
-    /// Its key, unless that is null.
+    /// The record's key, or `None` if it is null.
     pub key: Option<Bytes>,
-    /// Its value, unless it is a tombstone.
+    /// The record's value, or `None` for a tombstone.
     pub value: Option<Bytes>,
-    /// Names and values.
+    /// The headers' names and values.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
@@ -46,7 +47,7 @@ pub enum Content {
     Sent(Vec<Record>),
     /// The records that their sender says are left, after compaction or an erasure.
     Rewritten(Vec<Record>),
-    /// A file.
+    /// The manifest of a file.
     File(Manifest),
 }
 
@@ -61,7 +62,8 @@ impl Content {
 }
 
 impl Opening {
-    /// The commitment that it opens. A sealed batch is encrypted again for that.
+    /// Computes the batch's commitment. A sealed batch is encrypted again first, because its commitment is to the
+    /// ciphertext.
     pub fn commitment(&self) -> Commitment {
         let Some(key) = &self.key else { return Commitment::new(&[&self.batch], &self.salt) };
         let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the key has 32 bytes"));
@@ -72,7 +74,7 @@ impl Opening {
     }
 }
 
-/// The spaces before the batch's last byte are only counted. That is where a manifest has its padding.
+/// The spaces before the batch's last byte are stored as a count, because that is where a manifest has its padding.
 impl Codec for Opening {
     fn encode(&self, out: &mut Vec<u8>) {
         let (last, start) = self.batch.split_last().unwrap_or((&0, &[]));
@@ -101,7 +103,8 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// The commitment is checked first, so that nothing is decompressed that no sender has signed.
+    /// Checks a batch against a story and reads its records. The commitment is checked first, so that only bytes that a
+    /// sender has signed are decompressed.
     pub fn new(opening: &Opening, story: &Story, read: ReadBatch) -> Result<Self, VerifyError> {
         let mut opened =
             Opened { commitment: opening.commitment(), is_sealed: opening.key.is_some(), records: Vec::new() };
@@ -142,7 +145,7 @@ impl Opened {
         }
     }
 
-    /// Whether it matches the story's `Rewrite` instead of its `Send`. An error if it matches neither.
+    /// Whether the batch matches the story's `Rewrite` instead of its `Send`. Fails if it matches neither.
     fn is_rewritten(&self, story: &Story) -> Result<bool, VerifyError> {
         let send = story.send().ok_or(ParseError::NotCanonical)?;
         if send.sealing().is_some() != self.is_sealed {
@@ -168,7 +171,7 @@ impl Story {
         self.events.iter().filter(|event| event.level == Level::Checked).map(|event| &event.org)
     }
 
-    /// Whether one organisation alone has certified it, and no other has countersigned.
+    /// Whether a single organisation certified the story's checkpoint, and no other has countersigned it.
     pub fn lacks_countersignature(&self) -> bool {
         self.countersignatures.is_empty() && self.who_countersigned().is_some()
     }

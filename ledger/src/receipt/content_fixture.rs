@@ -1,4 +1,4 @@
-//! Ledgers with real batches, for tests of receipts with content.
+//! These fixtures are ledgers with real batches, for tests of receipts with content.
 
 use super::fixture::{Chain, ORDERS, ORDERS_0, START_MS, anchored, create_orders, receive, retrieve, rooted, send};
 use super::{ContentIo, ExportError, Extent, Opening, Record, Selection, SourceError, export_content};
@@ -73,7 +73,7 @@ impl Stocked {
 }
 
 impl ContentIo for (&Stocked, Vec<u8>) {
-    /// Two at a time, so that there are several sections.
+    /// Returns two batches at a time, so that a receipt has several sections.
     fn open(&mut self, _: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
         Ok(offsets.iter().take(2).map(|offset| self.0.openings.get(offset).cloned()).collect())
     }
@@ -83,12 +83,13 @@ impl ContentIo for (&Stocked, Vec<u8>) {
     }
 }
 
-/// Knows only the batches that are made here. The stories of `compat-tests` run the real reader on the same vectors.
+/// A stand-in for the batch reader that knows only the batches made here. The stories of `compat-tests` run the real
+/// reader on the same vectors.
 pub(crate) fn read(batch: &Bytes) -> Result<Vec<Record>, String> {
     batches().into_iter().find(|records| opening(records).batch == batch).ok_or_else(|| "unknown batch".into())
 }
 
-/// Of a file that holds `hello` and a newline.
+/// Returns the manifest of a file that holds `hello` and a newline.
 pub(crate) fn manifest() -> Manifest {
     let mut hasher = Hasher::untagged();
     hasher.update(b"hello\n");

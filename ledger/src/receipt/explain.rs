@@ -1,4 +1,4 @@
-//! Renders a [`Story`] as sentences, for readers who know nothing about ledgers.
+//! This module renders a [`Story`] as sentences, for readers who know nothing about ledgers.
 
 use super::{Event, Level, Story, refusal};
 use waybill_types::calendar::utc;
@@ -31,7 +31,7 @@ impl Story {
 }
 
 impl Event {
-    /// What had happened by its time, in one sentence that begins in lower case.
+    /// Describes the event in one sentence that begins in lower case, so that it can follow the event's time.
     pub fn sentence(&self) -> String {
         sentences(self).swap_remove(0)
     }
@@ -78,7 +78,7 @@ fn sentences(event: &Event) -> Vec<String> {
         (LedgerEntry::Refuse(refuse), _) => {
             vec![format!("{actor} had refused it to {org}: {}.", refusal(refuse.reason))]
         }
-        // An erasure may concern other records of the batch than the story's, so these name their offsets.
+        // An erasure may concern other records of the batch than the story's, so these sentences name their offsets.
         (LedgerEntry::Erase(erase), _) => {
             vec![format!("{org} had demanded the erasure of {}: {:?}.", offsets(erase.first, erase.last), erase.reason)]
         }

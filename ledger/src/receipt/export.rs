@@ -1,4 +1,6 @@
-//! Builds a receipt from a node's ledgers.
+//! This module builds a format 1 receipt for one offset from a node's ledgers.
+//!
+//! It also defines the errors of all exports.
 
 use super::carried::Carried;
 use super::verify::{VerifyError, verify_with};
@@ -23,7 +25,7 @@ pub enum ExportError {
     /// The topic has no such partition, or the given ledger belongs to another one.
     #[error("topic {topic} has no partition {partition} here")]
     UnknownPartition {
-        /// The topic.
+        /// The topic's name, as the caller gave it.
         topic: String,
         /// The partition asked for.
         partition: u32,
@@ -47,11 +49,11 @@ pub enum ExportError {
         "offsets {first} to {last} of partition {partition} are one batch, which can only be proved whole: add --whole-batches to include the records that you did not ask for"
     )]
     PartOfBatch {
-        /// The partition.
+        /// The partition that contains the batch.
         partition: u32,
         /// The batch's first offset.
         first: Offset,
-        /// Its last.
+        /// The batch's last offset.
         last: Offset,
     },
     /// There is evidence, but no record that can be shown.
@@ -62,7 +64,7 @@ pub enum ExportError {
     /// This node lacks a part of the proof: it no longer has it, or does not have it yet.
     #[error("this node's copy of ledger {ledger} lacks {what}")]
     Missing {
-        /// The ledger.
+        /// The ledger of which a part is missing.
         ledger: LedgerId,
         /// What is missing.
         what: &'static str,
@@ -214,7 +216,7 @@ fn steps<S: LedgerSource + ?Sized>(
         let next = match leaf.entry {
             LedgerEntry::Reconfigure(next) => next,
             LedgerEntry::TakeOver(takeover) => {
-                // The successor has signed the certificate.
+                // After a takeover, the successor signed the certificate, and not the previous replicas.
                 membership = takeover.membership();
                 membership.clone().into()
             }

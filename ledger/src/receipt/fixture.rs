@@ -1,6 +1,7 @@
-//! A network in memory for tests: keys, chains that the real state machines execute, certificates by chosen replicas.
+//! This fixture is an in-memory network for tests.
 //!
-//! What is public here also serves the tests of `waybill-identity`.
+//! It has keys, chains that the real state machines execute, and certificates signed by chosen replicas. The tests of
+//! `waybill-identity` also use its public items.
 
 use super::{Deliveries, LedgerSource, Level, Selection, SourceError, SystemSource, export_bundle};
 use crate::epochs::Term;
@@ -40,7 +41,7 @@ pub fn org(name: &str) -> OrgId {
     OrgId::new(name).unwrap()
 }
 
-/// Node n signs with the seed that consists of n's.
+/// Signs as a node. Node n's key comes from the seed in which every byte is n.
 pub fn sign(node: NodeId, preimage: &[u8]) -> Signature {
     let key = Ed25519KeyPair::from_seed_unchecked(&[node.0 as u8; 32]).unwrap();
     Signature(key.sign(preimage).as_ref().try_into().unwrap())
@@ -65,7 +66,7 @@ pub fn member(node: u32, name: &str) -> Member {
     Member { node: NodeId(node), org: org(name), key }
 }
 
-/// A genesis whose node n belongs to the n-th of `orgs`, counted from 1; all order the system ledger.
+/// Builds a genesis whose node n belongs to the n-th of `orgs`, counted from 1. All nodes sequence the system ledger.
 pub(crate) fn genesis(orgs: &[&str]) -> Genesis {
     let key = |number: u32| {
         let key = Ed25519KeyPair::from_seed_unchecked(&[number as u8; 32]).unwrap();
@@ -102,7 +103,7 @@ pub(crate) fn four() -> Genesis {
     genesis(&["acme", "globex", "initech", "umbrella"])
 }
 
-/// The same four in a network that begins with rules 0.2, as in the receipts' test vectors.
+/// Returns the genesis of `four` with rules 0.2 from the start, as in the receipts' test vectors.
 pub(crate) fn four_upgraded() -> Genesis {
     Genesis { rules: Rules::SECOND, ..four() }
 }
@@ -123,7 +124,7 @@ fn root_pair(name: &str) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&seed).unwrap()
 }
 
-/// The four under rules 0.3, with roots that can sign. Nodes 11 and 12 are acme's too.
+/// Returns the genesis of `four` with rules 0.3, and with roots that can sign. Nodes 11 and 12 also belong to acme.
 pub fn rooted() -> Genesis {
     let mut genesis = four();
     genesis.organisations.iter_mut().for_each(|org| org.root_key = root(org.id.as_str()));
@@ -457,7 +458,7 @@ impl Deliveries for Chain {
         Ok(found.into_iter().map(|((level, org), index)| (level, org, index)).collect())
     }
 
-    /// Knows no rewrites.
+    /// Returns the batches as they were sent, because this fixture does not support rewrites.
     fn batches(&self, offsets: RangeInclusive<Offset>, _: BatchesRoot) -> Result<Vec<ReceivedBatch>, SourceError> {
         let batch = |leaf: &Leaf| {
             let (LedgerEntry::Send(send), Outcome::Appended { base_offset }) = (&leaf.entry, leaf.outcome) else {
@@ -583,7 +584,7 @@ pub(crate) fn refuse(to: &str, offset: Offset) -> LedgerEntry {
     LedgerEntry::Refuse(Refuse { to: org(to), offset, reason: 1 })
 }
 
-/// The standard story goes on: acme has offsets 0 to 5 erased, destroys its copies, and globex keeps its own.
+/// Continues the standard story: acme erases offsets 0 to 5 and destroys its copies, while globex keeps its own.
 pub(crate) fn erased(genesis: &Genesis) -> (Chain, Chain) {
     let (system, mut orders) = story(genesis);
     let first = 0;
@@ -641,12 +642,13 @@ pub(crate) fn ordered_by_acme(genesis: &Genesis) -> (Chain, Chain) {
     (system, orders)
 }
 
-/// The story goes on: umbrella's replica of `orders` gives way to a newcomer's at block 5, and the trade does not end.
+/// Continues the standard story: a newcomer's replica of `orders` replaces umbrella's at block 5, and the trade goes
+/// on.
 pub(crate) fn handed_over(genesis: &Genesis) -> (Chain, Chain) {
     hand_over(story(genesis))
 }
 
-/// The same story of a topic that is for its parties alone.
+/// Returns the story of `handed_over` for a parties-only topic.
 pub(crate) fn among_parties(genesis: &Genesis) -> (Chain, Chain) {
     let mut create = create_orders(&[1, 2, 3, 4]);
     if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {

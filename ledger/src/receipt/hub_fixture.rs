@@ -1,4 +1,4 @@
-//! A core of four that hides its members north and south, for tests and fuzzing.
+//! This fixture is a core of four organisations with the hidden members north and south, for tests and fuzzing.
 
 use crate::genesis::Genesis;
 use crate::global::{CheckedListing, ExtractError, GlobalLedger, Listing};
@@ -35,7 +35,7 @@ pub(crate) fn hub() -> Chain {
     system
 }
 
-/// The same, and then acme has revoked a member's grant.
+/// Returns the ledger of `hub`, after acme has also revoked the named member's grant.
 pub(crate) fn revoked(name: &str) -> Chain {
     let mut system = hub();
     record(&mut system, 1, SystemChange::AlterAccess(AlterAccess { removed: grant(name), added: Vec::new() }));
@@ -62,7 +62,7 @@ pub(crate) fn check(
     north.check_listing(&org(NORTH), (&north.listing_wanted(), listing), &proofs)
 }
 
-/// These nodes sign what they know to be north's whole list.
+/// Makes these nodes sign that north's list is complete.
 pub(crate) fn attest(core: &GlobalLedger, checked: &mut CheckedListing, nodes: &[u32]) {
     let statement = core.completeness_for(&org(NORTH), checked.tree_size()).unwrap().unwrap();
     for node in nodes.iter().copied().map(NodeId) {
@@ -70,7 +70,7 @@ pub(crate) fn attest(core: &GlobalLedger, checked: &mut CheckedListing, nodes: &
     }
 }
 
-/// North takes all that the core has for it.
+/// Brings north's extract up to date with the core.
 pub(crate) fn follow(core: &GlobalLedger, north: &GlobalLedger) {
     let mut checked = check(north, answer(core, north)).unwrap();
     attest(core, &mut checked, &[1, 2]);

@@ -1,4 +1,6 @@
-//! Renders a [`Story`] as JSON. `docs/reference/receipts.md` lists the fields.
+//! This module renders a [`Story`] as JSON.
+//!
+//! `docs/reference/receipts.md` lists the fields.
 
 use super::{Event, Level, Orderers, Party, Story};
 use crate::witness::Countersignature;

@@ -94,9 +94,9 @@ pub struct Receipt {
     pub offset: Offset,
     /// The organisation that created and owns the topic.
     pub owner: OrgId,
-    /// The changes by which roots have certified keys since the genesis. None before rules 0.3.
+    /// The changes by which roots have certified keys since the genesis. This is empty before rules 0.3.
     pub changes: Vec<NetworkChange>,
-    /// What the parties say of themselves, in the order of their names.
+    /// The parties' cards, which state their legal names and addresses, sorted by organisation.
     pub cards: Vec<SignedCard>,
     /// The system ledger's epoch changes up to its checkpoint: one step for each epoch after the first.
     pub system_steps: Vec<Step>,
@@ -108,7 +108,8 @@ pub struct Receipt {
     pub partition_steps: Vec<Step>,
     /// What happened to the offset, by level and organisation.
     pub evidence: Vec<Evidence>,
-    /// For each entry of `evidence` with a root of batches, the path from this batch. In the order of their leaves.
+    /// For each entry of `evidence` that signs a Merkle root of batches, the path from this batch to that root. The
+    /// paths are in the order of those entries' leaves.
     pub inclusions: Vec<Inclusion>,
     /// The partition's checkpoint that covers `evidence`.
     pub partition_note: Note,
@@ -123,7 +124,7 @@ pub struct Evidence {
     pub level: Level,
     /// The organisation concerned: the sender, or the one that retrieved, received, committed or was refused.
     pub org: OrgId,
-    /// The entry.
+    /// The ledger entry that records the event, with its proof.
     pub proof: Proof,
 }
 

@@ -1,4 +1,6 @@
-//! A checkpoint with its cosignatures as text: a C2SP signed note (`tlog-checkpoint`).
+//! This module writes and parses a checkpoint with its cosignatures as text.
+//!
+//! The format is a C2SP signed note (`tlog-checkpoint`).
 
 use super::text::{Lines, ParseError, base64, line};
 use crate::witness::{COUNTERSIGNATURES_MAX, Countersignature};
@@ -97,7 +99,7 @@ fn is_countersignature(line: &str) -> bool {
     blob.is_some_and(|(_, blob)| blob.len() == COUNTERSIGNATURE_BYTES.div_ceil(3) * 4)
 }
 
-/// Appends further lines to a note, as C2SP `tlog-cosignature` has them.
+/// Appends a line to a note for each countersignature, in the format of C2SP `tlog-cosignature`.
 pub(super) fn render_countersignatures(all: &[Countersignature], text: &mut String) {
     for Countersignature { node, org, key_id, time_s, signature } in all {
         let blob = STANDARD.encode([&key_id[..], &time_s.to_be_bytes(), &signature.0].concat());

@@ -1,4 +1,4 @@
-//! Who ordered a story's events and who countersigned them, in plain words.
+//! This module says, in plain words, who sequenced a story's events and who countersigned them.
 
 use super::Story;
 use crate::witness::CLOCK_TOLERANCE_MS;
@@ -7,10 +7,10 @@ use std::fmt;
 use waybill_types::calendar::utc;
 use waybill_types::{Membership, OrgId};
 
-/// The organisations that order a ledger in one epoch.
+/// The organisations that sequence a ledger in one epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Orderers {
-    /// Their names, in order.
+    /// The organisations' names, sorted and without duplicates.
     pub organisations: Vec<OrgId>,
     /// How many replicas they run.
     pub replicas: usize,
@@ -22,7 +22,7 @@ impl Orderers {
         Orderers { organisations: organisations.into_iter().collect(), replicas: membership.size() }
     }
 
-    /// The organisation, if one orders alone.
+    /// Returns the organisation, if a single one sequences the ledger.
     pub fn alone(&self) -> Option<&OrgId> {
         self.organisations.first().filter(|_| self.organisations.len() == 1)
     }
@@ -48,7 +48,7 @@ impl Story {
         format!("Sequenced by {}.", all.join(", then by "))
     }
 
-    /// An organisation that has ordered some of it alone.
+    /// Returns an organisation that has sequenced some of the story alone, if there is one.
     pub(super) fn lone_orderer(&self) -> Option<&OrgId> {
         self.orderers.iter().find_map(Orderers::alone)
     }
@@ -63,7 +63,8 @@ impl Story {
         Some(format!("Countersigned by {}.", all.join(", by ")))
     }
 
-    /// A sentence on the latest event, if a witness had seen it before the time that it bears.
+    /// Returns a warning if a witness countersigned the latest event before its recorded time, by more than the clock
+    /// tolerance.
     pub(super) fn time_warning(&self) -> Option<String> {
         let latest_ms = self.events.iter().map(|event| event.time_ms).max()?;
         let witness = self.countersignatures.iter().min_by_key(|signed| signed.time_s)?;

@@ -1,4 +1,4 @@
-//! Who a story's signers are: the roots that have certified their keys, and what they say of themselves.
+//! This module identifies a story's signers, by the roots that certified their keys and by their cards.
 
 use super::{Event, ParseError, Story, VerifyError};
 use crate::genesis::Agreement;
@@ -14,13 +14,13 @@ pub(super) const BAD_CARD: &str = "its root has not signed it, or its fields are
 /// An organisation that has signed something in a story, with keys that its root has certified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Party {
-    /// Its name in the network.
+    /// The organisation's name in the network.
     pub org: OrgId,
     /// The root that has certified those keys. If there are several, the oldest.
     pub root: PublicKey,
     /// The roots before that one, oldest first. Each has signed the change to the next.
     pub earlier_roots: Vec<PublicKey>,
-    /// Its own statement, if the receipt has one.
+    /// The organisation's own statement of its legal name and address, if the receipt has one.
     pub card: Option<Arc<Card>>,
 }
 
@@ -42,7 +42,8 @@ impl Cards {
         Ok(Cards(cards.iter().map(|signed| (signed.card.org.clone(), Arc::new(signed.card.clone()))).collect()))
     }
 
-    /// The parties of these events, in the order of their names. One that has used an uncertified key is left out.
+    /// Returns the parties of these events, sorted by name. An organisation that has used an uncertified key is left
+    /// out.
     pub fn parties(&self, events: &[Event], keyring: &Keyring) -> Vec<Party> {
         let mut roots: BTreeMap<&OrgId, &[PublicKey]> = BTreeMap::new();
         for (org, node) in events.iter().flat_map(signers) {
@@ -79,11 +80,11 @@ impl fmt::Display for Party {
     }
 }
 
-/// Checks that organisations are the ones whose roots the verifier knows from elsewhere, such as a contract. That holds even if the
-/// genesis file comes from an opponent.
+/// Checks that organisations have the roots that the verifier knows from elsewhere, such as a legal contract. The check
+/// is sound even if the genesis file comes from an opponent.
 #[derive(Debug)]
 pub struct RequiredRoots {
-    /// Any of an organisation's fingerprints will do. The flag says whether a story has had its signature.
+    /// For each organisation, the acceptable fingerprints, and whether any story so far has its signature.
     wanted: BTreeMap<OrgId, (Vec<Fingerprint>, bool)>,
 }
 

@@ -1,4 +1,4 @@
-//! A [`Proof`] in a receipt's text.
+//! This module writes and parses a [`Proof`] in a text receipt.
 
 use super::text::{Lines, ParseError, base64, line};
 use crate::evidence::Proof;

@@ -1,4 +1,4 @@
-//! A partition's own ledger as a source of receipts, on the nodes that have a replica.
+//! This module makes a partition's own ledger a source of receipts, on the nodes that have a replica.
 
 use super::{Deliveries, LedgerSource, Level, SourceError};
 use crate::partition::{ReadError, Reader, SignedLeaf};
@@ -59,7 +59,8 @@ impl Reader {
         let has = |offset| Ok::<_, ReadError>(self.entry_at(offset)?.filter(|entry| entry.base_offset <= offset));
         let (Some(_), Some(newest), Some(config)) = (has(first)?, has(last)?, self.config()) else { return Ok(None) };
         let Some(signed) = batches else {
-            // Whoever knows of a batch knows the rules under which it was sent.
+            // Use the rules under which the newest batch was sent, because any receiver that knows of the batch also
+            // knows those rules.
             return Ok(Some(!self.terms().rules_at(newest.height, config.rules).receivers_sign_for_content()));
         };
         let all = self.batches_at_revision(first..=last, signed)?;

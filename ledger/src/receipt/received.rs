@@ -1,4 +1,4 @@
-//! What a receiver has signed for: offsets, or the bytes.
+//! This module proves and checks what a receiver has signed for: only offsets, or the batch's bytes.
 
 use super::{Deliveries, Event, Level, SourceError, Story, VerifyError};
 use crate::evidence::{Inclusion, signed_batches};
@@ -12,7 +12,7 @@ pub(super) const NOT_SIGNED_FOR: &str = "the receiver has not signed for this ba
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
 #[strum(serialize_all = "kebab-case")]
 pub enum SignedFor {
-    /// None: only for its offsets, as before rules 0.4.
+    /// The receiver signed only for the batch's offsets, as before rules 0.4.
     Offsets,
     /// The batch as it was sent.
     Sent,
@@ -22,8 +22,8 @@ pub enum SignedFor {
     OtherRewrite,
 }
 
-/// The inclusion of the batches at `wanted` in what a leaf signs for. `None` if the leaf has no root, or one that this ledger's batches
-/// do not have: then it is no evidence about their content.
+/// Proves that the batches at `wanted` are under the Merkle root that a leaf signs. Returns `None` if the leaf has no
+/// root, or if its root does not match this ledger's batches. Such a leaf is not evidence about their content.
 pub(super) fn prove(
     source: &(impl Deliveries + ?Sized),
     (leaf_index, entry): (u64, &LedgerEntry),
@@ -54,7 +54,7 @@ pub(super) fn check(stories: &mut [Story], inclusions: &[Inclusion]) -> Result<(
     Ok(())
 }
 
-/// From the inclusions with which these stories have passed the [`check`], makes those for some of them.
+/// Derives the inclusions for the stories in `kept` from the inclusions with which all `stories` passed the [`check`].
 pub(super) fn narrow(stories: &[Story], inclusions: &[Inclusion], kept: &[Story]) -> Option<Vec<Inclusion>> {
     let all = roots_in(stories).ok()?;
     let kept = roots_in(kept).ok()?;
@@ -89,7 +89,8 @@ fn error(receiver: &OrgId) -> VerifyError {
 }
 
 impl Story {
-    /// What a receiver has signed for. If it has signed twice, that which the story shows. `None` if it has not signed.
+    /// Returns the form of the batch that a receiver signed for, or `None` if it has not signed. If it signed twice,
+    /// this is the form that the story shows.
     pub fn signed_for(&self, receiver: &OrgId) -> Option<SignedFor> {
         let mut forms = self.receipts().filter(|event| event.org == *receiver).map(|event| self.form_of(event));
         let first = forms.next()?;
@@ -101,7 +102,8 @@ impl Story {
         self.receipts().map(|event| &event.org).collect::<BTreeSet<_>>().into_iter()
     }
 
-    /// Whether the receiver has signed for the very bytes that the story shows or, without content, that its sender has signed.
+    /// Whether the receiver signed for exactly the bytes that the story shows or, if the receipt has no content, for
+    /// bytes that the sender signed.
     pub fn has_both_signatures(&self, receiver: &OrgId) -> bool {
         match self.signed_for(receiver) {
             Some(SignedFor::Sent) => !self.shows_rewrite(),
@@ -110,7 +112,7 @@ impl Story {
         }
     }
 
-    /// Whether the receipt has the batch, and in another form than it was sent in.
+    /// Whether the receipt contains the batch in a different form from the one that was sent.
     pub(super) fn shows_rewrite(&self) -> bool {
         self.opened.zip(self.send()).is_some_and(|(opened, send)| opened != send.commitment)
     }
@@ -168,7 +170,7 @@ impl Story {
                 }
                 _ => Some(format!("ANOTHER FORM: {org} signed for a rewritten batch that this receipt does not show.")),
             };
-            // Whoever has checked a file has read it.
+            // An organisation that has checked a file has read it, so it needs no warning about ciphertext.
             let has_read = self.checked_by().any(|checker| checker == org);
             let sealed = (self.is_sealed() && !has_read).then(|| {
                 format!("ONLY CIPHERTEXT: the batch is sealed, and the signature of {org} does not prove that it had the key.")

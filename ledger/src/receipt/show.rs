@@ -1,4 +1,6 @@
-//! Renders a story's records or its file. They are other people's text, so all of it is quoted and escaped.
+//! This module renders a story's records or its file.
+//!
+//! The content was written by other people, so all of it is quoted and escaped.
 
 use super::{Content, Level, Record, Story};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -39,7 +41,7 @@ impl Story {
         Some([title].into_iter().chain(records.iter().map(line)).collect::<Vec<_>>().join("\n"))
     }
 
-    /// What a reader must know beside the content.
+    /// Returns the warnings that a reader must see next to the content.
     pub(super) fn content_warnings(&self) -> impl Iterator<Item = String> {
         let is_in_place = self.send().and_then(|send| send.piece.as_ref()).is_some_and(|it| it.kind.is_in_place());
         let is_confirmed = self.events.iter().any(|it| it.level == Level::Rechecked && it.received == self.opened);

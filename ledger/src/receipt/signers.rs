@@ -1,10 +1,12 @@
-//! Whose signatures count on one ledger of a receipt.
+//! This module decides whose signatures count on one ledger of a receipt.
 //!
-//! A key counts if its organisation's root has certified it. Receipts from before rules 0.3 carry no such certificates, so there a key
-//! also counts on the word of replicas that could not have invented it alone: those of several organisations, or of its own. A forger
-//! gains nothing by claiming old rules, since one organisation's word never counts for another's key.
+//! A key counts if its organisation's root has certified it. Receipts from before rules 0.3 carry no such certificates.
+//! In those receipts, a key also counts if the replicas that named it belong to several organisations, or to the key's
+//! own, so that no other organisation can have invented it alone. A forger gains nothing by claiming old rules, since
+//! one organisation's word never counts for another's key.
 //!
-//! From rules 0.3 on, a certified key counts even if no epoch names it: replicas admit origins without one.
+//! From rules 0.3 on, a certified key counts even if no epoch names it, because replicas admit origins without starting
+//! a new epoch.
 
 use crate::keyring::Keyring;
 use std::sync::Arc;
@@ -17,9 +19,10 @@ pub(super) const UNCERTIFIED_KEY: &str = "it relies on a key that its organisati
 #[derive(Clone, Debug)]
 pub(super) struct Signers {
     keyring: Arc<Keyring>,
-    /// Those that count come first. The others are kept to say why a signature does not.
+    /// The named nodes, with those whose keys count first. The others are kept so that an error can say why a signature
+    /// does not count.
     named: Vec<Member>,
-    /// The uncertified keys that count.
+    /// The uncertified keys that count because replicas vouch for them.
     vouched: Vec<Member>,
     rules: Rules,
 }
@@ -31,7 +34,7 @@ impl Signers {
         Signers { keyring: Arc::new(keyring), named, vouched: Vec::new(), rules }
     }
 
-    /// No signers yet, for a ledger that this one has created.
+    /// Returns an empty set of signers with the same keyring and rules, for a ledger that this ledger has created.
     pub fn of_new_ledger(&self) -> Self {
         Signers { keyring: self.keyring.clone(), named: Vec::new(), vouched: Vec::new(), rules: self.rules }
     }
@@ -64,7 +67,7 @@ impl Signers {
         self.named.extend(others);
     }
 
-    /// Everybody who may have signed. Whoever has must still pass [`check`](Self::check).
+    /// Returns every node that may have signed. The node that did sign must still pass [`check`](Self::check).
     pub fn named(&self) -> &[Member] {
         &self.named
     }

@@ -1,5 +1,7 @@
-//! A step from one epoch of a ledger to the next: the entry that decided the new replicas, with the old replicas'
-//! certificate for their last height. Or a takeover that their root has signed, with the successor's certificate.
+//! A step proves the change from one epoch of a ledger to the next.
+//!
+//! It is the entry that decided the new replicas, with the old replicas' certificate for their last height. If the old
+//! replicas were lost, it is a takeover signed by their root, with the successor's certificate.
 
 use super::signers::UNCERTIFIED_KEY;
 use super::story::{Handover, Witnesses};
@@ -22,7 +24,8 @@ pub struct Step {
     pub epoch: Epoch,
     /// The deciding vote, or the takeover.
     pub proof: Proof,
-    /// The checkpoint of the previous epoch's last height, or the successor's that covers the takeover.
+    /// The checkpoint of the previous epoch's last height or, after a takeover, the successor's checkpoint that covers
+    /// it.
     pub note: Note,
 }
 
@@ -71,7 +74,8 @@ fn take(step: &Step, trusted: &mut Trusted) -> Result<(), VerifyError> {
     Ok(())
 }
 
-/// Moves on to a successor's epoch. This comes before its leaf is proved, since the successor has signed the proof.
+/// Moves on to a successor's epoch. This must happen before the takeover's leaf is proved, because the successor signed
+/// that proof.
 pub(super) fn take_over(trusted: &mut Trusted, takeover: &Takeover) -> Result<(), &'static str> {
     if !takeover.follows(trusted.cluster, &trusted.membership) {
         return Err("the takeover does not follow these replicas, or its root has not signed it");

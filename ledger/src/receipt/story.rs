@@ -1,4 +1,4 @@
-//! [`Story`]: what a verified receipt proves, and its rendering as text.
+//! This module defines [`Story`], the facts that a verified receipt proves, and renders it as text.
 
 use super::{Content, Level, Orderers, Party, SignedFor};
 use crate::state_machine::RefuseReason;
@@ -41,17 +41,17 @@ pub struct Story {
     pub created_ms: u64,
     /// The events, starting with the send.
     pub events: Vec<Event>,
-    /// Who has signed them.
+    /// The organisations that signed the events.
     pub parties: Vec<Party>,
     /// The partition's checkpoint that covers all events.
     pub checkpoint: Checkpoint,
     /// Who signed that checkpoint.
     pub witnesses: Witnesses,
-    /// Who has ordered the partition, from the first event up to that checkpoint.
+    /// The organisations that sequenced the partition, from the first event up to that checkpoint.
     pub orderers: Vec<Orderers>,
     /// The other organisations that have signed that checkpoint, each with its own time.
     pub countersignatures: Vec<Countersignature>,
-    /// False if keys count that only the replicas vouch for, as in receipts from before rules 0.3.
+    /// False if any key was accepted only because the replicas vouch for it, as in receipts from before rules 0.3.
     pub keys_are_certified: bool,
     /// The signers of the system ledger's checkpoint that covers the topic's creation.
     pub system_witnesses: Witnesses,
@@ -66,7 +66,7 @@ pub struct Story {
 /// A change of a ledger's replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handover {
-    /// The ledger.
+    /// The ledger whose replicas changed: the system ledger or the partition.
     pub ledger: LedgerId,
     /// The replicas from then on.
     pub members: Vec<Member>,
@@ -78,7 +78,7 @@ pub struct Handover {
     pub height: Height,
     /// The previous replicas that certified that block, or else the successor.
     pub witnesses: Witnesses,
-    /// What their root has signed in place of their votes, if they were lost.
+    /// The takeover that the previous replicas' root signed in place of their votes, if they were lost.
     pub takeover: Option<Takeover>,
 }
 
@@ -100,7 +100,7 @@ pub struct Event {
     pub offsets: RangeInclusive<Offset>,
     /// The ledger's entry.
     pub leaf: Leaf,
-    /// Its index in the ledger's tree.
+    /// The entry's index in the ledger's tree.
     pub leaf_index: u64,
     /// The commitment that a receiver has signed for the batch, unless it signed only for offsets.
     pub received: Option<Commitment>,
@@ -126,11 +126,11 @@ impl Event {
 /// The organisations whose replicas signed a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Witnesses {
-    /// Their names, in order.
+    /// The organisations' names, sorted and without duplicates.
     pub organisations: Vec<OrgId>,
     /// How many replicas signed.
     pub signatures: usize,
-    /// How many replicas order the ledger.
+    /// How many replicas sequence the ledger.
     pub replicas: usize,
     /// How many organisations those replicas belong to.
     pub replica_organisations: usize,
@@ -211,7 +211,7 @@ impl Story {
         of_ledgers.chain(self.receiver_warnings()).chain(self.content_warnings())
     }
 
-    /// Those about takeovers and contradicting times.
+    /// Returns the warnings about takeovers and contradicting times.
     pub fn history_warnings(&self) -> impl Iterator<Item = String> {
         let takeovers = self.handovers.iter().filter(|handover| handover.takeover.is_some()).map(Handover::to_string);
         takeovers.chain(self.time_warning())

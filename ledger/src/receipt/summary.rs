@@ -1,4 +1,4 @@
-//! A one-screen summary of a whole receipt.
+//! This module summarises all the stories of a receipt on one screen.
 
 use super::{Content, Level, Story};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,14 +19,15 @@ pub struct Summary {
     partitions: BTreeMap<u32, (Offset, Offset, u64)>,
     /// How many offsets have this evidence.
     levels: BTreeMap<(Level, OrgId), u64>,
-    /// How many offsets each sentence on who has ordered is about.
+    /// For each "Sequenced by" sentence, the number of offsets that it applies to.
     orderers: BTreeMap<String, u64>,
     /// How many offsets each organisation has countersigned, and when it did so last.
     countersigned: BTreeMap<OrgId, (u64, u64)>,
-    /// How many offsets only their lone orderer has signed for.
+    /// The number of offsets that one organisation sequenced alone and that no other has countersigned.
     not_countersigned: u64,
     parties: BTreeSet<String>,
-    /// How many offsets each sentence on two signatures is about.
+    /// For each sentence saying that sender and receiver signed the same bytes, the number of offsets that it applies
+    /// to.
     two_signatures: BTreeMap<String, u64>,
     witnesses: BTreeSet<String>,
     warnings: BTreeSet<String>,

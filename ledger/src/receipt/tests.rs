@@ -1,4 +1,4 @@
-//! One standard story, exported and verified; then everything that must not verify.
+//! These tests export and verify receipts of the standard story, and check that forgeries do not verify.
 
 mod bundles;
 mod content;

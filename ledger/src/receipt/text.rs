@@ -1,4 +1,6 @@
-//! Renders and parses receipt format 1. Each receipt has exactly one valid text.
+//! This module renders and parses receipt format 1.
+//!
+//! Each receipt has exactly one valid text.
 
 use super::note::{Note, parse_countersignatures, render_countersignatures};
 use super::step::Step;
@@ -40,7 +42,8 @@ pub enum ParseError {
     Encoding(#[from] DecodeError),
 }
 
-/// What to append to an error if a file begins like a binary receipt with other line ends or in another encoding. That cannot be undone.
+/// Returns advice to append to an error, if a file begins like a binary receipt whose line ends or encoding were
+/// changed. Such a conversion cannot be undone.
 pub fn remedy_if_converted(start: &[u8]) -> &'static str {
     const REMEDY: &str = ". Its line ends or its encoding were changed, perhaps by an editor or a mail program. A binary receipt must \
                           arrive byte for byte: have it sent again in an archive, or as a certificate";
@@ -93,7 +96,7 @@ fn section(text: &mut String, label: &str, org: &OrgId, proof: &Proof) {
     text.push('\n');
 }
 
-/// A line and an empty one for each item.
+/// Writes each item as a line of Base64, followed by an empty line.
 fn render_encoded(text: &mut String, name: &str, items: &[impl Codec]) {
     for item in items {
         line(text, format_args!("{name} {}\n", STANDARD.encode(item.to_bytes())));

@@ -1,7 +1,8 @@
-//! Adjusts the times of one delivery to the order in which its steps really happen.
+//! This module adjusts the times of one delivery to the order in which its steps really happen.
 //!
-//! Sender and receiver report independently, so their reports reach the ledger in any order. A leaf's time only says "no later than".
-//! Such a bound stays true when it is raised, and an undisputed `Receive` bounds the retrieval too.
+//! Sender and receiver report independently, so their reports reach the ledger in any order. A leaf's time is only an
+//! upper bound on when the event happened. Such a bound stays true when it is raised, and an undisputed `Receive` is an
+//! upper bound for the retrieval too.
 
 use super::{Event, Level};
 

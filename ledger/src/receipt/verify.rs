@@ -1,4 +1,6 @@
-//! Verifies a receipt's text and returns its [`Story`], trusting only the genesis.
+//! This module verifies a text receipt and returns its [`Story`], trusting only the genesis.
+//!
+//! The verifier of bundles shares its checks.
 
 use super::parties::{BAD_CARD, Cards};
 use super::received::{self, NOT_SIGNED_FOR};
@@ -49,7 +51,7 @@ pub enum VerifyError {
     /// A checkpoint's signatures do not form a valid certificate.
     #[error("the checkpoint of {ledger}: {reason}")]
     Certificate {
-        /// The ledger.
+        /// The ledger that the checkpoint belongs to.
         ledger: LedgerId,
         /// What is wrong.
         reason: CertificateError,
@@ -57,14 +59,14 @@ pub enum VerifyError {
     /// A batch is not what its sender signed, or cannot be read.
     #[error("the content of partition {partition}, offset {offset}: {reason}")]
     Content {
-        /// The partition.
+        /// The partition that contains the batch.
         partition: u32,
         /// An offset of the batch.
         offset: Offset,
         /// What is wrong.
         reason: String,
     },
-    /// The receipt is intact, but not that of the file with which it was compared.
+    /// The receipt is intact, but does not match the file that it was compared with.
     #[error("{0}")]
     OtherFile(String),
     /// The receipt is intact, but an organisation in it lacks the root that was required.
@@ -122,7 +124,7 @@ pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
     verify_with(text, genesis, &[])
 }
 
-/// The same for a verifier that knows these changes of the network.
+/// Like `verify`, for a verifier that also knows these changes of the network.
 pub(super) fn verify_with(text: &str, genesis: &Genesis, changes: &[NetworkChange]) -> Result<Story, VerifyError> {
     let receipt = Receipt::parse(text)?;
     let network = genesis.network_id();
@@ -198,7 +200,7 @@ impl Created {
         })
     }
 
-    /// One of its partitions in its first epoch.
+    /// Returns what can be trusted about one of the topic's partitions in its first epoch.
     pub(super) fn partition(&self, partition: u32) -> Result<Trusted, VerifyError> {
         let Created { topic, founders, system, .. } = self;
         let unknown = || evidence_error("created", &topic.owner, "the topic has no such partition");
@@ -256,7 +258,8 @@ impl Created {
         })
     }
 
-    /// What evidence about files must have in common with the topic.
+    /// Checks that evidence about files fits the topic, and that only the sender or the topic's owner has dropped a
+    /// file.
     fn check_files(&self, events: &[Event]) -> Result<(), &'static str> {
         let Some((sent, send)) = events.first().and_then(|sent| Some((sent, sent.send()?))) else { return Ok(()) };
         if send.piece.is_some() && !(self.topic.has_files() && send.record_count == 1) {
@@ -274,11 +277,11 @@ pub(super) struct Trusted {
     pub(super) ledger: LedgerId,
     pub(super) network: NetworkId,
     pub(super) cluster: ClusterId,
-    /// Its replicas in the epoch reached so far.
+    /// The ledger's replicas in the epoch reached so far.
     pub(super) membership: Membership,
     /// Every node that may have signed an entry, with its keys.
     pub(super) signers: Signers,
-    /// The last height and the orderers of each earlier epoch.
+    /// The last height of each earlier epoch, and the organisations that sequenced it.
     pub(super) earlier: Vec<(Height, Orderers)>,
     /// The changes of replicas that lead here from the genesis.
     pub(super) handovers: Vec<Handover>,
@@ -306,7 +309,8 @@ impl Trusted {
         self.signers.check(&actor).map(|()| (leaf, actor))
     }
 
-    /// Who has ordered from this height on. The later ones count too, since only the last certificate proves the leaves.
+    /// Returns who has sequenced the ledger from this height on. Later epochs count too, since only the last
+    /// certificate proves the leaves.
     fn orderers_since(&self, height: Height) -> Vec<Orderers> {
         let earlier = self.earlier.iter().filter(|(last, _)| *last >= height).map(|(_, orderers)| orderers.clone());
         let mut all: Vec<_> = earlier.chain([Orderers::new(&self.membership)]).collect();

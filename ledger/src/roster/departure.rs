@@ -1,7 +1,7 @@
-//! The network as an organisation sees it after its removal: its own nodes are the only ones left.
+//! This module builds the network as an organisation sees it after its removal.
 //!
-//! Its copy of the system ledger ends there. Its root can still replace its nodes, by changes that are on no ledger and that only
-//! those nodes know of.
+//! In that view its own nodes are the only ones left, and its copy of the system ledger ends at the removal. Its root
+//! can still replace its nodes, by changes that are on no ledger and that only those nodes know of.
 
 use super::Roster;
 use std::collections::BTreeMap;
@@ -14,14 +14,15 @@ use waybill_types::{NetworkChange, OrgId, OrganisationNodes, PublicKey, Rules};
 pub struct Departure {
     /// The network's changes up to the removal, and then the organisation's own.
     pub changes: Vec<NetworkChange>,
-    /// How many of them are the network's.
+    /// The number of leading `changes` that are the network's.
     pub network_changes: usize,
     /// The roster after all of them. It [is alone](Roster::is_alone).
     pub roster: Roster,
 }
 
 impl Departure {
-    /// Verifies changes that begin at the network's founding. `None` unless they remove `org` and do not admit it again.
+    /// Looks for the removal of `org` in `changes`, which begin at the network's founding, and verifies them. Returns
+    /// `None` unless they remove `org` and do not admit it again.
     pub fn find(founders: Roster, org: &OrgId, changes: &[NetworkChange]) -> Option<Self> {
         let removes = |change: &NetworkChange| change.part.org.id == *org && change.part.nodes.is_empty();
         let (until_removal, later) = changes.split_at(changes.iter().rposition(removes)? + 1);
@@ -42,7 +43,7 @@ impl Departure {
 
 /// The last nodes of each organisation that has been removed.
 ///
-/// Only applying the changes tells them, so they are neither encoded nor compared.
+/// They can be learned only by applying the changes, so they are neither encoded nor compared.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Former(BTreeMap<OrgId, Arc<OrganisationNodes>>);
 
@@ -64,7 +65,8 @@ impl PartialEq for Former {
 impl Eq for Former {}
 
 impl Roster {
-    /// What an organisation goes by if it has been removed: it has its last nodes, all others have left, and there is no core.
+    /// Returns the roster that a removed organisation works with: it has its last nodes, all other organisations have
+    /// left, and there is no core. Returns `None` unless `org` is known to have been removed.
     pub fn alone(&self, org: &OrgId) -> Option<Roster> {
         let ours = self.former.0.get(org)?;
         let mut alone = Roster { former: Former::default(), since_removal: vec![ours.clone()], ..self.clone() };
@@ -78,7 +80,7 @@ impl Roster {
         Some(alone)
     }
 
-    /// Whether this is what [`alone`](Self::alone) has made.
+    /// Returns whether this is a removed organisation's roster, as made by [`alone`](Self::alone).
     pub fn is_alone(&self) -> bool {
         !self.since_removal.is_empty()
     }
@@ -98,7 +100,8 @@ impl Roster {
         self.former.0.iter().find(|(_, part)| part.org.root_key == root).map(|(org, _)| org)
     }
 
-    /// A roster that is alone takes only new nodes of its one organisation.
+    /// Applies a change if it is valid, and returns whether it was. A removed organisation's roster accepts only that
+    /// organisation's own changes.
     fn try_apply(&mut self, change: &NetworkChange) -> bool {
         let is_valid = match self.is_alone() {
             true => self.is_own(change) && self.check_under(Rules::NEWEST, change).is_ok(),

@@ -1,7 +1,8 @@
-//! Rosters that lack the changes of some members, as a hidden member's does.
+//! This module handles rosters that lack the changes of some members, as a hidden member's roster does.
 //!
-//! Each organisation's own changes are numbered by themselves, so they have no gaps in any roster. Removals share one counter, in
-//! which a member sees gaps. For the same reason, the number of all changes does not say which of two rosters is newer.
+//! Each organisation's own changes have a counter of their own, so they have no gaps in any roster. Removals share one
+//! counter, in which a hidden member sees gaps. Because changes may be missing, the total number of changes does not
+//! say which of two rosters is newer.
 
 use super::Roster;
 use std::collections::BTreeSet;
@@ -11,11 +12,11 @@ use waybill_types::{NetworkChange, OrgId};
 /// Which changes a roster may lack. That depends on where it comes from, so it is neither encoded nor compared.
 #[derive(Clone, Debug)]
 pub(super) enum Extent {
-    /// None: it is the system ledger's.
+    /// The roster lacks no change, because it is the system ledger's.
     Whole,
-    /// Those of any member, since it comes from a file or a message.
+    /// The roster may lack the changes of any member, since it comes from a file or a message.
     Unknown,
-    /// Those of the members that this one does not know.
+    /// The roster is this hidden member's, and lacks the changes of the members that it does not know.
     SeenBy(OrgId),
 }
 
@@ -28,7 +29,7 @@ impl PartialEq for Extent {
 impl Eq for Extent {}
 
 impl Roster {
-    /// The same, for a list of changes that may be a hidden member's.
+    /// Returns this roster, made to accept a list of changes that may have gaps, as a hidden member's list does.
     pub fn allowing_gaps(self) -> Self {
         Roster { extent: Extent::Unknown, ..self }
     }
@@ -60,8 +61,8 @@ impl Roster {
     }
 }
 
-/// Of a network's changes, those that every hidden member gets: its own, and those of whoever is or was in the core. `founders` is the
-/// roster before the first.
+/// Selects the network's changes that every hidden member gets: its own, and those of every organisation that is or was
+/// in the core. `founders` is the roster before the first change.
 pub fn changes_shown_to(member: &OrgId, founders: &Roster, changes: &[NetworkChange]) -> Vec<NetworkChange> {
     let mut shown: BTreeSet<&OrgId> = founders.organisations().chain([member]).collect();
     let mut present: BTreeSet<&OrgId> = founders.organisations().collect();

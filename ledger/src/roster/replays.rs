@@ -1,9 +1,10 @@
-//! Keeps a change that was made once from being made again by somebody who has a copy.
+//! This module keeps anybody who has a copy of a signed change from replaying it.
 //!
-//! Approved changes and an organisation's own have separate counters. Unless a change names a role, its signatures do not say
-//! which is meant. So the approved change that gave an organisation its second node can also pass as its own change that dismisses
-//! a third, or brings back a replaced key. The roster does not keep earlier changes, so rules 0.4 refuse each one that could be such
-//! a copy. The same change with a role is never one.
+//! Approved changes and an organisation's own changes have separate counters. Unless a change names a role, its
+//! signatures do not say which counter is meant. The approved change that gave an organisation its second node could
+//! therefore also pass as its own change that dismisses a third node, or that brings back a replaced key. The roster
+//! does not keep earlier changes, so rules 0.4 refuse every change that could be such a copy. A change that names a
+//! role can never be one.
 
 use super::{ChangeError, Roster};
 use waybill_types::{NetworkChange, NodeId, OrganisationNodes, Rules};
@@ -15,7 +16,8 @@ impl Roster {
         let knows_roles = rules.know_members() || !self.roles.is_empty();
         let role = self.role(&part.org.id);
         let change = self.change_to(part);
-        // Whatever the counters are now, they may have moved when the change is submitted.
+        // Do not rely on the counters' current values, because they may have moved by the time that the change is
+        // submitted.
         match role.filter(|_| knows_roles && self.repeats_nodes(&change)) {
             Some(role) => self.change_with_role(change.part, role),
             None => change,
@@ -37,14 +39,16 @@ impl Roster {
         )))
     }
 
-    /// Whether a change of the other kind, without a role, may have given the organisation nodes with these numbers.
+    /// Returns whether an earlier change without a role, under the other counter, may have given the organisation
+    /// exactly these node ids.
     fn repeats_nodes(&self, change: &NetworkChange) -> bool {
         let org = &change.part.org.id;
         let nodes: Vec<NodeId> = change.part.nodes.iter().map(|node| node.id).collect();
         if !self.is_own(change) {
             return self.generations_of(org).contains(&nodes);
         }
-        // An approved change that leaves it any nodes has added some to the core.
+        // Unless it removed the organisation, an approved change without a role has added nodes to the core. Look for
+        // such a step in the core's history.
         let its = |core: &[NodeId]| Vec::from_iter(core.iter().copied().filter(|node| self.owner(*node) == Some(org)));
         self.generations.windows(2).any(|pair| its(&pair[1]) == nodes && its(&pair[0]).len() < nodes.len())
     }

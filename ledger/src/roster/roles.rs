@@ -1,4 +1,6 @@
-//! What the roster keeps about organisations whose role a change has named. All others are in the core.
+//! This module holds what the roster keeps about organisations whose role a change has named.
+//!
+//! Every other organisation is in the core.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ struct Named {
     role: Role,
     /// The revision of the last approved change that named its role, or 0.
     approved: u64,
-    /// Its nodes after each change of them. The roster's own list has only the core's.
+    /// The organisation's nodes after each change to them. The roster's own list of generations covers only the core.
     generations: Arc<Vec<Vec<NodeId>>>,
 }
 codec_struct!(Named { role, approved, generations });
@@ -38,7 +40,7 @@ impl Roles {
         self.named.get(org).map(|named| &named.generations[..])
     }
 
-    /// Begins to keep an organisation, with its nodes so far, unless it is kept already.
+    /// Starts to track an organisation, given its generations of nodes so far, unless it is already tracked.
     pub fn begin(&mut self, org: &OrgId, generations: Vec<Vec<NodeId>>) {
         self.named.entry(org.clone()).or_insert(Named {
             role: Role::Core,

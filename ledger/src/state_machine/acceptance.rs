@@ -1,7 +1,8 @@
-//! Which owners' grants each organisation accepts.
+//! Records which owners' grants each organisation accepts.
 //!
-//! A topic's policy has only the partners that accept it. So a grant that is unanswered or declined acts like a revoked one on every
-//! node: it starts no replica, link or pull, and erasures still reach what was received before.
+//! A topic's policy lists only the partners that accept the topic. An unanswered or declined grant therefore acts like
+//! a revoked one on every node: it starts no replica, link or pull, and erasures still reach the batches that were
+//! received before.
 
 use super::{SystemState, Topic, check_topic_name};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,15 +14,16 @@ use waybill_types::digest::Hasher;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Digest, OrgId, Rejection, codec_struct};
 
-/// How many single topics one organisation can have accepted or declined.
+/// The most individual topics that one organisation can have accepted or declined.
 pub const TOPIC_RESPONSES_MAX: usize = 1_000;
 
 /// All responses. While there is nothing to record, this is left out of the state's encoding and root.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Responses {
-    /// Whether a network that began under earlier rules has recorded who shared with whom.
+    /// Whether this network began under earlier rules, and has since recorded the responses that its existing grants
+    /// imply.
     is_upgraded: bool,
-    /// By receiver and owner.
+    /// The recorded responses, keyed by receiver and then by owner.
     given: BTreeMap<OrgId, Arc<BTreeMap<OrgId, ToOwner>>>,
     /// The cached digest of the fields above. Cleared by any change.
     digest: OnceLock<Digest>,
@@ -30,7 +32,7 @@ pub(super) struct Responses {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ToOwner {
     all: Option<Response>,
-    /// These take precedence.
+    /// Responses to individual topics, which take precedence over `all`.
     topics: BTreeMap<String, Response>,
 }
 codec_struct!(ToOwner { all, topics });
@@ -45,13 +47,14 @@ impl SystemState {
             .or_else(|| self.may_be_unseen(receiver, owner).then_some(Response::Accepted))
     }
 
-    /// The same for one topic, by its owner's name for it.
+    /// Returns how an organisation responds to the grants for one topic, falling back to its response to the owner.
+    /// `topic` is the owner's name for the topic.
     pub fn response_to_topic(&self, receiver: &OrgId, owner: &OrgId, topic: &str) -> Option<Response> {
         let recorded = self.responses.to(receiver, owner).and_then(|given| given.topics.get(topic));
         recorded.copied().or_else(|| self.response(receiver, owner))
     }
 
-    /// The single topics of an owner that an organisation has accepted or declined.
+    /// Lists the individual topics of an owner that an organisation has accepted or declined.
     pub fn topic_responses(&self, receiver: &OrgId, owner: &OrgId) -> impl Iterator<Item = (&str, Response)> {
         let topics = self.responses.to(receiver, owner).into_iter().flat_map(|given| &given.topics);
         topics.map(|(name, response)| (name.as_str(), *response))
@@ -67,8 +70,9 @@ impl SystemState {
         })
     }
 
-    /// Whether this is a hidden member's state, and the response is between two others. An entry that does not concern the member may
-    /// have implied it. The partitions' configurations have only those that accept.
+    /// Whether a response may exist that this state cannot see. That is so in a hidden member's state, for a response
+    /// between two other organisations: an entry that does not concern the member may have implied it. Assuming
+    /// acceptance is safe there, because the partitions' configurations list only partners that accept.
     fn may_be_unseen(&self, receiver: &OrgId, owner: &OrgId) -> bool {
         self.roster().viewer().is_some_and(|member| member != receiver && member != owner)
     }
@@ -148,14 +152,17 @@ impl SystemState {
         }
     }
 
-    /// Keeps the exchange with an organisation going after a change that may have taken it out of the core.
+    /// Records that existing partners accept `owner`, after a change that may have taken it out of the core. The core's
+    /// grants are accepted by default, so the exchange would otherwise stop.
     pub(super) fn keep_accepting(&mut self, owner: &OrgId) {
         if self.needs_acceptance() && !self.roster().is_core(owner) {
             self.accept_existing(Response::Core, |other| other == owner);
         }
     }
 
-    /// Happens with the first change under rules 0.4. The block that switches the rules still has the earlier state root.
+    /// Upgrades a network that began under earlier rules, by recording the responses that its existing grants imply.
+    /// This happens with the first change under rules 0.4, so the block that switches the rules still has the earlier
+    /// state root.
     fn begin_acceptance(&mut self) {
         if self.needs_acceptance() {
             return;
@@ -164,7 +171,8 @@ impl SystemState {
         responses.is_upgraded = true;
         responses.digest.take();
         self.accept_existing(Response::Earlier, |_| true);
-        // No ledger says who invited whom. A core of one has let every member in.
+        // No ledger records who invited whom. But if the core is a single organisation, it must have let every member
+        // in.
         let roster = self.roster().clone();
         if let [host] = roster.core().collect::<Vec<_>>()[..] {
             for guest in roster.organisations() {
@@ -173,7 +181,8 @@ impl SystemState {
         }
     }
 
-    /// Records the responses that existing grants and requests imply, to the owners that `counts` selects. No policy changes.
+    /// Records the responses that existing grants and requests imply, for the owners that `counts` selects. This
+    /// changes no topic's policy.
     fn accept_existing(&mut self, shared: Response, counts: impl Fn(&OrgId) -> bool) {
         let before = self.clone();
         let mut imply =

@@ -1,8 +1,8 @@
-//! The system ledger's access state: owners' grants for partners, changed topic settings, holds on partners, offers and
-//! access requests.
+//! Holds the system ledger's access state.
 //!
-//! A topic's policy is derived from this state and from the topic's creation: see [`Access::apply`]. While this state
-//! is empty it is left out of the state root, so the root is the same as under rules 0.1.
+//! That state consists of owners' grants for partners, changed topic settings, holds on partners, offers and access
+//! requests. A topic's policy is derived from this state and from the topic's creation: see [`Access::apply`]. While
+//! this state is empty it is left out of the state root, so the root is the same as under rules 0.1.
 
 use super::partner_holds::PartnerHolds;
 use super::topic::Topic;
@@ -21,7 +21,7 @@ pub(super) fn grants_max(rules: Rules) -> usize {
     if rules.fit_large_networks() { 50_000 } else { 10_000 }
 }
 
-/// How many of those grants can be patterns.
+/// How many of one organisation's grants can be patterns.
 pub(super) fn patterns_max(rules: Rules) -> usize {
     if rules.fit_large_networks() { 20_000 } else { 250 }
 }
@@ -35,17 +35,18 @@ const ADDRESSED_OFFERS_MAX: usize = 10_000;
 /// The longest description, purpose or reason, in bytes.
 pub const EXPLANATION_BYTES_MAX: usize = 4096;
 
-/// Each partner's operations, and when they end in milliseconds since 1970, if they do.
+/// The operations that each partner is allowed, each with its expiry in milliseconds since 1970, or `None` if it does
+/// not expire.
 pub(super) type Allowed = BTreeMap<(OrgId, PartnerOperation), Option<u64>>;
 
 /// Topics that others may ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offer<'a> {
-    /// Who offers them.
+    /// The organisation that offers the topics.
     pub owner: &'a OrgId,
-    /// The topics.
+    /// The name or prefix that selects the offered topics.
     pub topics: &'a TopicPattern,
-    /// What they have.
+    /// The owner's description of what the topics contain.
     pub description: &'a String,
     /// The only organisation that may ask, if there is one.
     pub to: Option<&'a OrgId>,
@@ -83,7 +84,7 @@ pub(super) struct Access {
     /// Derived: the size of `settings`, by owner.
     settings_bytes: BTreeMap<OrgId, usize>,
     offers: BTreeMap<(OrgId, TopicPattern), String>,
-    /// By owner and addressee.
+    /// The offers that are addressed to one organisation, keyed by owner and addressee.
     addressed_offers: BTreeMap<((OrgId, OrgId), TopicPattern), String>,
     /// Keyed by the requesting organisation.
     requests: BTreeMap<(OrgId, AccessRequest), Request>,
@@ -145,7 +146,8 @@ impl Access {
         patterns.flat_map(of_pattern).map(|(grant, height)| (grant, *height))
     }
 
-    /// The topics of each owner that its grants for an organisation select, including those for every organisation.
+    /// Lists, with their owners, the topic patterns of all grants that apply to `org`. Grants for every organisation
+    /// are included.
     pub fn granted_to<'a>(&'a self, org: &'a OrgId) -> impl Iterator<Item = (&'a OrgId, &'a TopicPattern)> {
         self.grants.iter().flat_map(move |(owner, grants)| {
             let for_it = grants.keys().filter(move |grant| grant.partner.as_ref().is_none_or(|partner| partner == org));
@@ -165,8 +167,9 @@ impl Access {
         })
     }
 
-    /// Who may do what with a topic under these grants about it, and until when. A grant counts for a partner that it names if that
-    /// `is_there`, and one for every organisation counts for those in `everyone`.
+    /// Works out who may do what with a topic, and until when, given the grants that match it. A grant that names a
+    /// partner counts only if `is_there` holds for that partner. A grant for every organisation counts for the
+    /// organisations in `everyone`.
     pub fn allowed<'a>(
         &self,
         topic: &Topic,
@@ -194,7 +197,8 @@ impl Access {
                     *own = own.or(*decision);
                 }
             }
-            // A denial for every organisation also reaches those that a grant for all would not.
+            // A denial for every organisation also applies to organisations outside `everyone`, which a grant for all
+            // would not reach.
             let is_denied = |operation| of_all.get(&operation).is_some_and(|decision| decision.denied);
             by_partner.iter_mut().for_each(|((_, operation), own)| own.denied |= is_denied(*operation));
             allowed.retain(|(org, operation), _| !is_denied(*operation) || *org == topic.owner || !is_there(org));
@@ -268,7 +272,8 @@ impl Access {
         if valid { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
-    /// Changes an owner's grants, and returns what changes as a result. `topics` are the owner's topics.
+    /// Changes an owner's grants, and returns the patterns of the topics whose access may have changed. `topics` looks
+    /// up the owner's topics by name.
     pub fn alter<'a>(
         &mut self,
         owner: &OrgId,
@@ -527,9 +532,10 @@ fn is_pattern(topics: &TopicPattern) -> bool {
     }
 }
 
-/// Set in the number of owners with grants where holds on partners follow the rest.
+/// A flag in the encoded number of owners with grants. It says that holds on partners follow the other fields.
 const PARTNER_HOLDS_FOLLOW: u32 = 0x8000_0000;
-/// The same for offers with an addressee, which come last.
+/// A flag in the encoded number of owners with grants. It says that offers with an addressee follow, after everything
+/// else.
 const ADDRESSED_OFFERS_FOLLOW: u32 = 0x4000_0000;
 
 impl Codec for Access {

@@ -1,6 +1,8 @@
-//! Who may submit to a ledger: the nodes that its first block and its epochs name, and those that its replicas have admitted since.
+//! Tracks which nodes may submit entries to a ledger.
 //!
-//! A state machine reads only its own chain, so it cannot look a key up on the system ledger. Each replica does that, and votes.
+//! They are the nodes that the ledger's first block and its epochs name, and the nodes that its replicas have admitted
+//! since. A state machine reads only its own chain, so it cannot look a key up on the system ledger. Instead, each
+//! replica looks the key up itself, and votes to admit it.
 
 use crate::epochs::{Term, Terms};
 use std::collections::BTreeMap;
@@ -10,11 +12,12 @@ use waybill_types::{Admission, Member, NodeId, OrgId, PublicKey, codec_struct};
 /// The admissions of a ledger, and the votes for its next one. Bounded by the nodes that the network has had.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Admissions {
-    /// That of the last one.
+    /// The number of the last admission that was decided, or 0 before the first.
     pub number: u64,
     /// The votes of the current replicas.
     pub votes: BTreeMap<NodeId, Arc<Admission>>,
-    /// What they say of a node overrides the first block and the epochs.
+    /// The nodes that admissions have named. An entry here overrides what the first block and the epochs say about the
+    /// node.
     named: Arc<BTreeMap<NodeId, Named>>,
 }
 codec_struct!(Admissions { number, votes, named });
@@ -22,7 +25,7 @@ codec_struct!(Admissions { number, votes, named });
 #[derive(Clone, Debug)]
 struct Named {
     member: Member,
-    /// A request may have been signed with it just before it was replaced.
+    /// The node's previous key. It is kept because a request may have been signed with it just before it was replaced.
     former_key: Option<PublicKey>,
     has_left: bool,
 }
@@ -51,7 +54,7 @@ impl Admissions {
         self.votes.clear();
     }
 
-    /// An epoch begins. What it says of a node is newer.
+    /// Starts an epoch. What the epoch says about a node is newer than any admission, and replaces it.
     pub fn on_epoch(&mut self, term: &Term) {
         self.votes.clear();
         if self.named.is_empty() {
@@ -94,7 +97,7 @@ impl Submitters {
         Submitters { present, ever, admissions: admissions.number }
     }
 
-    /// Those that may submit now, with their keys.
+    /// Returns the nodes that may submit now, with their keys.
     pub fn present(&self) -> &BTreeMap<NodeId, Member> {
         &self.present
     }

@@ -1,5 +1,7 @@
-//! The organisations' [cards](waybill_types::card). None is ever removed, so that an organisation cannot change what the receipts of
-//! its earlier deliveries call it.
+//! Stores the organisations' [cards](waybill_types::card) on the system ledger.
+//!
+//! No card is ever removed, so that an organisation cannot change the name that appears on the receipts of its earlier
+//! deliveries.
 
 use super::SystemState;
 use std::collections::BTreeMap;
@@ -19,7 +21,8 @@ impl SystemState {
         self.card_at(org, u64::MAX)
     }
 
-    /// The card that an organisation had at a time, in milliseconds since 1970, or else its first.
+    /// Returns the card that an organisation had at `time_ms`, in milliseconds since 1970. If it had none yet, returns
+    /// its first card.
     pub fn card_at(&self, org: &OrgId, time_ms: u64) -> Option<&SignedCard> {
         let cards = self.cards.get(org)?;
         let (_, card) = cards.iter().rfind(|(since_ms, _)| *since_ms <= time_ms).or(cards.first())?;

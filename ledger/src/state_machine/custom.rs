@@ -1,4 +1,6 @@
-//! A topic's WebAssembly contract on one partition: its module, its state, and the batches that it quarantines.
+//! Runs a topic's WebAssembly contract on one partition.
+//!
+//! This module keeps the contract's code, its state, and the batches that it quarantines.
 //!
 //! ```text
 //! Config names a hash ──▶ LoadContract brings the module ──▶ hooks run
@@ -30,16 +32,17 @@ pub(crate) struct Custom {
     pub module: Option<Module>,
     pub quarantine: Quarantine,
     state: State,
-    /// For observation only: it is in neither the root nor a snapshot, and differs between replicas.
+    /// The fuel used so far, for observation only. It is in neither the state root nor a snapshot, and differs between
+    /// replicas.
     pub fuel: Fuel,
 }
 
-/// What a contract's ordered hooks have used since this process opened the partition.
+/// The fuel that a contract's hooks have used in the execution of blocks since this process opened the partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Fuel {
-    /// In all.
+    /// The total fuel of all calls.
     pub used: u64,
-    /// In how many calls.
+    /// The number of hook calls.
     pub calls: u64,
 }
 

@@ -1,8 +1,9 @@
-//! Non-delivery: a reader demands batches, and may claim that they were not served once the topic's deadline has passed.
+//! Tracks demands for batches, and claims that they were not delivered.
 //!
-//! Each reader has its own bounded lists, so it cannot displace another reader's demands. The state machine cannot see
-//! whether bytes were served. It only checks that the deadline has passed, and that the claim does not contradict the
-//! reader's own recent `Receive` entries.
+//! A reader demands batches, and may claim that they were not served once the topic's deadline has passed. Each reader
+//! has its own bounded lists, so it cannot displace another reader's demands. The state machine cannot see whether
+//! bytes were served. It checks only that the deadline has passed, and that the claim does not contradict the reader's
+//! own recent `Receive` entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,9 +22,10 @@ pub struct Demands(Arc<BTreeMap<OrgId, Account>>);
 
 #[derive(Clone, Debug, Default)]
 struct Account {
-    /// Each demand as the widest claim that it will allow. Disjoint, oldest first.
+    /// The reader's demands, each stored as the widest claim that it will allow. They are disjoint, and the oldest
+    /// comes first.
     demands: Vec<NotServed>,
-    /// Inclusive ranges, ascending.
+    /// The offsets that the reader has signed for, as ascending inclusive ranges.
     received: Vec<(Offset, Offset)>,
     /// The lowest and the highest offset ever claimed.
     claimed: Option<(Offset, Offset)>,
@@ -62,7 +64,7 @@ impl Demands {
         Ok(())
     }
 
-    /// A claim covers all or part of one demand.
+    /// Records a claim that batches were not served. The claim must cover all or part of one overdue demand.
     pub(super) fn claim(&mut self, reader: &OrgId, claim: NotServed, now_ms: u64) -> Result<(), Rejection> {
         let NotServed { first, last, .. } = claim;
         let mut received = self.0.get(reader).into_iter().flat_map(|account| &account.received);

@@ -1,8 +1,9 @@
-//! The *directory*: the system ledger's state as one organisation sees it, together with its [`Home`].
+//! The *directory* is one organisation's view of the system ledger's state, merged with its [`Home`].
 //!
-//! It is a [`SystemState`], so its users need not know where a topic is registered. It differs from the ledger's in two ways: it has the
-//! private topics, and a partner has only the access that it has both now and after the queued changes. So a restriction is in force as
-//! soon as it is queued, and a grant once the system ledger has it.
+//! The directory is itself a [`SystemState`], so its users need not know where a topic is registered. It differs from
+//! the ledger's state in two ways: it includes the private topics, and a partner has only the access that it has both
+//! now and after the queued changes. A restriction is therefore in force as soon as it is queued, whereas a grant takes
+//! effect only once the system ledger has it.
 
 use super::home::{Home, Queued};
 use super::{Call, SystemState, Topic};
@@ -29,7 +30,8 @@ impl SystemState {
         self.with_home_after(home, self)
     }
 
-    /// The same. A home keeps its published topics, and any earlier directory saves going over them.
+    /// Works like `with_home`, but uses an `earlier` directory to examine only the topics that have changed. A home
+    /// also keeps its published topics, and without an earlier directory all of them must be checked.
     pub(crate) fn with_home_after(self: &Arc<Self>, home: &Arc<Home>, earlier: &SystemState) -> Arc<SystemState> {
         let Some(owner) = home.owner() else { return self.clone() };
         let mut directory = (**self).clone();
@@ -41,7 +43,8 @@ impl SystemState {
             }
         }
         if !Arc::ptr_eq(self, &later) {
-            // The rules are listed as they will be, so that a queued one can be found and removed.
+            // List the grants and responses as they will be after the queued changes, so that a queued one can be found
+            // and removed.
             directory.access = later.access.clone();
             directory.responses = later.responses.clone();
             for (now, later) in
@@ -84,8 +87,8 @@ impl SystemState {
         self.local.iter().flat_map(|local| &local.private).filter_map(|id| self.topic(*id))
     }
 
-    /// This directory for an organisation that has been removed, with the roster that it [goes by](Roster::alone). No topic is
-    /// shared any more, in either direction.
+    /// Returns this directory as an organisation sees it after its removal from the network, with the roster that it
+    /// [then uses](Roster::alone). No topic is shared any more, in either direction.
     pub fn alone(&self, roster: Arc<Roster>) -> Arc<SystemState> {
         let mut alone = self.clone();
         alone.roster = roster;
@@ -98,8 +101,8 @@ impl SystemState {
         Arc::new(alone)
     }
 
-    /// Whether our organisation has been removed, and this topic is one that the network knows, or the system ledger's. What this
-    /// node has of its ledgers is only evidence now.
+    /// Whether our organisation has been removed from the network, and this topic is either the system ledger's or one
+    /// that the network knows. This node's copies of such a topic's ledgers now serve only as evidence.
     pub fn is_frozen(&self, topic: TopicId) -> bool {
         self.roster().is_alone() && !self.is_at_home(topic)
     }
@@ -114,7 +117,7 @@ impl SystemState {
         self.local.as_ref().map_or(self, |local| &local.ledger)
     }
 
-    /// Whether only our organisation knows of a topic. Nothing of it may reach another.
+    /// Whether only our organisation knows of a topic. Nothing about such a topic may reach another organisation.
     pub fn is_at_home(&self, topic: TopicId) -> bool {
         match self.topic(topic) {
             Some(topic) => topic.is_at_home(),
@@ -132,7 +135,7 @@ impl SystemState {
         let unknown = self.home().into_iter().flat_map(|home| {
             home.queue().iter().filter(|queued| queued.numbered.number > home.informed() && queued.refused.is_none())
         });
-        // What we decline is no concern of our topics' writers.
+        // Leave out our responses to other owners' grants, which do not concern the writers of our own topics.
         let of_our_topics = unknown.filter(|queued| !matches!(*queued.numbered.change, SystemChange::Respond(_)));
         of_our_topics.filter(|queued| queued.numbered.change.only_restricts())
     }
@@ -149,14 +152,15 @@ impl SystemState {
         later.unwrap_or(self).check_change(org, &call, change)
     }
 
-    /// A topic that the system ledger lacks, with the partners that its owner's rules would give it there.
+    /// Returns a topic that is not on the system ledger yet, with the partners that its owner's grants would give it
+    /// there.
     pub fn as_granted(&self, mut topic: Topic) -> Topic {
         self.apply_policy(&mut topic);
         topic
     }
 
-    /// Whether a topic concerns other organisations: it has partners, a rule gives it some, or it is offered. A schema topic does once
-    /// the topic that it describes is published.
+    /// Whether a topic concerns other organisations: it has partners, a grant would give it some, or it is offered. A
+    /// schema topic concerns others once the topic that it describes is published.
     pub fn concerns_others(&self, topic: &Topic) -> bool {
         if self.roster().is_alone() {
             return false;

@@ -1,8 +1,10 @@
-//! Reconfiguration, which works the same on every ledger. The current replicas vote on the next epoch's replicas. The epoch
-//! ends with the block in which a quorum's votes match. They vote in the same way on [admissions](super::admissions), which end none.
+//! Changes a ledger's replicas by vote, in the same way on every ledger.
 //!
-//! The organisations that order a ledger are responsible for it, so only they vote, and none of them decides alone. The
-//! new nodes and keys need not be known elsewhere: the quorum's approval is what makes them members and origins.
+//! The current replicas vote on the next epoch's replicas, and the epoch ends with the block in which a quorum's votes
+//! match. They vote in the same way on [admissions](super::admissions), which do not end the epoch.
+//!
+//! The organisations that sequence a ledger are responsible for it, so only they vote, and none of them decides alone.
+//! The new nodes and keys need not be known elsewhere: the quorum's approval is what makes them members and origins.
 //!
 //! The state is bounded: one vote per current member, and one membership per epoch.
 
@@ -80,7 +82,8 @@ impl Epochs {
         Submitters::new(first, &self.terms, &self.admissions)
     }
 
-    /// Records a vote on who may submit, replacing any earlier one. `now` are the [`submitters`](Self::submitters).
+    /// Records a vote on who may submit, replacing any earlier vote by `origin`. `now` holds the current
+    /// [`submitters`](Self::submitters).
     pub fn admit(&mut self, origin: NodeId, wanted: &Admission, now: &Submitters) -> Result<Outcome, Rejection> {
         let current = &self.terms.current().membership;
         if current.index_of(origin).is_none() {
@@ -89,7 +92,7 @@ impl Epochs {
         if wanted.number != now.next_admission() {
             return Err(Rejection::StaleVersion);
         }
-        // A replica's key is part of its epoch.
+        // An admission must not name a current replica, because a replica's key is part of its epoch.
         let mut named = wanted.origins.iter().map(|member| member.node).chain(wanted.left.iter().copied());
         if named.any(|node| current.index_of(node).is_some()) {
             return Err(Rejection::Invalid);
@@ -103,7 +106,7 @@ impl Epochs {
         Ok(Outcome::Reconfigured)
     }
 
-    /// Begins a successor's epoch at once. The caller has checked that it follows the current one.
+    /// Begins a successor's epoch at once. The caller must have checked that the takeover follows the current epoch.
     pub fn take_over(&mut self, takeover: &Takeover) -> Result<(), Rejection> {
         if self.next.is_some() || takeover.certified < self.terms.current().base {
             return Err(Rejection::Invalid);
@@ -119,7 +122,7 @@ impl Epochs {
         self.terms.push(term);
     }
 
-    /// Called once after a block's entries: the next membership, if the epoch ends with this block.
+    /// Called once after a block's entries. Returns the next membership if the epoch ends with this block.
     pub fn end_block(&mut self, height: Height) -> Option<Arc<Membership>> {
         let next = self.next.take()?;
         self.begin(Term::new(height, &next));
@@ -155,7 +158,8 @@ pub(crate) struct Snapshot {
     admissions: Admissions,
 }
 
-/// Flag in the number of epochs. Without admissions, the state is encoded as under rules 0.1.
+/// A flag in the encoded number of epochs, which says that admissions follow. Without admissions, the state is encoded
+/// as under rules 0.1.
 const ADMISSIONS_FOLLOW: u32 = 0x8000_0000;
 
 impl Codec for Snapshot {

@@ -1,7 +1,7 @@
-//! Which offsets of a partition are erased: whole batches by the topic's owner, single records by their sender.
+//! Records which offsets of a partition are erased.
 //!
-//! The state machine does not know who sent a batch. So each sender's erasures are kept separately, and affect only that
-//! sender's batches.
+//! The topic's owner erases whole batches, and a sender erases single records of its own. The state machine does not
+//! know who sent a batch, so each sender's erasures are kept separately, and affect only that sender's batches.
 
 use crate::batch_entry::BatchEntry;
 use std::sync::Arc;
@@ -17,17 +17,17 @@ pub const ERASURES_MAX: usize = 10_000;
 pub struct Erasure {
     /// The sender that erased its own records, or `None` if the owner erased whole batches.
     pub sender: Option<OrgId>,
-    /// The first offset.
+    /// The first erased offset.
     pub first: Offset,
-    /// The last offset.
+    /// The last erased offset, inclusive.
     pub last: Offset,
-    /// The block that records the erasure and its reason.
+    /// The height of the block that records the erasure and its reason. It is 0 for an erasure that is on no ledger.
     pub height: Height,
 }
 codec_struct!(Erasure { sender, first, last, height });
 
 impl Erasure {
-    /// Whether it is on no ledger, and concerns only [our own copies](crate::organisation::own_erasures).
+    /// Whether this erasure is on no ledger, and concerns only [our own copies](crate::organisation::own_erasures).
     pub fn is_own(&self) -> bool {
         self.height == 0
     }
@@ -36,9 +36,9 @@ impl Erasure {
 /// The erasures of one partition. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Erasures {
-    /// By sender, then ascending and disjoint.
+    /// All erasures, sorted by sender and then by offset. One sender's erasures never overlap.
     all: Arc<Vec<Erasure>>,
-    /// Derived from `all`.
+    /// The height of the newest erasure in `all`, cached.
     newest: Height,
 }
 
@@ -52,17 +52,17 @@ impl Erasures {
         self.all.is_empty()
     }
 
-    /// The erasures of batches in the order of their offsets, then each sender's.
+    /// Lists the erasures of whole batches in offset order, followed by each sender's erasures of records.
     pub fn iter(&self) -> impl Iterator<Item = &Erasure> {
         self.all.iter()
     }
 
-    /// The block of the newest erasure; 0 if there is none.
+    /// Returns the height of the newest erasure, or 0 if there is none.
     pub fn newest(&self) -> Height {
         self.newest
     }
 
-    /// One sender's erasures of records or, without a sender, the erasures of batches.
+    /// Returns one sender's erasures of records or, if `sender` is `None`, the erasures of whole batches.
     pub fn by(&self, sender: Option<&OrgId>) -> &[Erasure] {
         let start = self.all.partition_point(|erasure| erasure.sender.as_ref() < sender);
         let end = self.all.partition_point(|erasure| erasure.sender.as_ref() <= sender);
@@ -81,8 +81,8 @@ impl Erasures {
         !self.overlapping(None, first, last).is_empty()
     }
 
-    /// The newest block that erased records of this batch, or 0. A payload [written
-    /// earlier](crate::versions::Version::erased_through) may still contain them.
+    /// Returns the height of the newest block that erased records of this batch, or 0 if none has. A payload [written
+    /// earlier](crate::versions::Version::erased_through) may still contain those records.
     pub fn newest_in(&self, batch: &BatchEntry) -> Height {
         let erasures = self.overlapping(Some(&batch.sender), batch.base_offset, batch.last_offset());
         erasures.iter().map(|erasure| erasure.height).max().unwrap_or(0)
@@ -108,15 +108,15 @@ impl Erasures {
             == last - first + 1
     }
 
-    /// These and others, which the state machine has dropped.
+    /// Adds back erasures that the state machine has dropped.
     pub fn with(mut self, dropped: impl IntoIterator<Item = Erasure>) -> Self {
-        // One that is refused is here already.
+        // An erasure that `add` refuses is already in the list, so the error can be ignored.
         dropped.into_iter().for_each(|erasure| _ = self.add(erasure));
         self
     }
 
-    /// These, and [our own](Erasure::is_own) of whatever these leave of the batches in `ranges`. Unlike the ledger's, those have
-    /// no limit, so a partner cannot crowd them out.
+    /// Returns these erasures plus [our own](Erasure::is_own) for the parts of `ranges` that they do not already erase
+    /// as whole batches. Unlike the ledger's erasures, our own have no limit, so a partner cannot crowd them out.
     pub fn with_own(&self, mut ranges: Vec<(Offset, Offset)>) -> Self {
         ranges.sort_unstable();
         let mut all = self.all.to_vec();
@@ -136,7 +136,7 @@ impl Erasures {
         Self::new(all)
     }
 
-    /// Whether any is [our own](Erasure::is_own).
+    /// Whether any of the erasures is [our own](Erasure::is_own).
     pub fn has_own(&self) -> bool {
         self.by(None).iter().any(Erasure::is_own)
     }

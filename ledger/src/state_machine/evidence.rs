@@ -1,8 +1,8 @@
-//! Evidence of equivocation, which works the same on every ledger. A replica that has signed conflicting votes is
-//! recorded in the state machine's state, at most once per epoch.
+//! Records evidence of equivocation, in the same way on every ledger.
 //!
-//! Any origin may submit a proof, since the signatures can be verified on their own. The state grows by at most one
-//! pair of numbers per epoch and replica, whatever is submitted.
+//! A replica that has signed conflicting votes is recorded in the state machine's state, at most once per epoch. Any
+//! origin may submit a proof, since the signatures can be verified on their own. The state grows by at most one pair of
+//! numbers per epoch and replica, whatever is submitted.
 
 use super::Cluster;
 use std::collections::BTreeSet;

@@ -1,4 +1,7 @@
-//! The state machine of a topic's partition: who may send, what was delivered, exactly-once appends.
+//! The exchange is the state machine of a topic's partition.
+//!
+//! It decides who may send, appends each batch exactly once, and checks the entries that record deliveries, erasures
+//! and deletions. It never sees a payload, and does not remember who sent which batch.
 
 use super::append_times::AppendTimes;
 use super::custom::{Custom, Hooks, InBlock};
@@ -32,7 +35,8 @@ pub const RECORDS_PER_BATCH_MAX: u32 = 1 << 24;
 /// (KIP-1030). Without a limit, one batch dated far in the future would match every search by timestamp.
 pub const TIMESTAMP_AFTER_MAX_MS: u64 = 60 * 60 * 1000;
 
-/// How far the clock behind an [`ApplyRetention`] may be ahead of the block. Replicas allow each other as much.
+/// How far the clock behind an [`ApplyRetention`] may be ahead of the block's time. Replicas tolerate the same skew in
+/// each other's clocks.
 const RETENTION_AHEAD_MS_MAX: u64 = 60_000;
 /// The longest reason for an erasure, or for keeping erased data.
 pub const ERASE_REASON_BYTES_MAX: usize = 1000;
@@ -57,12 +61,12 @@ pub struct Exchange {
     producers: Producers,
     txns: Txns,
     log_start: Offset,
-    /// Empty if the topic has no retention limit.
+    /// The retention marks. Empty if the topic has no retention limit.
     marks: Marks,
-    /// Empty before rules 0.3.
+    /// When the last batches were appended. Empty before rules 0.3.
     append_times: AppendTimes,
     custom: Custom,
-    /// Empty between blocks.
+    /// What the contract's hooks have done in the current block. Empty between blocks.
     in_block: InBlock,
     demands: Demands,
     erasures: Erasures,
@@ -80,10 +84,10 @@ pub struct Exchange {
 /// The organisations that may hold batches of a partition, whatever its configuration says now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Involved {
-    /// Those that have ever sent one.
+    /// The organisations that have ever sent a batch to the partition.
     pub senders: BTreeSet<OrgId>,
-    /// The organisations that could read earlier, each with the log's end at that time. They may still sign for earlier
-    /// offsets.
+    /// The organisations that have lost read access, each with the log end offset at the time of the loss. They may
+    /// still sign for earlier offsets.
     pub former_readers: BTreeMap<OrgId, Offset>,
 }
 
@@ -127,7 +131,7 @@ impl Exchange {
         &self.marks
     }
 
-    /// A time by which an offset was ordered, if the state knows one.
+    /// Returns a time by which `offset` had been sequenced, if the state knows one.
     pub(super) fn ordered_by_ms(&self, offset: Offset) -> Option<u64> {
         self.append_times.ordered_by_ms(offset)
     }
@@ -161,7 +165,7 @@ impl Exchange {
         &self.txns.pending
     }
 
-    /// Brings a copy of who is involved up to date. This is cheap while nothing has changed.
+    /// Brings `involved` up to date with the senders and former readers. This is cheap while nothing has changed.
     pub(crate) fn renew(&self, involved: &mut Arc<Involved>) {
         if involved.senders.len() != self.senders.len() || involved.former_readers != self.former_readers {
             let former_readers = self.former_readers.clone();
@@ -190,7 +194,8 @@ impl Exchange {
         self.producers.expire(time_ms);
     }
 
-    /// Lowers the times that must never be later than the ledger's. Any other time only makes something expire later.
+    /// Lowers the stored times that must never be later than the ledger's, when a takeover sets that time back. Other
+    /// stored times can stay, because they only make something expire later.
     pub(super) fn set_time_back(&mut self, time_ms: u64) {
         self.marks.set_time_back(time_ms);
         self.append_times.set_time_back(time_ms);
@@ -358,7 +363,7 @@ impl Exchange {
         Ok(self.append(call, send.record_count, send.size_bytes))
     }
 
-    /// A topic's own contract judges a file once, by its manifest.
+    /// Admits a piece of a file. The topic's contract judges each file only once, when its manifest arrives.
     fn add_piece(&mut self, call: &Call, rights: &Rights, send: &SendEntry, piece: &Piece) -> Result<(), Rejection> {
         let size_bytes = self.uploads.admit(&rights.org, send, piece, self.log_start)?;
         if matches!(piece.kind, PieceKind::Manifest { .. }) {
@@ -373,7 +378,8 @@ impl Exchange {
         self.hooks(call, rights).decide(decide).map(|()| self.uploads.decide(decide.offset, decide.ruling))
     }
 
-    /// A sender that may not write now can still erase and withdraw what is its own, but not delete it.
+    /// Drops files. A sender that has lost write access can still erase and withdraw its own files, but cannot delete
+    /// them.
     fn drop_files(&mut self, call: &Call, rights: &Rights, drop: &DropFiles) -> Result<(), Rejection> {
         let sender = Some(&rights.org).filter(|org| **org != self.config.owner);
         if !self.config.has_files {
@@ -473,7 +479,8 @@ impl Exchange {
         check_range(call, first, last)
     }
 
-    /// Whether a former reader still had access when the ledger reached `offset`. It may still report such deliveries.
+    /// Whether a former reader still had access when `offset` was appended. A former reader may still report deliveries
+    /// of such offsets.
     fn could_read(&self, org: &OrgId, offset: Offset) -> bool {
         self.former_readers.get(org).is_some_and(|end| offset < *end)
     }
@@ -568,14 +575,16 @@ impl Exchange {
         if !is_allowed {
             return Err(Rejection::NotAuthorised);
         }
-        // Otherwise made-up names would end up in every node's indices and audits.
+        // The refused organisation must have a node on this ledger. Otherwise made-up names would end up in every
+        // node's indices and audits.
         if !self.origins.iter().any(|member| member.org == refuse.to) {
             return Err(Rejection::Invalid);
         }
         check_range(call, refuse.offset, refuse.offset)
     }
 
-    /// The owner may delete at any time. Others may only delete what is long overdue.
+    /// Moves the log start forward. The owner may delete at any time, and other organisations may delete only what is
+    /// long overdue.
     fn advance(&mut self, call: &Call, rights: &Rights, advance: Advance) -> Result<(), Rejection> {
         let Advance { log_start } = advance;
         // As in Kafka, nothing beyond the high watermark is deleted.
@@ -622,7 +631,8 @@ impl Exchange {
         self.erasures.add(Erasure { sender, first: *first, last: *last, height: call.height })
     }
 
-    /// Any organisation that may have had copies can respond. The ledger's delivery records show whether it had any.
+    /// Checks an organisation's response to an erasure. Any organisation that may have had copies can respond, and the
+    /// ledger's delivery records show whether it really had any.
     fn destroy(&self, rights: &Rights, destroy: &Destroy) -> Result<(), Rejection> {
         let org = &rights.org;
         let had_copies = rights.reads || self.senders.contains(org) || self.former_readers.contains_key(org);
@@ -630,7 +640,8 @@ impl Exchange {
             return Err(Rejection::NotAuthorised);
         }
         let is_too_long = destroy.kept.as_ref().is_some_and(|reason| reason.len() > ERASE_REASON_BYTES_MAX);
-        // Erasures before the log start are forgotten, and no copy of anything there should be left.
+        // The state forgets erasures before the log start. No copy of a deleted batch should be left anyway, so accept
+        // any range there.
         let is_deleted = self.rules.erasures_outlive_the_log()
             && (0..=destroy.last).contains(&destroy.first)
             && destroy.last < self.log_start;
@@ -640,8 +651,9 @@ impl Exchange {
         Ok(())
     }
 
-    /// A batch can be rewritten on a compacted topic, or after its sender has erased records from it, which may be
-    /// forgotten if they are before the log start. Readers of the ledger check that the batch is the sender's own: see
+    /// Checks a sender's rewrite of batches. A batch can be rewritten on a compacted topic, or after its sender has
+    /// erased records from it. A batch that begins before the log start also qualifies, because its erasure may have
+    /// been forgotten. Readers of the ledger check that the batch is the sender's own: see
     /// [`versions`](crate::versions).
     fn rewrite(&self, call: &Call, rights: &Rights, rewrite: &Rewrite) -> Result<(), Rejection> {
         let Rewrite { erased_through, batches } = rewrite;
@@ -692,7 +704,8 @@ impl Exchange {
             self.former_readers.extend(gone.map(|org| (org.clone(), call.next_offset)));
             self.former_readers.retain(|org, _| !config.readers.contains(org));
         }
-        // The time of a hold must not count against a sender.
+        // Withdraw the demands of readers that are on hold, so that the time of the hold does not count against a
+        // sender's deadline.
         for reader in config.held_partners.keys().filter(|org| config.is_held(org, PartnerOperation::Read)) {
             self.demands.withdraw(reader);
         }
@@ -741,21 +754,22 @@ pub(crate) struct Snapshot {
     former_readers: BTreeMap<OrgId, Offset>,
 }
 
-/// Flag in the number of senders: the former readers follow at the end. No ledger has that many senders.
+/// A flag in the encoded number of senders, which says that the former readers follow at the end. No ledger has enough
+/// senders to set the bits of these flags.
 const FORMER_READERS_FOLLOW: u32 = 0x8000_0000;
-/// The same for marks.
+/// The flag which says that the retention marks follow.
 const MARKS_FOLLOW: u32 = 0x4000_0000;
-/// The same for erasures.
+/// The flag which says that the erasures follow.
 const ERASURES_FOLLOW: u32 = 0x2000_0000;
-/// The same for transactions.
+/// The flag which says that the Kafka transactions follow.
 const TXNS_FOLLOW: u32 = 0x1000_0000;
-/// The same for the topic's WebAssembly contract.
+/// The flag which says that the state of the topic's WebAssembly contract follows.
 const CUSTOM_FOLLOWS: u32 = 0x0800_0000;
-/// The same for demands.
+/// The flag which says that the readers' demands follow.
 const DEMANDS_FOLLOW: u32 = 0x0400_0000;
-/// The same for the times of the last appends.
+/// The flag which says that the times of the last appends follow.
 const APPEND_TIMES_FOLLOW: u32 = 0x0020_0000;
-/// The same for uploads.
+/// The flag which says that the uploads follow.
 const UPLOADS_FOLLOW: u32 = 0x0010_0000;
 const FLAGS: u32 = FORMER_READERS_FOLLOW
     | UPLOADS_FOLLOW

@@ -1,14 +1,14 @@
-//! Networks whose members do not see each other.
+//! Keeps members from learning of each other in networks that hide them.
 //!
-//! A member then knows the core, and the parties of its own topics. A partition's blocks name all parties that it ever had, so former
-//! ones count. Two checks keep it that way:
+//! In such a network, a member knows only the core and the parties of its own topics. A partition's blocks name all
+//! parties that it ever had, so former parties count too. Two checks keep it that way:
 //!
 //! | a change that | is refused |
 //! |---|---|
-//! | a member makes, and that names an organisation, node or topic which it does not know | exactly as if there were no such name |
+//! | a member makes, and that names an organisation, node or topic which the member does not know | exactly as if there were no such name |
 //! | makes a member the party of a topic with another member | unless the topic has `waybill.members=together` |
 //!
-//! What each member is told of the ledger is in [`crate::global`].
+//! [`crate::global`] decides which parts of the ledger each member is told.
 
 use super::sharded::Sharded;
 use super::{SystemState, Topic};
@@ -20,7 +20,7 @@ use waybill_types::digest::Hasher;
 use waybill_types::entry::{CreateTopic, SystemChange};
 use waybill_types::{Digest, NodeId, OrgId, Rejection, TopicId, codec_struct};
 
-/// The topic setting that lets several members be its parties: `apart` or `together`.
+/// The topic setting that says whether several members may be parties of one topic. Its value is `apart` or `together`.
 pub const MEMBERS: &str = "waybill.members";
 
 /// Whether a topic with these settings may bring members together.
@@ -37,25 +37,26 @@ pub enum Meeting {
          check that no prefix covers the other's, or allow it with the topic setting {MEMBERS}=together"
     )]
     Parties {
-        /// The topic.
+        /// The name of the topic that both members would be parties of.
         topic: String,
         /// The member that would get access.
         newcomer: OrgId,
-        /// The member that owns it, has access or had it.
+        /// The other member, which owns the topic, has access to it or once had access.
         other: OrgId,
     },
-    /// The ledger does not know who was a party before the decision.
+    /// The topic is older than the decision to hide members, and the ledger does not know who was a party before that
+    /// decision.
     #[error(
         "{topic} is from before the network hid its members, so it may show {newcomer} its earlier parties. Use a new topic, or allow \
          it with the topic setting {MEMBERS}=together"
     )]
     EarlierTopic {
-        /// The topic.
+        /// The name of the topic that is older than the decision.
         topic: String,
-        /// The member that has joined since.
+        /// The member that would get access, and that joined after the decision.
         newcomer: OrgId,
     },
-    /// A grant for `Org:*`.
+    /// A grant for `Org:*` would let all members see each other.
     #[error(
         "a grant of {0} to every organisation would let all members see each other. Name the partners, or grant one existing topic \
          that has the setting {MEMBERS}=together"
@@ -63,15 +64,16 @@ pub enum Meeting {
     Everyone(TopicPattern),
 }
 
-/// The core's decision, and who has met whom since. While it is empty it is left out of the state's encoding and root.
+/// The core's decision to hide members, and the parties that topics have had since. While this state is empty, it is
+/// left out of the state's encoding and root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Hiding {
-    /// The organisations of the core that have voted for it.
+    /// The organisations of the core that have voted to hide members.
     votes: BTreeSet<OrgId>,
     is_decided: bool,
-    /// The members at the time of the decision. They have seen all before it.
+    /// The members at the time of the decision. They have already seen everything that came before it.
     earlier_members: BTreeSet<OrgId>,
-    /// Of every topic since the decision, including deleted ones.
+    /// The parties of every topic that has existed since the decision, including deleted topics.
     parties: Sharded<TopicId, Parties>,
 }
 
@@ -79,7 +81,7 @@ pub(super) struct Hiding {
 struct Parties {
     /// Whether the topic is from before the decision. It may then have had parties that are not listed.
     is_earlier: bool,
-    /// Its owner, and all that were ever granted it.
+    /// The topic's owner, and every organisation that has been its party since the decision.
     ever: BTreeSet<OrgId>,
 }
 codec_struct!(Parties { is_earlier, ever });
@@ -90,7 +92,7 @@ impl SystemState {
         self.hiding.is_decided
     }
 
-    /// Whether an organisation is told only what concerns it. That includes one that has left.
+    /// Whether an organisation is told only what concerns it. This also holds for an organisation that has left.
     pub fn is_hidden(&self, org: &OrgId) -> bool {
         self.hides_members() && !self.roster().is_core(org)
     }
@@ -135,7 +137,8 @@ impl SystemState {
             SystemChange::CreateTopic(create) => of_new(create, &create.settings),
             SystemChange::PublishTopic(publish) => of_new(&publish.topic, &publish.settings),
             SystemChange::AlterAccess(change) => self.meeting_by_grants(owner, change),
-            // A private topic has no parties yet, so those of its grants would all be new when it is published.
+            // A private topic has no parties yet, so every partner that its grants select will be a newcomer when it is
+            // published.
             SystemChange::AlterSettings(change) => {
                 let topic = self.topic(change.topic).filter(|topic| topic.is_at_home())?;
                 let grants = self.grants_about(owner, &topic.name).collect();
@@ -162,7 +165,8 @@ impl SystemState {
         })
     }
 
-    /// A partner that has left counts, since its grants apply again if it comes back.
+    /// Finds members that these grants would bring together in a topic. A partner that has left counts too, since its
+    /// grants apply again if it comes back.
     fn meeting_in(&self, topic: &Topic, settings: &[(String, String)], grants: Vec<&Grant>) -> Option<Meeting> {
         if allows_meeting(settings) || self.is_schema_topic(topic) {
             return None;
@@ -186,7 +190,8 @@ impl SystemState {
         })
     }
 
-    /// Those to whom a grant for every organisation gives a topic. One from before the decision brings no further members together.
+    /// Lists the organisations that get access to a topic through a grant for every organisation. Such a grant may date
+    /// from before the decision to hide members, and must then not bring any further members together.
     pub(super) fn reached_by_wildcard<'a>(
         &'a self,
         topic: TopicId,
@@ -195,7 +200,8 @@ impl SystemState {
         self.roster().organisations().filter(move |org| self.shows_topic(org, topic) || allows_meeting(settings))
     }
 
-    /// Comes before all other checks, whose answers would tell a hidden name from an unknown one.
+    /// Refuses a change that names something which `org` must not know of. This check comes before all others, whose
+    /// answers would reveal whether a name is hidden or does not exist.
     pub(super) fn check_names_are_known(&self, org: &OrgId, change: &SystemChange) -> Result<(), Rejection> {
         if !self.hides_members() {
             return Ok(());
@@ -225,7 +231,8 @@ impl SystemState {
             return Err(Rejection::UnknownTopic);
         }
         let are_known = match change.unnumbered() {
-            // Every member that knows its subject gets this entry, with all its signatures.
+            // Every member that knows the changed organisation gets this entry with all its signatures, so no other
+            // member may be among the signers.
             SystemChange::ChangeNetwork(change) => {
                 let subject = &change.part.org.id;
                 knows(subject) && change.consents.iter().all(|(org, _)| org == subject || self.roster().is_core(org))
@@ -257,7 +264,8 @@ impl SystemState {
         if !self.roster().is_core(org) {
             return Err(Rejection::NotAuthorised);
         }
-        // A vote may be repeated once it is enough, as after the core has shrunk.
+        // A vote may be repeated when the recorded votes are already enough, which can happen after the core has
+        // shrunk. The repeated vote then triggers the decision.
         let is_repeated = self.hiding.votes.contains(org) == is_given && !(is_given && self.has_votes_to_hide());
         if self.hides_members() || is_repeated { Err(Rejection::AlreadyRecorded) } else { Ok(()) }
     }
@@ -284,7 +292,7 @@ impl SystemState {
         self.hiding = Arc::new(hiding);
     }
 
-    /// Remembers who has become a party by the last change.
+    /// Records the organisations that the last change has made parties of a topic.
     pub(super) fn note_parties(&mut self) {
         if !self.hides_members() {
             return;
@@ -297,7 +305,7 @@ impl SystemState {
         }
     }
 
-    /// The organisations that a topic's entries or blocks name now, apart from the core as such.
+    /// Lists the organisations that a topic's entries or blocks name now. Being in the core is not enough to be listed.
     pub(crate) fn named_by<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = &'a OrgId> {
         let first = topic.created_with.readers.iter().chain(&topic.created_with.writers);
         let planned = topic.ledgers().flat_map(move |ledger| self.planned(topic, ledger.partition));

@@ -1,12 +1,13 @@
-//! What an organisation registers on its own ledger, so that it needs nobody else: its private topics with their contracts, and a
-//! queue of the changes to partners' access.
+//! An organisation's *home* is what it registers on its own ledger, without needing any partner.
 //!
-//! Both take the same [`SystemChange`]s as the system ledger. A gateway checks them against its
-//! [directory](super::SystemState::with_home) first. Here only what two gateways can race for is checked again, since a command's
-//! outcome must not depend on how far a node has followed the system ledger.
+//! The home holds the private topics with their contracts, and a queue of changes to partners' access. Both take the
+//! same [`SystemChange`]s as the system ledger. A gateway checks each change against its
+//! [directory](super::SystemState::with_home) first. The home repeats only the checks that two gateways can race on,
+//! since a command's outcome must not depend on how far a node has followed the system ledger.
 //!
-//! For the same reason nothing leaves when the system ledger takes it over: a node that has not learnt that yet would miss a topic or
-//! a revocation. A published topic stays until it is deleted, and a forwarded change until many others have followed.
+//! For the same reason, nothing is removed from the home when the system ledger takes it over: a node that has not
+//! learnt of that yet would miss a topic or a revocation. A published topic stays until it is deleted, and a forwarded
+//! change stays until many others have followed it.
 
 use super::modules::Modules;
 use super::moves::Moves;
@@ -23,19 +24,19 @@ use waybill_types::{Digest, NodeId, OrgId, Outcome, Rejection, Rules, TopicId, c
 
 /// How many changes of access can wait for the system ledger.
 pub const QUEUED_MAX: usize = 4096;
-/// Their encoded size together.
+/// The limit on the total encoded size of the changes that wait for the system ledger, in bytes.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
-/// How many settled changes stay in the queue.
+/// How many changes stay in the queue after the system ledger has taken or refused them.
 const SETTLED_KEPT: usize = 256;
 
 /// A change of an organisation's [`Home`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HomeCommand {
-    /// The organisation.
+    /// The organisation whose home is changed.
     pub owner: OrgId,
-    /// The node that asks.
+    /// The node that submits the command.
     pub node: NodeId,
-    /// Its time, in milliseconds since 1970.
+    /// The time at which the node made the command, in milliseconds since 1970.
     pub time_ms: u64,
     /// The number of the last change that this node has seen on the system ledger.
     pub forwarded: u64,
@@ -51,18 +52,18 @@ pub enum HomeStep {
     Change(SystemChange),
     /// A topic is about to be published, and takes no more changes here.
     Leave(TopicId),
-    /// The system ledger has refused it, so it takes changes again.
+    /// The system ledger has refused to publish the topic, so the topic takes changes here again.
     Stay(TopicId),
-    /// It was published, and has been deleted since.
+    /// The topic was published and has since been deleted, so the home forgets it.
     Forget(TopicId),
     /// The system ledger has refused a queued change.
     Refused {
         /// The change's number.
         number: u64,
-        /// The answer.
+        /// The outcome with which the system ledger refused the change.
         outcome: Outcome,
     },
-    /// All other writers know the changes up to this number.
+    /// All other writers know of the queued changes up to this number.
     Informed(u64),
 }
 codec_enum!(HomeStep {
@@ -77,9 +78,10 @@ codec_enum!(HomeStep {
 /// The result of a [`HomeCommand`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HomeAnswer {
-    /// As the system ledger would say. [`Rejection::StaleVersion`] also means that the topic is leaving.
+    /// The outcome that the system ledger would give. [`Rejection::StaleVersion`] can also mean that the topic is being
+    /// published.
     Decided(Outcome),
-    /// The change has this number.
+    /// The change was queued under this number.
     Queued(u64),
 }
 codec_enum!(HomeAnswer { 1 => Decided(it), 2 => Queued(it) });
@@ -91,7 +93,7 @@ pub struct Queued {
     pub numbered: Numbered,
     /// The node that queued it.
     pub node: NodeId,
-    /// When, in milliseconds since 1970.
+    /// When the change was queued, in milliseconds since 1970.
     pub time_ms: u64,
     /// The system ledger's answer, if it has refused the change.
     pub refused: Option<Outcome>,
@@ -101,15 +103,15 @@ codec_struct!(Queued { numbered, node, time_ms, refused });
 /// One organisation's private topics and queue. A clone shares everything with the original until one of them changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Home {
-    /// `None` before the first command.
+    /// The organisation that the home belongs to. `None` before the first command.
     owner: Option<OrgId>,
     pub(super) topics: Arc<Topics>,
     pub(super) moves: Arc<Moves>,
     pub(super) modules: Arc<Modules>,
-    /// The contracts that each topic has ever had. Its future readers check old batches with them.
+    /// The contracts that each topic has ever had. The topic's future readers need them to check old batches.
     bound: Arc<BTreeMap<TopicId, BTreeSet<(String, Digest)>>>,
     leaving: Arc<BTreeSet<TopicId>>,
-    /// In ascending order of number.
+    /// The queued changes of access, in ascending order of number.
     queue: Arc<Vec<Queued>>,
     informed: u64,
 }
@@ -125,7 +127,7 @@ impl Home {
         self.topics.by_id.iter().map(|(_, living)| &living.topic)
     }
 
-    /// One of those.
+    /// Looks up a topic of this home, even if it has been published since.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.by_id.get(&id).map(|living| &living.topic)
     }
@@ -140,7 +142,8 @@ impl Home {
         self.leaving.contains(&topic)
     }
 
-    /// The changes that wait for the system ledger, after the newest that no longer do.
+    /// Returns the queue: the most recently settled changes, followed by the changes that still wait for the system
+    /// ledger.
     pub fn queue(&self) -> &[Queued] {
         &self.queue
     }
@@ -204,7 +207,7 @@ impl Home {
         HomeAnswer::Decided(decided.map_or_else(Outcome::Rejected, |()| Outcome::Recorded))
     }
 
-    /// Returns the change's number, or `None` if the queue is full.
+    /// Queues a change and returns its number, or `None` if the queue is full.
     fn enqueue(&mut self, change: SystemChange, node: NodeId, time_ms: u64, forwarded: u64) -> Option<u64> {
         let settled =
             self.queue.iter().take_while(|it| it.numbered.number <= forwarded || it.refused.is_some()).count();
@@ -214,7 +217,8 @@ impl Home {
         {
             return None;
         }
-        // A ledger that was restored or begun anew has forgotten its numbers. The time keeps the new ones above them.
+        // An organisation ledger that was restored or started afresh has forgotten its earlier numbers. Using the time
+        // as a minimum keeps the new numbers above them.
         let last = self.queue.last().map_or(0, |queued| queued.numbered.number).max(forwarded);
         let number = last.saturating_add(1).max(time_ms);
         let queue = Arc::make_mut(&mut self.queue);

@@ -1,13 +1,13 @@
-//! Bounds what one member can make the core and the system ledger hold.
+//! Limits how much one member can make the core and the system ledger hold.
 //!
 //! | a member's change | is refused |
 //! |---|---|
 //! | adds something: a topic, partitions, a grant, an offer, a request, a contract | beyond a limit |
-//! | looks after what it has: settings, moves, nodes, answers | beyond twice a limit of bytes |
+//! | maintains what the member has: settings, moves, nodes, answers | beyond twice a limit of bytes |
 //! | takes something away | never |
 //!
-//! Each organisation of the core states its own figures, and the highest that most of them reach counts. So one of four can neither stop
-//! a member nor commit the others' disks.
+//! Each organisation of the core states its own figures, and the highest figure that a majority of them reaches
+//! applies. One organisation in four can therefore neither stop a member nor commit the others' disks.
 
 use super::{Call, SystemState};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,25 +17,28 @@ use waybill_types::entry::SystemChange;
 use waybill_types::limits::{LimitMember, Measure, MeasureMember};
 use waybill_types::{Codec, Leaf, LedgerEntry, OrgId, Rejection, codec_struct};
 
-/// About 160 MB of memory at a node that orders them all.
+/// The default limit on a member's shared partitions. That many take about 160 MB of memory at a node that sequences
+/// them all.
 const PARTITIONS_DEFAULT: u64 = 2_000;
-/// About 50,000 grants.
+/// The default limit on a member's bytes on the system ledger, which is enough for about 50,000 grants.
 const SYSTEM_BYTES_DEFAULT: u64 = 32 << 20;
-/// What an entry takes besides itself: its envelope, and usually a block and a certificate.
+/// The overhead charged for each entry, in bytes. It stands for the envelope, and usually a block and a certificate.
 const ENTRY_BYTES: u64 = 512;
-/// The same for one that adds entries to other organisations' partitions: a change of nodes, or an acceptance after a decline.
+/// The overhead charged, in bytes, for an entry that causes further entries on other organisations' partitions: a
+/// change of nodes, or an acceptance after a decline.
 const SPREADING_ENTRY_BYTES: u64 = 16 << 10;
 
 /// How much of one measure a member uses, or would use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// The member.
+    /// The member whose use is measured.
     pub member: OrgId,
     /// What is measured.
     pub measure: Measure,
-    /// How much it uses.
+    /// How much of the measure the member uses.
     pub used: u64,
-    /// How much it may. [`Usage::UNSTATED`] while its ledgers are too small for the core to mention.
+    /// How much the member may use. This is [`Usage::UNSTATED`] while its ledgers are too small for the core to have
+    /// stated a limit.
     pub limit: u64,
 }
 
@@ -43,7 +46,7 @@ impl Usage {
     /// The limit until the core has stated one.
     pub const UNSTATED: u64 = u64::MAX;
 
-    /// Whether four fifths are used, so that operators should know.
+    /// Whether at least four fifths of the limit are used, so that operators should be warned.
     pub fn is_near(&self) -> bool {
         self.used > 0 && self.used >= self.limit - self.limit / 5
     }
@@ -53,26 +56,27 @@ impl Usage {
         self.used > self.limit
     }
 
-    /// Whether it has also used up the reserve for looking after what it has.
+    /// Whether the member uses more than twice its limit, and so has also used up the reserve for maintaining what it
+    /// has.
     pub fn is_far_over(&self) -> bool {
         self.used > self.limit.saturating_mul(2)
     }
 }
 
-/// What the system ledger keeps of a member, from the first entry by it or about it under rules 0.4.
+/// The system ledger's account of a member. It is opened by the first entry by or about the member under rules 0.4.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Account {
-    /// The partitions that it had until then.
+    /// The number of shared partitions that the member had when the account was opened.
     first_partitions: u64,
     system_bytes: u64,
-    /// By the organisation of the core that has set them.
+    /// The limits set for the member, keyed by the core organisation that set them and by measure.
     limits: BTreeMap<(OrgId, Measure), u64>,
-    /// By the organisation of the core that has measured.
+    /// The latest measurement of the member's ledgers by each organisation of the core.
     measured: BTreeMap<OrgId, MeasureMember>,
 }
 codec_struct!(Account { first_partitions, system_bytes, limits, measured });
 
-/// The rows of the table above.
+/// What a change does to a member's usage. The variants are the rows of the table in the module's documentation.
 #[derive(Clone, Copy)]
 enum Purpose {
     Adds { partitions: usize },
@@ -121,7 +125,7 @@ impl SystemState {
             self.usage(member, measure).map(|usage| Usage { used: usage.used.saturating_add(more), ..usage })
         };
         let system = after(Measure::SystemBytes, self.cost_bytes(member, change));
-        // Writers fill a member's ledgers too, and must not keep it from replacing a key.
+        // Other writers also fill a member's ledgers, and must not be able to keep the member from replacing a key.
         let ledgers = after(Measure::LedgerBytes, 0).filter(|_| !matches!(change, SystemChange::ChangeNetwork(_)));
         let mut bytes = system.into_iter().chain(ledgers);
         match self.purpose(member, change) {
@@ -133,7 +137,8 @@ impl SystemState {
         }
     }
 
-    /// Counts an entry before it is executed, since it stays on the ledger whatever its outcome. Fails if it exceeds a limit.
+    /// Charges an entry to its member before it is executed, since it stays on the ledger whatever its outcome. Fails
+    /// if the entry exceeds a limit.
     pub(super) fn charge(&mut self, call: &Call, entry: &LedgerEntry) -> Result<(), Rejection> {
         let (Some(submitter), LedgerEntry::System(change)) = (self.org_of(call.origin), entry) else {
             return Ok(());
@@ -146,12 +151,12 @@ impl SystemState {
         exceeded.map_or(Ok(()), |_| Err(Rejection::OverLimit))
     }
 
-    /// Counts a leaf as its replicas did.
+    /// Charges a replayed leaf in the same way as the replicas did when they executed it.
     pub(super) fn replay_charge(&mut self, leaf: &Leaf) {
         let Some((header, _)) = &leaf.origin else { return };
         let call = Call { origin: header.origin, height: leaf.height, time_ms: leaf.time_ms, next_offset: 0 };
         if self.rules_of(&call).bound_organisations() {
-            // The leaf has the outcome.
+            // The result is not needed, because the leaf already holds the outcome.
             let _ = self.charge(&call, &leaf.entry);
         }
     }
@@ -197,7 +202,8 @@ impl SystemState {
         figures.get(figures.len() / 2).copied().unwrap_or(0)
     }
 
-    /// The member that a change counts against. Any node may submit a change of the network, so there its signatures decide.
+    /// Returns the member that a change counts against. Any node may submit a change of the network, so for such a
+    /// change the signatures decide, and not the submitter.
     fn payer<'a>(&self, submitter: &'a OrgId, change: &'a SystemChange) -> Option<&'a OrgId> {
         let SystemChange::ChangeNetwork(change) = change else {
             return Some(submitter).filter(|it| self.is_limited(it));
@@ -213,13 +219,15 @@ impl SystemState {
         let adds_if = |adds| if adds { Purpose::Adds { partitions: 0 } } else { Purpose::TakesAway };
         match change.unnumbered() {
             _ if change.only_restricts() && !self.is_restricted_already(member, change) => Purpose::TakesAway,
-            // A new sealing key retires the one before, and takes a restart of its node.
+            // A new sealing key counts as taking away, because it retires the previous key and needs a restart of its
+            // node.
             SystemChange::DeleteTopic(_) | SystemChange::PublishSealingKey(_) => Purpose::TakesAway,
             SystemChange::Consent(consent) if !consent.given => Purpose::TakesAway,
             SystemChange::ChangeNetwork(change) if change.part.nodes.len() < self.roster().nodes_of(member).len() => {
                 Purpose::TakesAway
             }
-            // Another of its nodes was first, which this one must be told.
+            // Another of the member's nodes has already published the topic. This node must be told so, rather than be
+            // refused for a limit.
             SystemChange::PublishTopic(publish) if self.on_ledger().topic(publish.topic.id).is_some() => {
                 Purpose::LooksAfter
             }
@@ -238,7 +246,8 @@ impl SystemState {
         }
     }
 
-    /// Whether it only forbids or declines what already is. That could be repeated without end.
+    /// Whether the change only forbids or declines what is already forbidden or declined. Such a change could be
+    /// repeated without end, so it is not exempt from the limits.
     fn is_restricted_already(&self, member: &OrgId, change: &SystemChange) -> bool {
         match change.unnumbered() {
             SystemChange::AlterAccess(change) if change.removed.is_empty() => {
@@ -261,7 +270,8 @@ impl SystemState {
         }
     }
 
-    /// Without its number, which a gateway does not know when it checks.
+    /// Returns the bytes that a change is charged. The change's number is not counted, because a gateway does not know
+    /// it yet when it checks the limit.
     fn cost_bytes(&self, member: &OrgId, change: &SystemChange) -> u64 {
         let besides = match change.unnumbered() {
             SystemChange::ChangeNetwork(_) => SPREADING_ENTRY_BYTES,

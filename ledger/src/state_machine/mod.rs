@@ -1,7 +1,7 @@
-//! The deterministic state machines that decide each entry's outcome, and who may read.
+//! These deterministic state machines decide each entry's outcome, and who may read.
 //!
-//! A state machine reads only its own chain: configuration arrives as an ordered [`Config`], and the time is the block's. So
-//! every replica computes the same outcomes and the same state root.
+//! A state machine reads only its own chain: configuration arrives as a sequenced [`Config`], and the time is the
+//! block's. Every replica therefore computes the same outcomes and the same state root.
 //!
 //! | ledger | state machine |
 //! |---|---|
@@ -10,8 +10,8 @@
 //!
 //! An organisation's private topics are registered in its [`home`] instead of on the system ledger.
 //!
-//! Two kinds of entry work the same on every ledger and are handled first: proofs of equivocation (`evidence`)
-//! and votes for the next epoch or on who may submit (`epochs`, `admissions`).
+//! Two kinds of entry work the same on every ledger and are handled first: proofs of equivocation (`evidence`), and
+//! votes for the next epoch or on who may submit (`epochs`, `admissions`).
 
 mod acceptance;
 mod access;
@@ -109,7 +109,7 @@ use waybill_types::{
 pub struct Call {
     /// The node that signed the envelope.
     pub origin: NodeId,
-    /// The block.
+    /// The height of the block that contains the entry.
     pub height: Height,
     /// The block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
@@ -123,16 +123,16 @@ pub enum BeginError {
     /// The first body has no configuration.
     #[error("the first body has no configuration")]
     Missing,
-    /// It belongs to a different ledger.
+    /// The configuration belongs to a different ledger.
     #[error("the first configuration belongs to a different ledger")]
     OtherLedger,
-    /// It is not version 1.
+    /// The configuration's version is not 1.
     #[error("the first configuration is not version 1")]
     NotTheFirst,
     /// A list is too long, or a node appears twice.
     #[error("the first configuration exceeds a limit or names a node twice")]
     Malformed,
-    /// It names rules that this build does not support.
+    /// The configuration names rules that this build does not support.
     #[error("{}", .0.needed_by("the ledger"))]
     NewerRules(Rules),
 }
@@ -175,7 +175,7 @@ pub(crate) struct Effects {
 pub(crate) struct BlockEnd {
     /// The next epoch's membership, if the current epoch ends with this block.
     pub next_membership: Option<Arc<Membership>>,
-    /// The first offsets of the transactions that it has aborted.
+    /// The first offsets of the transactions that the state machine aborted because they had expired.
     pub expired_txns: Vec<Offset>,
     /// The notices from the topic's WebAssembly contract in this block.
     pub notices: Vec<Notice>,
@@ -326,7 +326,7 @@ impl StateMachine {
         &self.submitters
     }
 
-    /// The keys of those that may now.
+    /// The nodes that may submit entries now, with their keys.
     pub fn origins(&self) -> BTreeMap<NodeId, PublicKey> {
         self.submitters.present().iter().map(|(node, member)| (*node, member.key)).collect()
     }
@@ -340,11 +340,12 @@ impl StateMachine {
         let mut hasher = Hasher::new(b"waybill-state-v1");
         hasher.update(&origins.to_bytes());
         hasher.update(&root.0);
-        // Left out while empty, which it nearly always is, so that older state roots stay valid.
+        // The evidence is nearly always empty, and is then left out, so that older state roots stay valid.
         if !self.evidence.is_empty() {
             hasher.update(&self.evidence.root().0);
         }
-        // The two digests have different domain tags, so one cannot be mistaken for the other.
+        // The digests of the evidence and the epochs have different domain tags, so one cannot be mistaken for the
+        // other.
         if !self.epochs.is_untouched() {
             hasher.update(&self.epochs.root().0);
         }
@@ -386,7 +387,8 @@ impl StateMachine {
     }
 
     fn vote(&mut self, call: &Call, wanted: &Reconfiguration) -> Result<Outcome, Rejection> {
-        // A known node cannot move to another organisation, whose key could then sign for it.
+        // Refuse to move a known node to another organisation, because that organisation's key could then sign for the
+        // node.
         let moves = |member: &Member| self.org_of(member.node).is_some_and(|org| *org != member.org);
         let moved = wanted.membership.members.iter().chain(&wanted.origins).any(moves);
         let listed = wanted.origins.len().max(wanted.left.len()) <= rights::ORIGINS_MAX

@@ -1,4 +1,6 @@
-//! The contracts that organisations have installed. None is ever removed: receivers check old batches with the module they were sent under.
+//! Stores the contract modules that organisations have installed.
+//!
+//! No module is ever removed, because receivers check old batches with the module that the batches were sent under.
 
 use super::check_topic_name;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +24,7 @@ pub struct Modules {
 }
 
 impl Modules {
-    /// The module with this hash, whoever has installed it.
+    /// Returns the module with this hash, regardless of which organisation installed it.
     pub fn get(&self, hash: &Digest) -> Option<&Arc<[u8]>> {
         self.by_hash.get(hash)
     }
@@ -41,7 +43,8 @@ impl Modules {
         self.installed.is_empty()
     }
 
-    /// Nothing is compiled here, so that no module can slow down the system ledger.
+    /// Checks that an organisation may install a module. Nothing is compiled here, so that no module can slow down the
+    /// system ledger.
     pub(super) fn check(
         &self,
         org: &OrgId,
@@ -77,7 +80,7 @@ impl Modules {
     }
 }
 
-/// The names, and then each module that they name, in the order of the hashes.
+/// The encoding lists the names, and then each module that they name, in the order of the hashes.
 impl Codec for Modules {
     fn encode(&self, out: &mut Vec<u8>) {
         self.installed.encode(out);

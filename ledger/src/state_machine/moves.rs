@@ -1,5 +1,7 @@
-//! The placements that owners have requested for their partitions. They are only requests: a ledger's replicas change
-//! when a quorum of the current ones votes for it on that ledger (`epochs`).
+//! Records the placements that owners have requested for their partitions.
+//!
+//! A placement here is only a request. A ledger's replicas change when a quorum of the current replicas votes for it on
+//! that ledger (`epochs`).
 
 use std::collections::BTreeMap;
 use waybill_types::codec::{Codec, DecodeError, Reader};
@@ -24,7 +26,7 @@ impl Moves {
         self.0.extend(placements.map(|(partition, nodes)| (LedgerId::new(topic, partition), nodes)));
     }
 
-    /// Those of one topic, by partition.
+    /// Returns the requested placements of one topic, each with its partition number.
     pub(super) fn of(&self, topic: TopicId) -> Vec<(u32, Vec<NodeId>)> {
         let of_topic = self.0.range(LedgerId::new(topic, 0)..=LedgerId::new(topic, u32::MAX));
         of_topic.map(|(ledger, nodes)| (ledger.partition, nodes.clone())).collect()

@@ -1,5 +1,7 @@
-//! Notices from a topic's WebAssembly contract. They are not in the leaves, which only hold outcomes: every replica
-//! derives the same notices during execution.
+//! Notices report the decisions and events of a topic's WebAssembly contract.
+//!
+//! They are not stored in the leaves, which hold only outcomes. Instead, every replica derives the same notices during
+//! execution.
 
 use waybill_sandbox::Event;
 use waybill_types::{Commitment, Height, Offset, OrgId, codec_enum, codec_struct};
@@ -7,11 +9,11 @@ use waybill_types::{Commitment, Height, Offset, OrgId, codec_enum, codec_struct}
 /// One decision or event of a contract.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// The block.
+    /// The height of the block whose execution produced the notice.
     pub height: Height,
-    /// Its time, in milliseconds since 1970.
+    /// The time of that block, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The organisation whose entry caused it.
+    /// The organisation whose ledger entry caused the notice.
     pub org: OrgId,
     /// What happened.
     pub kind: NoticeKind,
@@ -48,7 +50,7 @@ codec_enum!(NoticeKind {
 });
 
 impl Notice {
-    /// The first offset of the batch that it rejects.
+    /// Returns the first offset of the rejected batch, if this notice reports a rejection.
     pub(crate) fn rejected(&self) -> Option<Offset> {
         if let NoticeKind::Rejected { first, .. } = self.kind { Some(first) } else { None }
     }

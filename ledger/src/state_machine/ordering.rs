@@ -1,7 +1,8 @@
-//! Who orders a topic: the setting `waybill.ordering`, and the consent that a shared topic needs to leave the network's ordering.
+//! Decides who sequences a topic.
 //!
-//! The setting only says what is due. The owner's nodes then ask for a fitting placement, and the replicas vote for it as for any
-//! other move.
+//! This module covers the setting `waybill.ordering`, and the consent that a shared topic needs to leave the network's
+//! ordering. The setting only says who should sequence the topic. The owner's nodes then ask for a placement that fits
+//! it, and the replicas vote for that placement as for any other move.
 
 use super::{SystemState, Topic, Visibility};
 use crate::placement::{BFT_FACTOR_MIN, OWN_FACTOR_MAX, shared_factor_max};
@@ -13,22 +14,24 @@ use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::entry::Consent;
 use waybill_types::{LedgerId, NodeId, OrgId, Rejection, TopicId};
 
-/// The topic setting.
+/// The topic setting that says who sequences the topic.
 pub const ORDERING: &str = "waybill.ordering";
-/// What counts where a topic lacks [`ORDERING`]: its gateway's `default.ordering` when it was created. Clients neither see nor set it,
-/// so one that replaces all of a topic's settings does not change who orders it.
+/// The setting that applies where a topic lacks [`ORDERING`]. It holds the `default.ordering` of the gateway that
+/// created the topic. Clients neither see nor set it, so a client that replaces all of a topic's settings does not
+/// change who sequences the topic.
 pub const DEFAULT_ORDERING: &str = "waybill.ordering.default";
 
 /// A value of `waybill.ordering`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::Display)]
 #[strum(serialize_all = "lowercase")]
 pub enum Ordering {
-    /// Several organisations, if the network has enough.
+    /// Several organisations sequence the topic, if the network has enough of them.
     #[default]
     Network,
-    /// The owner's own nodes.
+    /// The owner's own nodes sequence the topic.
     Owner,
-    /// The owner until the topic is shared, and then the network if four organisations can order it.
+    /// The owner sequences the topic until it is shared. The network then takes over, if four organisations can
+    /// sequence it.
     Auto,
 }
 
@@ -42,7 +45,7 @@ impl Ordering {
         }
     }
 
-    /// What these settings ask for. Without an answer, a topic stays wherever its owner has placed it.
+    /// Returns the ordering that these settings ask for. With `None`, a topic stays wherever its owner has placed it.
     pub fn of(settings: &[(String, String)]) -> Option<Ordering> {
         let value = |wanted: &str| settings.iter().find(|(name, _)| name == wanted)?.1.parse().ok();
         value(ORDERING).or_else(|| value(DEFAULT_ORDERING))
@@ -67,7 +70,7 @@ pub enum Orderer {
     Owner,
 }
 
-/// The partners that have agreed to a topic's owner ordering it.
+/// The partners that have agreed that a topic's owner sequences the topic alone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Consents(BTreeSet<(TopicId, OrgId)>);
 
@@ -97,7 +100,7 @@ impl Codec for Consents {
 }
 
 impl SystemState {
-    /// Who must order a topic now. `None` if it may stay where it is.
+    /// Returns who must sequence a topic now, or `None` if the topic may stay where it is.
     pub fn due_orderer(&self, topic: &Topic) -> Option<Orderer> {
         let has_four = || self.orderers(topic).nth(BFT_FACTOR_MIN - 1).is_some();
         match Ordering::of(&topic.policy.settings).filter(|_| self.rules().know_owner_ordering())? {
@@ -107,8 +110,8 @@ impl SystemState {
         }
     }
 
-    /// The fewest replicas that a topic may have under the network's ordering. `auto` grows with the system ledger, unless that would
-    /// show its blocks to more organisations.
+    /// The fewest replicas that a topic may have under the network's ordering. An `auto` topic gains replicas along
+    /// with the system ledger, unless that would show its blocks to more organisations.
     pub fn due_factor(&self, topic: &Topic) -> usize {
         let follows = self.rules().know_members()
             && Ordering::of(&topic.policy.settings) == Some(Ordering::Auto)
@@ -116,7 +119,7 @@ impl SystemState {
         follows.then(|| self.core_factor()).flatten().unwrap_or(1)
     }
 
-    /// Whether two or three organisations that share trust have the nodes to order together.
+    /// Whether two or three organisations that share trust have enough nodes to sequence the topic together.
     fn can_share_ordering(&self, topic: &Topic) -> bool {
         let nodes = self.orderers(topic).map(|org| self.roster().nodes_of(org).iter().map(|node| node.id).collect());
         let nodes: Vec<Vec<NodeId>> = nodes.collect();
@@ -129,12 +132,13 @@ impl SystemState {
         self.wanted(LedgerId::new(topic.id, partition)).or_else(first).unwrap_or_default()
     }
 
-    /// Whether these nodes all belong to one organisation, or did.
+    /// Whether these nodes all belong, or once belonged, to the same organisation.
     pub fn are_of_one_organisation(&self, nodes: &[NodeId]) -> bool {
         nodes.windows(2).all(|pair| self.org_of(pair[0]) == self.org_of(pair[1]))
     }
 
-    /// Whether these are one or three present or former nodes of `owner`, in a network that knows owners' ordering.
+    /// Whether these are one or three present or former nodes of `owner`, and the network's rules let owners sequence
+    /// their topics alone.
     pub fn are_own(&self, owner: &OrgId, nodes: &[NodeId]) -> bool {
         self.rules().know_owner_ordering()
             && [1, OWN_FACTOR_MAX].contains(&nodes.len())
@@ -144,12 +148,13 @@ impl SystemState {
                 .all(|(at, node)| self.org_of(*node) == Some(owner) && !nodes[..at].contains(node))
     }
 
-    /// Whether a partner has agreed that the topic's owner orders it.
+    /// Whether a partner has agreed that the owner sequences the topic alone.
     pub fn has_consented(&self, topic: TopicId, partner: &OrgId) -> bool {
         self.consents.0.contains(&(topic, partner.clone()))
     }
 
-    /// The readers and writers that have not agreed to the owner ordering a topic. A schema topic may follow the one that it describes.
+    /// Returns the readers and writers that have not agreed that the owner sequences the topic alone. A schema topic
+    /// needs no consent to follow the topic that it describes.
     pub fn without_consent<'a>(&self, topic: &'a Topic, now_ms: u64) -> BTreeSet<&'a OrgId> {
         if self.described_topic(topic).is_some_and(|described| !self.is_kept_by_network(described, 0)) {
             return BTreeSet::new();
@@ -172,7 +177,8 @@ impl SystemState {
         if leaves { self.without_consent(topic, now_ms) } else { BTreeSet::new() }
     }
 
-    /// Checks that no partition leaves the network's ordering without consent. Takes each with its new nodes.
+    /// Checks that no partition leaves the network's ordering without consent. `placements` gives each partition with
+    /// its new nodes.
     pub(super) fn check_leaving<'a>(
         &self,
         topic: &Topic,
@@ -184,7 +190,7 @@ impl SystemState {
         if leaves && !self.without_consent(topic, now_ms).is_empty() { Err(Rejection::NotAuthorised) } else { Ok(()) }
     }
 
-    /// Whether several organisations order a partition, and its partners may rely on that.
+    /// Whether several organisations sequence a partition, and the topic's partners may rely on that.
     fn is_kept_by_network(&self, topic: &Topic, partition: u32) -> bool {
         self.rules().know_owner_ordering()
             && Ordering::of(&topic.policy.settings) != Some(Ordering::Owner)

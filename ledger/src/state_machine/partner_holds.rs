@@ -1,4 +1,6 @@
-//! The system ledger's record of holds on partners. Partitions learn of them through their configuration.
+//! Records holds on partners in the system ledger's state.
+//!
+//! Partitions learn of a hold through their configuration.
 
 use super::topic::Topic;
 use std::collections::BTreeMap;
@@ -6,17 +8,18 @@ use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::holds::{EndPartnerHold, HOLD_REASON_BYTES_MAX, HoldPartner, HoldScope};
 use waybill_types::{OrgId, Rejection, TopicId, codec_struct};
 
-/// How many holds one owner can have in force. Ended ones are remembered within the same limit, and make room oldest first.
+/// How many holds one owner can have in force. Ended holds are remembered within the same limit, and the oldest are
+/// forgotten to make room.
 pub const PARTNER_HOLDS_MAX: usize = 4096;
 
 /// The latest hold on one partner in one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartnerHold {
-    /// What it pauses.
+    /// The operations that the hold pauses.
     pub scope: HoldScope,
     /// Why it was placed or last widened.
     pub reason: String,
-    /// When that was: the system block's time, in milliseconds since 1970.
+    /// When the hold was placed or last widened: the system block's time, in milliseconds since 1970.
     pub since_ms: u64,
     /// When it was released or revoked; none while it is in force.
     pub ended_ms: Option<u64>,
@@ -25,7 +28,7 @@ codec_struct!(PartnerHold { scope, reason, since_ms, ended_ms });
 
 type OfOwner = BTreeMap<TopicId, BTreeMap<OrgId, PartnerHold>>;
 
-/// By owner, topic and partner. No map in it is empty.
+/// All holds, keyed by owner, topic and partner. None of the nested maps is ever empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PartnerHolds(BTreeMap<OrgId, OfOwner>);
 
@@ -82,7 +85,7 @@ impl PartnerHolds {
         }
     }
 
-    /// Whether the topic had any.
+    /// Removes a topic's holds, and returns whether it had any.
     pub fn forget(&mut self, owner: &OrgId, topic: TopicId) -> bool {
         let Some(topics) = self.0.get_mut(owner) else { return false };
         let had_some = topics.remove(&topic).is_some();

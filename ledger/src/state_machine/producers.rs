@@ -1,9 +1,12 @@
-//! Idempotent producers (KIP-98), with the semantics of Kafka's `ProducerStateManager`. Deduplication is part of the
-//! state machine, so exactly-once appends also hold against Byzantine replicas.
+//! Deduplicates the batches of idempotent producers (KIP-98).
+//!
+//! The semantics are those of Kafka's `ProducerStateManager`. Deduplication is part of the state machine, so
+//! exactly-once appends also hold against Byzantine replicas.
 //!
 //! Two things differ from Kafka, because organisations do not trust each other. Producer ids are counters that anyone
 //! can guess, so each organisation has its **own namespace** and cannot fence, block or impersonate another's
-//! producers. And the number of producers is bounded **per organisation**, so that one cannot evict another's.
+//! producers. The number of producers is also bounded **per organisation**, so that one organisation cannot evict
+//! another's producers.
 
 use super::sharded::Sharded;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +30,7 @@ pub struct LastBatch {
     pub epoch: i16,
     /// The sequence number of its last record.
     pub last_sequence: i32,
-    /// When it was ordered, in milliseconds since 1970.
+    /// When the batch was sequenced, in milliseconds since 1970.
     pub time_ms: u64,
 }
 
@@ -44,11 +47,11 @@ impl LastBatch {
 /// The result of checking a batch's sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sequenced {
-    /// It is the next.
+    /// The batch is the producer's next, and can be appended.
     Next,
-    /// It was appended before, at this offset.
+    /// The batch was appended before, at this offset.
     Duplicate(Offset),
-    /// It may not be appended.
+    /// The batch must not be appended, for this reason.
     Rejected(Rejection),
 }
 

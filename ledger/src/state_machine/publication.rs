@@ -1,7 +1,8 @@
-//! A private topic becomes known to the network.
+//! Publishes a private topic, so that the network knows of it.
 //!
-//! Its ledgers' ids derive from how it began, so the entry repeats that. Nobody else saw it happen: the state machine checks only
-//! that it could have, on the owner's own nodes and with no partner.
+//! The ids of the topic's ledgers derive from how the topic began, so the publishing entry repeats that beginning. No
+//! other organisation saw it happen. The state machine therefore checks only that the topic could have begun that way,
+//! on the owner's own nodes and with no partner.
 
 use super::system::check_settings;
 use super::{Call, Settings, SystemState, Topic};

@@ -1,4 +1,6 @@
-//! Batches that a contract quarantines. They already have offsets, but the high watermark does not pass the first of them.
+//! Lists the batches that a contract has quarantined.
+//!
+//! These batches already have offsets, but the high watermark does not pass the first of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ pub const DECISION_REASON_BYTES_MAX: usize = 1000;
 /// A quarantined batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuarantinedBatch {
-    /// Its last offset.
+    /// The offset of the batch's last record.
     pub last: Offset,
     /// The organisation that sent it.
     pub sender: OrgId,
@@ -43,7 +45,7 @@ impl Quarantine {
         self.0.get(&first)
     }
 
-    /// All of them, ascending.
+    /// Lists the quarantined batches with their first offsets, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (Offset, &QuarantinedBatch)> {
         self.0.iter().map(|(first, batch)| (*first, batch))
     }

@@ -1,4 +1,6 @@
-//! [`ReadPermit`]: permission to hand out one batch's payload, as a value that only the permission check can create.
+//! A [`ReadPermit`] is the permission to hand out one batch's payload.
+//!
+//! Only the permission check can create this value, so code that needs one cannot forget the check.
 
 use super::rights::may_read;
 use crate::batch_entry::{BatchEntry, Withheld};
@@ -15,12 +17,12 @@ pub struct ReadPermit {
 }
 
 impl ReadPermit {
-    /// For a batch that the reader has sent or signed for. The caller has checked that.
+    /// Creates a permit for a batch that the reader has sent or signed for. The caller must have checked that it did.
     pub(crate) fn for_own_copy(reader: OrgId, entry: Arc<BatchEntry>) -> Self {
         ReadPermit { reader, entry, is_for_own_copy: true }
     }
 
-    /// Whether it rests on no grant, and so covers only a copy that one of the reader's own nodes has.
+    /// Whether the permit rests on no grant, and so covers only a copy that one of the reader's own nodes has.
     pub fn is_for_own_copy(&self) -> bool {
         self.is_for_own_copy
     }
@@ -30,7 +32,7 @@ impl ReadPermit {
         &self.reader
     }
 
-    /// The batch.
+    /// Returns the entry of the batch that may be read.
     pub fn entry(&self) -> &Arc<BatchEntry> {
         &self.entry
     }
@@ -48,7 +50,7 @@ pub enum Denied {
     /// The entry has no payload.
     #[error("the entry is a transaction's marker")]
     Marker,
-    /// The topic's contract quarantines the batch, or it was rejected.
+    /// The topic's contract has quarantined the batch, or the batch was rejected.
     #[error("the batch is held or rejected")]
     Withheld(Withheld),
 }

@@ -1,4 +1,6 @@
-//! Verifies the receiver's request in a `Retrieve`, so that a sender cannot report a pull that nobody asked for.
+//! Verifies the receiver's signed request in a `Retrieve` entry.
+//!
+//! Without this check, a sender could report a pull that nobody asked for.
 
 use super::{Call, StateMachine};
 use crate::signatures::verify_request;
@@ -15,7 +17,7 @@ impl StateMachine {
         if retrieve.first < request.first || request.last < retrieve.last {
             return false;
         }
-        // The offsets before the last were ordered no later.
+        // Checking the last offset is enough, because the offsets before it were sequenced no later.
         let ordered_ms = self.exchange().and_then(|exchange| exchange.ordered_by_ms(retrieve.last));
         if self.rules().deliver_at_once() && !request.covers_time(ordered_ms.unwrap_or(call.time_ms)) {
             return false;

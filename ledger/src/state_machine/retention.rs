@@ -1,8 +1,9 @@
-//! Marks of where the log ended at earlier times, from which any replica can tell what retention has made due.
+//! Keeps marks of where the log ended at earlier times.
 //!
-//! Normally the owner's nodes delete expired batches. If they have not done so after an hour, any node may, and the
-//! state machine must be able to check that without knowing every batch. So it keeps a few marks. Marks are coarse: they may
-//! let others delete later than the owner could, but never earlier.
+//! From the marks, any replica can tell which batches retention has made due for deletion. Normally the owner's nodes
+//! delete expired batches. If they have not done so after an hour, any node may, and the state machine must be able to
+//! check that without knowing every batch. Marks are few and coarse: they may let others delete later than the owner
+//! could, but never earlier.
 
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
@@ -36,7 +37,7 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Whether there are none.
+    /// Whether there are no marks.
     pub(super) fn is_empty(&self) -> bool {
         self.end.is_none()
     }
@@ -76,7 +77,7 @@ impl Marks {
         }
     }
 
-    /// Dates no mark later than this.
+    /// Lowers the time of every mark to at most `time_ms`, when a takeover sets the ledger's time back.
     pub(super) fn set_time_back(&mut self, time_ms: u64) {
         for mark in Arc::make_mut(&mut self.fixed).iter_mut().chain(&mut self.end) {
             mark.time_ms = mark.time_ms.min(time_ms);

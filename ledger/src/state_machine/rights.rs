@@ -1,4 +1,6 @@
-//! The rights that a ledger's configuration gives each organisation.
+//! Works out the rights that a ledger's configuration gives each organisation.
+//!
+//! The state machine uses these rights to check entries, and the read check uses them to authorise fetches and pulls.
 
 use crate::roster::organisations_max;
 use std::collections::{BTreeMap, BTreeSet};

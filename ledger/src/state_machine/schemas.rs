@@ -1,7 +1,8 @@
-//! A *schema topic* carries the schemas of another topic's records. It is an ordinary topic of the same owner, except that no grant
-//! applies to it: its partners are derived from those of the topic that it describes, in the same block.
+//! A *schema topic* carries the schemas of another topic's records.
 //!
-//! So a grant, a revocation, an expiry or a hold never reaches one of the two without the other.
+//! It is an ordinary topic of the same owner, except that no grant applies to it. Its partners are instead derived from
+//! the partners of the topic that it describes, in the same block. A grant, a revocation, an expiry or a hold therefore
+//! never reaches one of the two topics without the other.
 
 use super::{SystemState, Topic};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use waybill_types::{OrgId, TopicId, hex};
 
 /// The topic setting that names the organisation whose registry serves a topic.
 pub const SCHEMAS: &str = "waybill.schemas";
-/// A schema topic's name is this, and the id of the topic that it describes.
+/// A schema topic's name is this prefix, followed by the id of the topic that it describes.
 const PREFIX: &str = "__waybill_schemas_";
 
 /// The name of a topic's schema topic. A topic that is created again has another id, and so inherits no schema.
@@ -31,20 +32,21 @@ pub fn registry_in(settings: &[(String, String)]) -> Option<OrgId> {
 }
 
 impl SystemState {
-    /// A topic's schema topic, and the organisation whose registry it is filled from. That never changes.
+    /// Returns a topic's schema topic, and the organisation whose registry fills it. That organisation never changes.
     pub fn schema_topic(&self, topic: &Topic) -> Option<(&Arc<Topic>, OrgId)> {
         let found = self.topic_of(&topic.owner, &schema_topic_name(topic.id)).filter(|it| self.is_schema_topic(it))?;
         Some((found, registry_in(&found.created_with.settings)?))
     }
 
-    /// The topic that a schema topic describes, while that exists.
+    /// Returns the topic that a schema topic describes, as long as the described topic exists.
     pub fn described_topic(&self, schemas: &Topic) -> Option<&Arc<Topic>> {
         let described = self.topic(described_by(&schemas.name)?)?;
         let counts = described.owner == schemas.owner && described_by(&described.name).is_none();
         (counts && self.is_schema_topic(schemas)).then_some(described)
     }
 
-    /// A topic that got such a name under earlier rules stays what it was.
+    /// Whether a topic is a schema topic. A topic that was given such a name under earlier rules remains an ordinary
+    /// topic.
     pub(super) fn is_schema_topic(&self, topic: &Topic) -> bool {
         described_by(&topic.name).is_some() && topic.founders(0, self.founders()).rules.know_schemas()
     }

@@ -1,8 +1,10 @@
-//! Who may run a ledger's replicas, and who follows those that it has.
+//! Decides which nodes may run a ledger's replicas, and which nodes succeed the current ones.
+//!
+//! A *seat* is the place of one replica.
 //!
 //! | ledger | its seats go to |
 //! |---|---|
-//! | system | the core: seven organisations of it, or four, or else one |
+//! | system | the core: seven of its organisations, or four, or otherwise one |
 //! | partition | the topic's owner, the core, and the voters among its parties |
 
 use super::system::REPLICAS_MAX;
@@ -24,15 +26,16 @@ impl SystemState {
         roster.core().chain(topic.parties().filter(is_due).filter(move |org| seen.insert(*org)))
     }
 
-    /// How many organisations the system ledger should have, if the core has enough for PBFT.
+    /// Returns how many organisations should sequence the system ledger, or `None` if the core is too small for PBFT.
     pub fn core_factor(&self) -> Option<usize> {
         let core = self.roster().core().count();
         REPLICATION_FACTORS.into_iter().find(|factor| (BFT_FACTOR_MIN..=core).contains(factor))
     }
 
-    /// Whether these nodes are a valid placement: 3f + 1 distinct known nodes, spread over as many organisations as
-    /// possible, since two replicas of one organisation count as two faults at once. Under rules 0.3, also three
-    /// nodes of the topic's owner. No member but the owner has any, unless it is a voter.
+    /// Whether these nodes are a valid placement. That means 3f + 1 distinct known nodes, spread over as many
+    /// organisations as possible, since two replicas of one organisation count as two faults at once. Under rules 0.3,
+    /// three nodes of the topic's owner are valid too. A member other than the owner may have a replica only if it is a
+    /// voter.
     pub fn check_placement(&self, owner: &OrgId, placement: &[NodeId]) -> bool {
         if placement.len() == OWN_FACTOR_MAX {
             return self.are_own(owner, placement) && placement.iter().all(|node| self.node(*node).is_some());
@@ -51,12 +54,13 @@ impl SystemState {
         nodes.len() == placement.len() && (is_apart || is_shared && is_certifiable(replicas.into_values()))
     }
 
-    /// Whether an organisation takes a seat of this owner's topics.
+    /// Whether an organisation is willing to run replicas of this owner's topics.
     pub fn is_willing(&self, org: &OrgId, owner: &OrgId) -> bool {
         org == owner || self.roster().role(org) != Some(Role::Member)
     }
 
-    /// Whether an organisation takes a seat of this topic. From rules 0.4 on, a voter must be a party, and so have accepted it.
+    /// Whether an organisation is willing to run a replica of this topic. From rules 0.4 on, a voter must be a party,
+    /// which means that it has accepted the topic.
     pub fn takes_seat(&self, org: &OrgId, topic: &Topic) -> bool {
         if self.roster().role(org) != Some(Role::Voter) || !self.rules().bound_organisations() {
             return self.is_willing(org, &topic.owner);
@@ -64,17 +68,18 @@ impl SystemState {
         self.described_topic(topic).map_or(topic, |described| described).parties().any(|party| party == org)
     }
 
-    /// An organisation with one of these nodes that takes no seat of this topic.
+    /// Finds an organisation that owns one of these nodes, but is not willing to run a replica of this topic.
     pub fn unasked<'a>(&self, topic: &Topic, nodes: impl IntoIterator<Item = &'a NodeId>) -> Option<&OrgId> {
         nodes.into_iter().filter_map(|node| self.org_of(*node)).find(|org| !self.takes_seat(org, topic))
     }
 
-    /// The replicas that should follow `now`: the nodes that the owner wants, with their current keys.
+    /// Returns the replicas that should succeed `now`: the nodes that the owner wants, with their current keys.
     ///
     /// A node that has left is replaced by another node of its organisation, otherwise by a node of an organisation
-    /// without a replica, otherwise by nobody. An organisation that no longer [takes a seat](Self::takes_seat) keeps it only if no other can take it.
-    /// A topic with `waybill.visibility=parties` gets a replica outside its parties only if its owner asks for it, and one that its
-    /// owner orders gets none outside that.
+    /// without a replica, and otherwise not at all. An organisation that no longer [takes a seat](Self::takes_seat)
+    /// keeps its seat only if no other can take it. A topic with `waybill.visibility=parties` gets a replica outside
+    /// its parties only if its owner asks for it. A topic that its owner sequences alone never gets a replacement from
+    /// another organisation.
     pub fn successors(&self, ledger: LedgerId, now: &Membership) -> Option<Vec<Member>> {
         let ordering: Vec<NodeId> = now.members.iter().map(|member| member.node).collect();
         let of_core = (ledger == LedgerId::SYSTEM && self.rules().know_members()).then(|| self.system_seats(now));
@@ -114,17 +119,20 @@ impl SystemState {
         let gone = |node: &NodeId| now.members.iter().find(|member| member.node == *node);
         let seated: Option<_> =
             seats.into_iter().zip(wanted).map(|(seat, node)| seat.or_else(|| gone(node)).cloned()).collect();
-        // The successor of three replicas goes on alone until there are enough nodes for what the owner wants.
+        // A single node that has taken over from three replicas continues alone until there are enough nodes for the
+        // placement that the owner wants.
         seated.or_else(|| if let [only] = &ordering[..] { Some(vec![self.node(*only)?.clone()]) } else { None })
     }
 
-    /// The nodes for the system ledger, if the core has outgrown those that it has or is too small for them.
+    /// Returns new nodes for the system ledger if its current replicas no longer fit the core, because the core has
+    /// grown or shrunk.
     fn system_seats(&self, now: &Membership) -> Option<Vec<NodeId>> {
         let roster = self.roster();
         let there = now.members.iter().filter_map(|member| self.node(member.node));
         let candidates = there.chain(roster.members()).filter(|member| roster.is_core(&member.org));
         let Some(factor) = self.core_factor() else {
-            // Three nodes of the organisation that orders alone survive the loss of one.
+            // The core is too small for PBFT, so one organisation sequences alone. With three of its nodes, the ledger
+            // survives the loss of one.
             let first = candidates.clone().next().filter(|_| now.is_of_one_organisation())?;
             let siblings = roster.nodes_of(&first.org).iter().map(|node| node.id).filter(|node| *node != first.node);
             let own: Vec<NodeId> = [first.node].into_iter().chain(siblings).take(OWN_FACTOR_MAX).collect();
@@ -145,6 +153,6 @@ enum Heir {
     Sibling,
     /// A node of an organisation without a seat.
     Other,
-    /// A node of the same organisation, although that is a member now.
+    /// A node of the same organisation, although that organisation is no longer willing to take the seat.
     Unwilling,
 }

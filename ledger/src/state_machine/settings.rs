@@ -1,4 +1,6 @@
-//! The topic settings that the ledgers enforce. Gateways handle all others.
+//! Parses the topic settings that the ledgers enforce.
+//!
+//! Gateways handle all other settings.
 
 use super::TIMESTAMP_AFTER_MAX_MS;
 use waybill_types::conditions::{Binding, Conditions, Runtime, Sealing};
@@ -9,7 +11,7 @@ use waybill_types::{Digest, Rules};
 /// Kafka's default of `max.message.bytes`: 1 MiB and a record batch's overhead.
 pub const BATCH_BYTES_LIMIT_DEFAULT: u32 = 1_048_588;
 
-/// The setting that makes a topic one of files.
+/// The setting that makes a topic carry files.
 pub const CONTENT: &str = "waybill.content";
 
 /// Which nodes, other than the replicas, get a topic's blocks.
@@ -107,9 +109,9 @@ impl Settings {
         Ok(parsed)
     }
 
-    /// The limits that any replica may enforce on the owner's behalf. They exclude the size of a compacted partition,
-    /// which the state machine does not know. It goes by when batches were appended, so it waits longer if their timestamps may be
-    /// further ahead.
+    /// Returns the retention limits that any replica may enforce on the owner's behalf. They exclude the size of a
+    /// compacted partition, which the state machine does not know. The state machine dates batches by when they were
+    /// appended, so the time limit is extended if the topic allows timestamps to be further ahead.
     pub fn retention_for_replicas(&self) -> Option<Retention> {
         let ahead_ms = self.timestamp_after_ms_max.map_or(0, |after_ms| after_ms - TIMESTAMP_AFTER_MAX_MS);
         let time_ms = |kept: Retention| kept.time_ms.map(|ms| ms.max(ms.saturating_add(ahead_ms).min(i64::MAX as u64)));

@@ -1,5 +1,7 @@
-//! A sharded map, for large state that changes in few places. A checkpoint rehashes only the shards that changed, and a
-//! write after a snapshot copies only the shard that it touches.
+//! A sharded map holds large state that changes in few places at a time.
+//!
+//! A checkpoint rehashes only the shards that have changed, and a write after a snapshot copies only the shard that it
+//! touches.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -17,21 +19,21 @@ pub(super) trait ShardKey: Ord {
     fn shard(&self) -> usize;
 }
 
-/// Producers: by the low bits of their ids, since ids are counters.
+/// Producers are sharded by the low bits of their ids, since the ids are counters.
 impl ShardKey for (i64, OrgId) {
     fn shard(&self) -> usize {
         (self.0 as u64 % SHARDS as u64) as usize
     }
 }
 
-/// Topics: by the high bits, so that iterating over the shards visits ids in order.
+/// Topics are sharded by the high bits of their ids, so that iterating over the shards visits the ids in order.
 impl ShardKey for TopicId {
     fn shard(&self) -> usize {
         usize::from(self.0[0]) * SHARDS / 256
     }
 }
 
-/// Names: by all characters, since names often differ in only a few.
+/// Names are sharded by all their characters, since names often differ in only a few.
 impl ShardKey for str {
     fn shard(&self) -> usize {
         self.bytes().fold(0, |sum: usize, byte| sum.wrapping_mul(31).wrapping_add(usize::from(byte))) % SHARDS
@@ -50,7 +52,7 @@ impl ShardKey for String {
     }
 }
 
-/// A clone shares everything with the original until one of them changes.
+/// A map that is split into shards. A clone shares everything with the original until one of them changes.
 #[derive(Clone, Debug)]
 pub(super) struct Sharded<K, V> {
     /// Empty until the first insert, because a node has thousands of maps that are never used.
@@ -84,7 +86,7 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         self.shards.iter().map(|shard| shard.map.len()).sum()
     }
 
-    /// Shard by shard, each in the order of its keys.
+    /// Iterates over the entries shard by shard, and in key order within each shard.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.shards.iter().flat_map(|shard| shard.map.iter())
     }

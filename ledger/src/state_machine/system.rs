@@ -1,5 +1,7 @@
-//! The state machine of the system ledger. It tracks the organisations and nodes ([`Roster`]), the topics and their owners,
-//! and which nodes order each partition.
+//! This is the state machine of the system ledger.
+//!
+//! It tracks the organisations and nodes ([`Roster`]), the topics and their owners, and which nodes sequence each
+//! partition.
 //!
 //! The same code maintains this state in two places: in each replica of the system ledger, which executes blocks
 //! ([`Partition`](crate::partition::Partition)), and in every node's global ledger, which
@@ -61,11 +63,12 @@ pub fn setting_bytes_max(rules: Rules) -> usize {
     if rules.know_all_settings() { i16::MAX as usize } else { SETTING_BYTES_MAX }
 }
 
-/// Set in the encoded number of topics if sealing keys follow it. Without any, the state is encoded as under rules 0.1.
+/// A flag in the encoded number of topics, which says that sealing keys follow that number. Without any, the state is
+/// encoded as under rules 0.1.
 const SEALING_KEYS_FOLLOW: u32 = 0x8000_0000;
-/// The same for members' accounts.
+/// A flag in the encoded number of topics, which says that the members' accounts follow that number.
 const ACCOUNTS_FOLLOW: u32 = 0x4000_0000;
-/// The same for cards.
+/// A flag in the encoded number of topics, which says that the organisations' cards follow that number.
 const CARDS_FOLLOW: u32 = 0x2000_0000;
 
 /// What a block of the system ledger has changed.
@@ -111,9 +114,10 @@ pub struct SystemState {
     /// The rules in force. Derived from the configuration and the ledger's epochs.
     rules: Rules,
     pub(super) roster: Arc<Roster>,
-    /// The cached digest of its changes, which are a megabyte with a thousand members.
+    /// The cached digest of the roster's changes, which take a megabyte in a network of a thousand members.
     roster_root: Option<Digest>,
-    /// Only for nodes that are currently in the network.
+    /// The key that each node has last published for sealed topics. Only nodes that are currently in the network have
+    /// one.
     sealing_keys: Arc<BTreeMap<NodeId, SealingKey>>,
     pub(super) topics: Arc<Topics>,
     pub(super) moves: Arc<Moves>,
@@ -129,7 +133,7 @@ pub struct SystemState {
     /// What each member uses and is allowed.
     pub(super) accounts: Arc<BTreeMap<OrgId, Account>>,
     pub(super) cards: Arc<Cards>,
-    /// Their cached digest.
+    /// The cached digest of `cards`.
     cards_root: Option<Digest>,
     pub(super) hiding: Arc<Hiding>,
     /// The topics whose policy or placement the last change has set. Neither encoded nor compared.
@@ -138,7 +142,8 @@ pub struct SystemState {
     pub(super) root: Option<Digest>,
 }
 
-/// What only [replaying](SystemState::replay) the ledger tells. It is neither encoded nor in the state root.
+/// Facts that are known only from [replaying](SystemState::replay) the ledger. They are neither encoded nor in the
+/// state root.
 #[derive(Clone, Debug, Default)]
 struct History {
     /// When each organisation first joined, in milliseconds since 1970.
@@ -179,13 +184,14 @@ impl SystemState {
         }
     }
 
-    /// The same for a hidden member, which replays only the leaves that concern it.
+    /// Returns the state after the first block's configuration as a hidden member sees it. Such a member replays only
+    /// the leaves that concern it.
     pub(crate) fn seen_by(config: Arc<Config>, member: OrgId) -> Self {
         let state = SystemState::new(config);
         SystemState { roster: Arc::new(Roster::clone(&state.roster).seen_by(member)), ..state }
     }
 
-    /// The topics whose policy or placement the last change has set, whether or not it differs.
+    /// Lists the topics whose policy or placement the last change has set, even if the new value equals the old one.
     pub(crate) fn renewed_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.renewed.iter().filter_map(|id| self.topic(*id))
     }
@@ -215,12 +221,14 @@ impl SystemState {
         self.history.reconfigured.filter(|(height, _)| *height == call.height).map_or(self.rules, |(_, rules)| rules)
     }
 
-    /// When an organisation first joined, in milliseconds since 1970. `None` for a founder, and unless the state was replayed.
+    /// When an organisation first joined, in milliseconds since 1970. Returns `None` for a founder, and always if this
+    /// state was not built by replay.
     pub fn joined_ms(&self, org: &OrgId) -> Option<u64> {
         self.history.joined_ms.get(org).copied()
     }
 
-    /// A topic as it was when rules 0.4 came into force. As it is now, unless that switch was replayed.
+    /// Returns a topic as it was when rules 0.4 came into force. If this state has not replayed that switch, returns
+    /// the topic as it is now.
     pub fn topic_at_upgrade(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.history.topics_at_upgrade.as_ref().unwrap_or(&self.topics).by_id.get(&id).map(|living| &living.topic)
     }
@@ -245,8 +253,9 @@ impl SystemState {
         self.roster.owner(node)
     }
 
-    /// The `beginnings` for a topic that is created in the current state, or that is given further partitions, on these nodes.
-    /// Besides those they name only the owner and the core: the replicas admit other members once these are parties.
+    /// Returns the `beginnings` for a topic that is created now, or is given further partitions, with these placements.
+    /// Besides the placed nodes, a new beginning names only the nodes of the owner and the core. The replicas admit
+    /// other members later, once those are parties.
     pub fn beginnings(&self, owner: &OrgId, topic: Option<&Topic>, placements: &[Vec<NodeId>]) -> Vec<Beginning> {
         let next = topic.map_or(0, |topic| topic.partitions.len() as u32);
         let before = topic.map_or(self.founders(), |topic| topic.founders(next, self.founders()));
@@ -273,7 +282,8 @@ impl SystemState {
         self.topics.owned_by(owner, "", |_| true)
     }
 
-    /// An organisation's topics whose names have a dot, in no particular order. Uses the index, and loads only those.
+    /// Lists an organisation's topics whose names contain a dot, in no particular order. The index is used, so no other
+    /// topic is loaded.
     pub fn dotted_topics_of<'a>(&'a self, owner: &OrgId) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
         self.topics.owned_by(owner, "", |flags| flags.has_dot)
     }
@@ -298,7 +308,7 @@ impl SystemState {
         self.topic(id).map(|topic| &topic.owner).or_else(|| self.topics.deleted.get(&id))
     }
 
-    /// The topics that were deleted after an earlier state, or all.
+    /// Returns the topics that were deleted since the state `earlier`, or all deleted topics if that is `None`.
     pub fn deleted_since(&self, earlier: Option<&SystemState>) -> Vec<TopicId> {
         let none = Sharded::default();
         let on_ledger = self.topics.deleted.added_since(earlier.map_or(&none, |it| &it.topics.deleted));
@@ -327,8 +337,8 @@ impl SystemState {
         self.topics.colliding(name).filter(move |topic| topic.name == name)
     }
 
-    /// An organisation's topic of this name. If it has created one at home and one on the system ledger at the same time, the first
-    /// hides the second.
+    /// Returns an organisation's topic of this name. If the organisation has created a private topic and a topic on the
+    /// system ledger with one name at the same time, the private topic hides the other.
     pub fn topic_of(&self, owner: &OrgId, name: &str) -> Option<&Arc<Topic>> {
         self.topics
             .colliding_of(owner, name)
@@ -351,7 +361,7 @@ impl SystemState {
         self.access.grants_about(owner, name).map(|(grant, _)| grant)
     }
 
-    /// Whether an owner has granted an operation to this very organisation, and not only to `Org:*`.
+    /// Whether the owner has granted an operation to this organisation by name, and not only through `Org:*`.
     pub fn is_granted_by_name(&self, topic: &Topic, org: &OrgId, operation: PartnerOperation) -> bool {
         let names_it =
             |grant: &Grant| grant.allow && grant.operation == operation && grant.partner.as_ref() == Some(org);
@@ -415,7 +425,7 @@ impl SystemState {
         Some(topic.first_body(ledger.partition, self.founders()))
     }
 
-    /// The cluster that orders a partition.
+    /// The cluster that sequences a partition.
     pub fn cluster(&self, network: NetworkId, ledger: LedgerId) -> Option<ClusterId> {
         let topic = self.topic(ledger.topic).filter(|topic| (ledger.partition as usize) < topic.partitions.len())?;
         Some(topic.cluster(network, ledger.partition, self.founders()))
@@ -541,7 +551,8 @@ impl SystemState {
         (Outcome::Recorded, event)
     }
 
-    /// Executes a change of the network for the node that has re-created this ledger, and is not in the network until then.
+    /// Executes a change of the network that is submitted by the successor node which has re-created this ledger. That
+    /// node is not in the network until this change admits it.
     pub(super) fn admit_successor(
         &mut self,
         org: &OrgId,
@@ -767,7 +778,8 @@ impl SystemState {
 
     fn change(&mut self, call: &Call, change: &SystemChange) -> Option<SystemEvent> {
         let owner = match change {
-            // Its origin may be a successor that it admits.
+            // Take the organisation from the change itself, because the origin may be a successor node that only this
+            // change admits.
             SystemChange::ChangeNetwork(change) => &change.part.org.id,
             _ => self.org_of(call.origin)?,
         };
@@ -834,7 +846,8 @@ impl SystemState {
                 if self.sealing_keys.keys().any(|node| self.roster.member(*node).is_none()) {
                     Arc::make_mut(&mut self.sealing_keys).retain(|node, _| self.roster.member(*node).is_some());
                 }
-                // A grant may name an organisation that joins or leaves, and one that joins the core is accepted.
+                // Policies may change too: a grant may name an organisation that joins or leaves, and the grants of an
+                // organisation that joins the core count as accepted.
                 let granted = self.access.granted_to(&owner).collect::<BTreeSet<_>>();
                 let granted = granted.into_iter().flat_map(|(by, topics)| self.topics_matching(by, topics));
                 let mut differing: BTreeSet<_> = granted.map(|topic| topic.id).collect();
@@ -860,7 +873,7 @@ impl SystemState {
             SystemChange::AlterSettings(change) => {
                 let before = self.topic(change.topic)?.policy.clone();
                 let settings = change.applied_to(&before.settings);
-                // A consent is good for one change.
+                // A partner's consent is valid for only one change of the ordering.
                 if super::Ordering::of(&settings) != super::Ordering::of(&before.settings) {
                     Consents::forget(&mut self.consents, change.topic);
                 }
@@ -1014,13 +1027,13 @@ impl PartialEq for SystemState {
 
 impl Eq for SystemState {}
 
-/// Flag in the number of deleted topics: the installed modules follow them.
+/// A flag in the encoded number of deleted topics, which says that the installed modules follow those topics.
 const MODULES_FOLLOW: u32 = 0x8000_0000;
-/// Another flag there: consents and numbers follow.
+/// A flag in the encoded number of deleted topics, which says that the consents and the last numbered changes follow.
 const THIRD_FOLLOWS: u32 = 0x4000_0000;
-/// Another flag there: the responses to grants follow.
+/// A flag in the encoded number of deleted topics, which says that the responses to grants follow.
 const RESPONSES_FOLLOW: u32 = 0x2000_0000;
-/// Another flag there: what is kept for hiding members follows.
+/// A flag in the encoded number of deleted topics, which says that the state for hiding members follows.
 const HIDING_FOLLOWS: u32 = 0x1000_0000;
 
 impl Codec for SystemState {

@@ -1,4 +1,6 @@
-//! A topic: its creation data, which never changes, and its policy, which its owner can change.
+//! Describes a topic, and derives its partitions' first blocks and configurations.
+//!
+//! A topic consists of its creation data, which never changes, and its policy, which its owner can change.
 
 use super::{PartnerHold, Settings, Visibility, conditions, has_files};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,17 +15,18 @@ use waybill_types::{
 /// A topic as the system ledger knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id. A topic recreated under the same name gets a different one.
+    /// The topic's id. A topic that is created again under the same name gets a different id.
     pub id: TopicId,
-    /// Its owner's name for it.
+    /// The name that the owner gave the topic, without the owner in front.
     pub name: String,
     /// The organisation that owns it.
     pub owner: OrgId,
-    /// For each partition the nodes that run its replicas, in the order of their indices.
+    /// For each partition, the nodes that run its first replicas, in the order of their indices.
     pub partitions: Vec<Vec<NodeId>>,
     /// When it was created: the system block's time, in milliseconds since 1970.
     pub created_ms: u64,
-    /// The system block that created or published it. 0 while it is [at home](Self::is_at_home).
+    /// The height of the system block that created or published the topic. It is 0 while the topic is
+    /// [private](Self::is_at_home).
     pub created_height: Height,
     /// See [`CreateTopic::beginnings`].
     pub beginnings: Vec<Beginning>,
@@ -75,12 +78,12 @@ impl Topic {
         Settings::parse(&self.created_with.settings).unwrap_or_default().visibility
     }
 
-    /// Whether it is a topic of files. Fixed at creation.
+    /// Whether the topic carries files. This is fixed at creation.
     pub fn has_files(&self) -> bool {
         has_files(&self.created_with.settings)
     }
 
-    /// Whether only its owner's organisation knows of it.
+    /// Whether the topic is private, so that only its owner knows of it.
     pub fn is_at_home(&self) -> bool {
         self.created_height == 0
     }
@@ -90,7 +93,7 @@ impl Topic {
         !self.policy.readers.is_empty() || !self.policy.writers.is_empty()
     }
 
-    /// Its owner, readers and writers.
+    /// Lists the topic's owner, followed by its readers and writers. An organisation may appear more than once.
     pub fn parties(&self) -> impl Iterator<Item = &OrgId> {
         [&self.owner].into_iter().chain(&self.policy.readers).chain(&self.policy.writers)
     }
@@ -117,12 +120,13 @@ impl Topic {
                 && self.end(org, operation).is_none_or(|end_ms| now_ms < end_ms)
     }
 
-    /// Whether it [grants](Self::grants) reading or writing.
+    /// Whether the owner [grants](Self::grants) an organisation reading or writing at the given time.
     pub fn grants_anything(&self, org: &OrgId, now_ms: u64) -> bool {
         self.grants(org, PartnerOperation::Read, now_ms) || self.grants(org, PartnerOperation::Write, now_ms)
     }
 
-    /// Its readers and writers, and those that would be if they accepted. An organisation may appear twice.
+    /// Lists the topic's readers and writers, and the organisations that would be readers or writers if they accepted.
+    /// An organisation may appear twice.
     pub fn grantees(&self) -> impl Iterator<Item = &OrgId> {
         self.parties().skip(1).chain(self.unaccepted.iter().map(|(org, _)| org))
     }
@@ -158,12 +162,13 @@ impl Topic {
         self.partner_holds.get(partner)?.ended_ms
     }
 
-    /// Whether a hold pauses this operation of an organisation. What it [allows](Self::allows) is not changed by that.
+    /// Whether a hold pauses this operation of an organisation. A hold does not change what the topic
+    /// [allows](Self::allows).
     pub fn is_held(&self, org: &OrgId, operation: PartnerOperation) -> bool {
         self.hold_on(org).is_some_and(|hold| hold.scope.pauses(operation))
     }
 
-    /// This topic, with no more access for partners than `later` has.
+    /// Returns this topic with each partner's access limited to what the partner also has in `later`.
     pub(super) fn restricted_by(&self, later: &Topic) -> Topic {
         let both = |now: &[OrgId], later: &[OrgId]| now.iter().filter(|org| later.contains(org)).cloned().collect();
         let policy = Policy {
@@ -223,7 +228,8 @@ impl Topic {
             batch_bytes_limit: settings.batch_bytes_limit,
             log_append_time: settings.log_append_time,
             timestamp_after_ms_max: settings.timestamp_after_ms_max,
-            // Only the owner knows where a log can begin without cutting a file.
+            // Replicas do not enforce retention on a topic of files, because only the owner knows where the log can
+            // start without splitting a file.
             retention: settings.retention_for_replicas().filter(|_| rules.logs_can_be_cut() && !in_force.has_files),
             compacted: settings.compacted && rules.batches_can_be_rewritten() && !in_force.has_files,
             conditions: conditions(&self.policy.settings, rules),
@@ -273,7 +279,7 @@ impl Topic {
         Some(Membership { epoch: 1, members: placement.iter().map(member).collect::<Option<_>>()? })
     }
 
-    /// The cluster that orders a partition.
+    /// The cluster that sequences a partition.
     pub fn cluster(&self, network: NetworkId, partition: u32, founders: &Founders) -> ClusterId {
         let body = self.first_body(partition, founders).to_bytes();
         ClusterId::new(network, LedgerId::new(self.id, partition), Body::digest(&body))

@@ -1,4 +1,6 @@
-//! Topics by id and by name, with each organisation's use of its limits.
+//! Indexes topics by id, name and owner, and counts each organisation's use of its limits.
+//!
+//! The system ledger's state and an organisation's home each keep their topics in such a table.
 
 use super::sharded::Sharded;
 use super::topic::Topic;
@@ -15,7 +17,7 @@ pub(super) struct Topics {
     by_name: Sharded<String, Arc<Vec<(OrgId, TopicId)>>>,
     /// The ids of deleted topics, with their owners.
     pub deleted: Sharded<TopicId, OrgId>,
-    /// Derived, so that a change for one organisation does not scan the topics of all.
+    /// Derived: each owner's topics and totals, so that a change for one organisation need not scan everybody's topics.
     by_owner: Sharded<OrgId, Owned>,
     /// Derived: the topics that a partner has not accepted.
     pub unaccepted: Arc<BTreeSet<TopicId>>,
@@ -27,7 +29,7 @@ struct Owned {
     topics: Arc<BTreeMap<(Head, TopicId), Flags>>,
 }
 
-/// The first bytes of a name, filled with zeros. Unlike names, thousands of them are copied quickly.
+/// The first bytes of a topic's name, padded with zeros. Unlike whole names, thousands of these can be copied quickly.
 type Head = [u8; 40];
 
 /// Rare properties of a topic. They are in the index, so that a search for them need not load each topic.
@@ -66,7 +68,7 @@ impl Topics {
         self.listed(self.named_like(name))
     }
 
-    /// Those of one owner.
+    /// Lists one owner's topics whose names collide with this name in Kafka's metrics.
     pub fn colliding_of(&self, owner: &OrgId, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
         let all = self.named_like(name);
         let from = &all[all.partition_point(|(other, _)| other < owner)..];
@@ -113,7 +115,8 @@ impl Topics {
         list.iter().filter_map(|(_, id)| self.by_id.get(id)).map(|living| &living.topic)
     }
 
-    /// The topics that only one of two tables has, or that differ. That takes time for the shards that differ only.
+    /// Lists the topics that only one of two tables has, or that differ between them. Only the shards that differ are
+    /// searched.
     pub fn differing<'a>(&'a self, other: &'a Topics) -> impl Iterator<Item = TopicId> + use<'a> {
         self.by_id.differing(&other.by_id, |ours, theirs| ours.topic == theirs.topic).into_iter().copied()
     }
@@ -123,7 +126,7 @@ impl Topics {
         self.insert(Living { topic, digest: Hasher::digest(b"waybill-topic-v1", &encoded), bytes: encoded.len() });
     }
 
-    /// Adds a topic of another table.
+    /// Adds a topic whose digest and size are already known, for example from another table.
     pub fn insert(&mut self, living: Living) {
         let Living { topic, bytes, .. } = &living;
         self.note_acceptance(topic.id, !topic.unaccepted.is_empty());

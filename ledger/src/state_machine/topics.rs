@@ -1,4 +1,4 @@
-//! Kafka's rules for topic names.
+//! Checks topic names against Kafka's rules.
 
 use std::borrow::Cow;
 
@@ -36,8 +36,8 @@ pub fn check_topic_name(name: &str) -> Result<(), TopicNameError> {
     if collision_key(name) == "__system" { Err(TopicNameError::Reserved) } else { Ok(()) }
 }
 
-/// The key in which two topic names must differ. Kafka's metric names turn `.` into `_`, so it refuses names that
-/// differ only in that way.
+/// Returns the form in which topic names are compared for collisions. Kafka's metric names turn `.` into `_`, so Kafka
+/// refuses names that differ only in that way.
 pub(super) fn collision_key(name: &str) -> Cow<'_, str> {
     if name.contains('.') { name.replace('.', "_").into() } else { name.into() }
 }

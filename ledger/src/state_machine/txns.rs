@@ -1,13 +1,13 @@
-//! Kafka's transactions on one partition: which are open, and which have ended.
+//! Tracks which Kafka transactions are open on one partition, and which have ended.
 //!
 //! ```text
 //! first batch ──▶ open ──── marker ────────────────────────────▶ ended
 //!                  └─ 15 minutes ─▶ expired ── marker, rejected ───┘
 //! ```
 //!
-//! A producer has one transaction at a time. We remember the number of its last one, because a batch that the producer
-//! gave up on may still be ordered after the marker, where it would open a transaction that nobody ends. Numbers are
-//! never reused, so a marker proves the outcome of its batches.
+//! A producer has one transaction at a time. The state remembers the number of each producer's last transaction,
+//! because a batch that the producer gave up on may still be sequenced after the marker, where it would open a
+//! transaction that nobody ends. Numbers are never reused, so a marker proves the outcome of its transaction's batches.
 
 use super::producers::{PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 use super::sharded::Sharded;
@@ -147,7 +147,8 @@ impl Txns {
         expired
     }
 
-    /// Succeeds once for each expired transaction.
+    /// Records that an `Expired` entry has reported the transaction's abort. This succeeds only once for each expired
+    /// transaction.
     pub fn record_expiry(&mut self, txn: &TxnId) -> Result<(), Rejection> {
         match self.pending.0.get(txn).map(|pending| pending.phase) {
             Some(Phase::Open) => Err(Rejection::TxnOpen),
@@ -184,7 +185,9 @@ impl Txns {
 
     /// Forgets an organisation's long-idle producers, and the oldest one if there are too many.
     fn make_room(&mut self, org: &OrgId, time_ms: u64) {
-        // Numbers are also times. Forgetting one from a clock that ran far ahead would refuse all later transactions.
+        // A transaction's number is also a time, so age each producer by the later of its number and its marker.
+        // Forgetting a number from a clock that ran far ahead would make the partition refuse all later transactions of
+        // the organisation.
         let own = self
             .ended
             .iter()

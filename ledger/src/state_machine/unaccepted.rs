@@ -1,4 +1,6 @@
-//! The grants that are not in force because of their receivers, and which of those receivers a sender waits for.
+//! Finds the grants that are not in force because their receivers have not accepted them.
+//!
+//! It also decides which of those receivers a sender waits for.
 
 use super::{SystemState, Topic};
 use serde::Serialize;
@@ -6,19 +8,19 @@ use waybill_types::OrgId;
 use waybill_types::acceptance::Response;
 use waybill_types::access::PartnerOperation;
 
-/// Why an organisation does not take what is granted to it.
+/// Why an organisation does not accept what is granted to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum Unaccepted {
-    /// It has neither accepted nor declined.
+    /// The organisation has neither accepted nor declined.
     Unanswered,
-    /// It has declined the topic or its owner.
+    /// The organisation has declined the topic, or all of its owner's topics.
     Declined,
 }
 
 impl Unaccepted {
-    /// `None` for a response that accepts.
+    /// Classifies a response. Returns `None` for a response that accepts.
     pub fn of(response: Option<Response>) -> Option<Self> {
         match response {
             None => Some(Unaccepted::Unanswered),
@@ -28,8 +30,8 @@ impl Unaccepted {
 }
 
 impl SystemState {
-    /// Why an organisation does not accept a topic, whether or not that is granted to it. `None` if it does. A schema topic goes with the
-    /// one that it describes.
+    /// Returns why an organisation does not accept a topic, whether or not the topic is granted to it, or `None` if it
+    /// accepts. A schema topic shares the response to the topic that it describes.
     pub fn why_unaccepted(&self, topic: &Topic, org: &OrgId) -> Option<Unaccepted> {
         let name = self.described_topic(topic).map_or(&topic.name, |described| &described.name);
         Unaccepted::of(self.response_to_topic(org, &topic.owner, name)).filter(|_| *org != topic.owner)

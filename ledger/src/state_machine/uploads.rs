@@ -1,7 +1,8 @@
-//! The uploads that are under way on a topic of files.
+//! Tracks the uploads that are under way on a topic of files.
 //!
-//! Complete files are not in the state, which would grow with them. So the state machine does not know who sent one, and readers of the
-//! ledger check that a drop comes from its sender or the topic's owner.
+//! Complete files are not kept in the state, which would otherwise grow with them. The state machine therefore does not
+//! know who sent a complete file, and readers of the ledger must check that a drop comes from the file's sender or the
+//! topic's owner.
 
 use super::Call;
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ pub struct Upload {
     pub sender: OrgId,
     /// The size of its chunks so far.
     pub size_bytes: u64,
-    /// When its last batch was ordered, in milliseconds since 1970.
+    /// When the upload's last batch was sequenced, in milliseconds since 1970.
     pub touched_ms: u64,
     /// What it waits for.
     pub stage: UploadStage,
@@ -31,11 +32,11 @@ codec_struct!(Upload { sender, size_bytes, touched_ms, stage });
 /// What an upload waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UploadStage {
-    /// More batches.
+    /// The upload waits for more batches.
     Open,
-    /// A decision on its manifest, which is quarantined at this offset.
+    /// The upload waits for a decision on its manifest, which is quarantined at this offset.
     Quarantined(Offset),
-    /// Its drop: the manifest was rejected.
+    /// The manifest was rejected, and the upload waits to be dropped.
     Rejected,
 }
 codec_enum!(UploadStage { 1 => Open, 2 => Quarantined(manifest), 3 => Rejected });
@@ -56,12 +57,12 @@ impl Uploads {
         self.open.get(&file)
     }
 
-    /// All of them, ascending.
+    /// Lists the uploads with their first offsets, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (Offset, &Upload)> {
         self.open.iter().map(|(file, upload)| (*file, upload))
     }
 
-    /// The last block that dropped a file; 0 if none has.
+    /// Returns the height of the last block that dropped a file, or 0 if none has.
     pub fn newest_drop(&self) -> Height {
         self.newest_drop
     }
@@ -117,7 +118,7 @@ impl Uploads {
         }
     }
 
-    /// The quarantine of a manifest has ended.
+    /// Updates an upload after the ruling that ends its manifest's quarantine.
     pub(super) fn decide(&mut self, manifest: Offset, ruling: Ruling) {
         let Some((file, _)) = self.iter().find(|(_, upload)| upload.stage == UploadStage::Quarantined(manifest)) else {
             return;
@@ -129,7 +130,7 @@ impl Uploads {
         }
     }
 
-    /// `sender` is `None` for the topic's owner, which may drop anybody's files.
+    /// Drops files, and ends their uploads. `sender` is `None` for the topic's owner, which may drop anybody's files.
     pub(super) fn drop(&mut self, call: &Call, sender: Option<&OrgId>, drop: &DropFiles) -> Result<(), Rejection> {
         let DropFiles { files, reason, guard } = drop;
         if !(1..=DropFiles::FILES_MAX).contains(&files.len()) || !files.is_sorted_by(|left, right| left < right) {
@@ -143,7 +144,8 @@ impl Uploads {
             if upload.zip(sender).is_some_and(|(upload, sender)| upload.sender != *sender) {
                 return Err(Rejection::NotAuthorised);
             }
-            // Its manifest may have come first, and been acknowledged.
+            // Refuse to abandon a file whose manifest was sequenced before this drop, because the file may already have
+            // been acknowledged.
             if *reason == DropReason::Abandoned
                 && upload.is_none_or(|it| matches!(it.stage, UploadStage::Quarantined(_)))
             {

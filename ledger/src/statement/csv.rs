@@ -1,6 +1,6 @@
-//! Tables in CSV (RFC 4180) that a spreadsheet opens without running anything.
+//! This module writes tables in CSV (RFC 4180) that a spreadsheet opens without running any formula.
 
-/// What a formula begins with. Some programs also take the full-width forms.
+/// The characters with which a formula can begin. Some programs also accept the full-width forms.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
 /// The first line. The byte order mark tells Excel that the text is UTF-8.
@@ -8,7 +8,8 @@ pub fn header(columns: &[&str]) -> String {
     format!("\u{feff}{}", row(columns))
 }
 
-/// One line, whatever the cells have. Control characters are escaped, and `'` is put before whatever could begin a formula.
+/// Formats the cells as a single line. Control characters are escaped, and `'` is inserted before any character that
+/// could begin a formula.
 pub fn row(cells: &[impl AsRef<str>]) -> String {
     Vec::from_iter(cells.iter().map(|text| cell(text.as_ref()))).join(",") + "\r\n"
 }
@@ -25,7 +26,8 @@ fn cell(text: &str) -> String {
             _ if letter.is_control() => safe.extend(letter.escape_default()),
             _ => safe.push(letter),
         }
-        // Where the comma is the decimal sign, spreadsheets split at semicolons, and then do not see our quotes.
+        // In locales with a decimal comma, spreadsheets split at semicolons and ignore our quotes, so a cell may also
+        // begin after a semicolon.
         may_begin_cell = letter == ';' || may_begin_cell && (letter == '"' || letter.is_whitespace());
     }
     if safe.contains([',', ';', '"']) { format!("\"{safe}\"") } else { safe }

@@ -1,7 +1,7 @@
-//! Which batches belong in a statement, and what has become of each.
+//! This module decides which batches belong in a statement, and what has become of each.
 //!
-//! A batch belongs there if one of the two has sent it, and the other has pulled it, could read the topic when it was sent, or can
-//! read it now. A file has one line, that of its manifest.
+//! A batch belongs there if one of the two organisations sent it, and the other has pulled it, could read the topic
+//! when it was sent, or can read it now. A file has a single line, which is its manifest's.
 
 use super::{Direction, Local, Query, csv};
 use crate::audit::{self, PermissionQuery};
@@ -26,7 +26,7 @@ pub(super) struct Line {
     pub direction: Direction,
     pub offsets: RangeInclusive<Offset>,
     pub is_file: bool,
-    /// Of the batch as it was stored, or of the file's chunks.
+    /// The size in bytes of the batch as it was stored or, for a file, of its chunks.
     pub bytes: u64,
     sent_ms: u64,
     commitment: Commitment,
@@ -105,7 +105,7 @@ impl Line {
 pub(super) struct Access(HashMap<(String, String), Vec<Period>>);
 
 struct Period {
-    /// That of the batches which this organisation sends.
+    /// The direction of the batches that this period's organisation sends, which tells the two organisations apart.
     sends: Direction,
     reads: bool,
     times_ms: Range<u64>,
@@ -153,7 +153,8 @@ pub(super) struct Lines<'a> {
 type Add<'a> = &'a mut dyn FnMut(Line) -> Result<(), SourceError>;
 
 impl Lines<'_> {
-    /// Those that the global ledger has. Returns the offset at which that ends.
+    /// Adds the lines of the batches that the global ledger has. Returns the offset at which its copy of the ledger
+    /// ends.
     pub fn certified(&self, add: Add<'_>) -> Result<Offset, SourceError> {
         let end = self.global.head(self.ledger).map_or(0, |tip| tip.next_offset);
         let month = &self.query.month.times_ms;
@@ -170,7 +171,7 @@ impl Lines<'_> {
         Ok(end)
     }
 
-    /// Those from this offset on, which only our replica has.
+    /// Adds the lines of the batches from `next` on, which only our replica has because they are not certified yet.
     pub fn uncertified(&self, reader: &Reader, first: Offset, add: Add<'_>) -> Result<(), SourceError> {
         for page in reader.pages(first..reader.log_end_offset()) {
             for entry in page?.iter().filter(|entry| !entry.is_marker()) {
@@ -221,7 +222,8 @@ impl Lines<'_> {
         Ok(gaps)
     }
 
-    /// `None` for what has no line of its own, or is not of the month.
+    /// Returns a batch's direction, or `None` if it has no line of its own, was sent in another month, or came from a
+    /// third organisation.
     fn direction(&self, sender: &OrgId, time_ms: u64, send: &SendEntry) -> Option<Direction> {
         let has_line = self.query.month.times_ms.contains(&time_ms) && (send.piece.is_none() || send.is_manifest());
         self.query.direction_from(sender.as_str()).filter(|_| has_line)
@@ -273,7 +275,8 @@ impl Lines<'_> {
         Ok(Some(line))
     }
 
-    /// The offset before which all batches were sent before this time. Times must not go back.
+    /// Finds, by binary search, the offset before which all batches were sent before `time_ms`. The ledger's time must
+    /// never have been set back.
     fn first_sent_from(&self, time_ms: u64, end: Offset) -> Result<Offset, SourceError> {
         let mut offsets = 0..end;
         while !offsets.is_empty() {
@@ -297,7 +300,7 @@ impl Lines<'_> {
     }
 }
 
-/// When these reports covered all of a batch, if they do.
+/// Returns the time by which these reports covered the whole batch, or `None` if they do not cover it.
 fn whole_by(batch: &SentBatch, reports: &[Covered]) -> Option<u64> {
     let (first, last) = batch.offsets().into_inner();
     let covered: Offset = reports.iter().map(|report| report.last.min(last) - report.first.max(first) + 1).sum();

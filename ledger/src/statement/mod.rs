@@ -1,13 +1,13 @@
-//! A statement: what an organisation and one partner have sent each other in a month.
+//! A statement lists what an organisation and one partner have sent each other in a month.
 //!
-//! It reads only this node's ledgers, so it needs neither the partner, nor a grant, nor the topic. It is meant to be handed to the
-//! partner, and so names no other organisation's batches or deliveries.
+//! It is built only from this node's ledgers, so it works without the partner, without a grant, and after the topic is
+//! deleted. It is meant to be handed to the partner, and so names no other organisation's batches or deliveries.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `lines` | which batches belong in it, and what has become of each |
-//! | `summary` | totals, and what is missing |
-//! | `month`, [`csv`] | its period, and its table |
+//! | `lines` | which batches belong in a statement, and what has become of each |
+//! | `summary` | the totals, and what is missing |
+//! | `month`, [`csv`] | the statement's period, and its table |
 
 pub mod csv;
 mod lines;
@@ -26,24 +26,24 @@ use summary::Summary;
 use waybill_types::plural::count;
 use waybill_types::{LedgerId, Offset, OrgId};
 
-/// The file with the totals and what is missing. It comes last.
+/// The name of the file with the totals and what is missing. It is written last.
 pub const SUMMARY_FILE: &str = "statement.txt";
 const TABLE_FILE: &str = "statement.csv";
-/// How many batches one receipt has at most. It is in memory until it is complete.
+/// The maximum number of batches in one receipt, which is held in memory until it is complete.
 const BATCHES_PER_RECEIPT: usize = 10_000;
 /// How much of a topic's name goes into a file's name, which file systems limit to 255 bytes.
 const NAME_CHARS_MAX: usize = 100;
 
-/// Whose statement, and for when.
+/// The two organisations and the month that a statement covers.
 #[derive(Clone, Debug)]
 pub struct Query {
     /// This node's organisation.
     pub org: OrgId,
-    /// The other one.
+    /// The partner that the statement is about.
     pub partner: OrgId,
     /// A batch belongs to the month in which it was sent, by its ledger's time.
     pub month: Month,
-    /// In milliseconds since 1970.
+    /// The current time, in milliseconds since 1970.
     pub now_ms: u64,
 }
 
@@ -67,14 +67,14 @@ impl Direction {
     }
 }
 
-/// Takes the next bytes of the file with this name, which is no path.
+/// A sink for a statement's files. It takes a file's name, which is never a path, and that file's next bytes.
 pub type Files<'a> = &'a mut dyn FnMut(&str, Vec<u8>) -> Result<(), SourceError>;
 
-/// What a node knows of a ledger beyond its global ledger.
+/// What a node knows of a ledger besides its copy in the global ledger.
 pub struct Local {
-    /// Its replica, which may have batches that are not certified.
+    /// The node's replica of the ledger, if any. It may have batches that are not certified yet.
     pub replica: Option<Reader>,
-    /// Whether it has yet to get blocks that another of the organisation's nodes has.
+    /// Whether the node still lacks blocks that another of the organisation's nodes has.
     pub is_behind: bool,
 }
 
@@ -142,7 +142,8 @@ impl Writer<'_> {
         if rows.is_empty() { Ok(()) } else { (self.files)(TABLE_FILE, rows.into()) }
     }
 
-    /// Returns the file's name, if there is one.
+    /// Writes the receipt for the certified lines, and returns its file's name. Returns `None` if no receipt can be
+    /// made.
     fn receipt(&mut self, topic: &Topic, ledger: LedgerId, lines: &[Line]) -> Result<Option<String>, SourceError> {
         let certified = Vec::from_iter(lines.iter().filter(|line| line.is_certified));
         let Some(direction) = certified.first().map(|line| line.direction) else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! A calendar month in UTC.
+//! This module parses the calendar month, in UTC, that a statement covers.
 
 use std::ops::Range;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use waybill_types::calendar::parse_utc;
 #[display("{text}")]
 pub struct Month {
     text: String,
-    /// In milliseconds since 1970.
+    /// The month's range of times, in milliseconds since 1970.
     pub times_ms: Range<u64>,
 }
 

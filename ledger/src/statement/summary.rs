@@ -1,4 +1,4 @@
-//! A statement's totals, and what it lacks.
+//! This module writes a statement's summary: its totals, and what it lacks.
 
 use super::lines::Line;
 use super::{Direction, Query, TABLE_FILE};

@@ -1,7 +1,8 @@
-//! What a witness has signed last of each ledger. Unlike the archive it cannot be rebuilt, so it has a file of its own.
+//! This module stores the last checkpoint that a witness has signed for each ledger.
 //!
-//! The file is a sequence of frames `length: u32 | list of Countersigned | CRC-32C: u32`, one for each sync. Later entries replace
-//! earlier ones, and the file is written anew when most of it is outdated.
+//! Unlike the archive, this record cannot be rebuilt, so it has a file of its own. The file is a sequence of frames
+//! `length: u32 | list of Countersigned | CRC-32C: u32`, one for each sync. Later entries replace earlier ones, and the
+//! file is rewritten when most of it is outdated.
 
 use super::Countersigned;
 use bytes::Bytes;
@@ -26,7 +27,8 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Reads the file, if there is one. A torn last frame was never answered with, and is ignored. Other damage is an error.
+    /// Reads the file, if there is one. A torn last frame is ignored, because its signatures never left the node. Any
+    /// other damage is an error.
     pub fn open(path: PathBuf) -> io::Result<Self> {
         let mut input = Reader::new(match std::fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Bytes::new(),
@@ -57,8 +59,8 @@ impl Memory {
         self.signed.get(&ledger)
     }
 
-    /// Makes new signatures durable. They must not leave the node unless this succeeds. Ledgers that are `deleted` are forgotten
-    /// in time.
+    /// Makes new countersignatures durable. They must not leave the node unless this succeeds. Ledgers for which
+    /// `deleted` is true are forgotten when the file is next rewritten.
     pub fn remember(&mut self, new: Vec<Countersigned>, deleted: impl Fn(LedgerId) -> bool) -> io::Result<()> {
         let count = new.len();
         let limit = self.signed.len() + self.signed.len().max(OUTDATED_MAX);

@@ -1,8 +1,9 @@
-//! Countersignatures: another organisation's word that it has seen a checkpoint by some time, and that the checkpoint extends
-//! all that it has signed of that ledger before.
+//! This module makes and verifies countersignatures.
 //!
-//! They limit what an organisation can do that orders a ledger alone. The signature is C2SP's `tlog-cosignature` (Ed25519, v1),
-//! and the check before it is that of `tlog-witness`.
+//! A countersignature is another organisation's statement that it had seen a checkpoint by some time, and that the
+//! checkpoint extends everything that it has signed of that ledger before. It limits what an organisation that
+//! sequences a ledger alone can get away with. The signature is C2SP's `tlog-cosignature` (Ed25519, v1), and the check
+//! before signing is the one in `tlog-witness`.
 
 mod memory;
 
@@ -14,7 +15,7 @@ use waybill_types::digest::Hasher;
 use waybill_types::merkle::{node_hash, verify_inclusion};
 use waybill_types::{Certificate, Checkpoint, Digest, Member, Membership, NodeId, OrgId, Signature, codec_struct};
 
-/// How far the clocks of an honest orderer and an honest witness may differ.
+/// How far the clocks of an honest witness and of an honest organisation that sequences the ledger may differ.
 pub const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 /// How many countersignatures a checkpoint can have.
@@ -25,13 +26,13 @@ pub const COUNTERSIGNATURES_MAX: usize = 8;
 pub struct Countersignature {
     /// The node that signed.
     pub node: NodeId,
-    /// Its organisation.
+    /// The organisation of the node that signed.
     pub org: OrgId,
-    /// A short hash of its name and key.
+    /// A short hash of that node's name and key.
     pub key_id: [u8; 4],
-    /// Its own clock, in seconds since 1970.
+    /// The time of signing by the witness's own clock, in seconds since 1970.
     pub time_s: u64,
-    /// The signature.
+    /// The Ed25519 signature over the time and the checkpoint.
     pub signature: Signature,
 }
 codec_struct!(Countersignature { node, org, key_id, time_s, signature });
@@ -45,7 +46,8 @@ impl Countersignature {
         Countersignature { node, org, key_id: key_id(witness), time_s, signature }
     }
 
-    /// Whether it is on this checkpoint, by a certified key of an organisation that is not among its `orderers`.
+    /// Returns whether this is a valid signature on the checkpoint, made with a certified key of an organisation that
+    /// is not among the replicas in `orderers`.
     pub fn verifies(&self, checkpoint: &Checkpoint, orderers: &Membership, keyring: &Keyring) -> bool {
         let has_signed = |member: &Member| {
             (&member.org, key_id(member)) == (&self.org, self.key_id)
@@ -56,7 +58,7 @@ impl Countersignature {
             && keyring.keys_of(self.node).any(has_signed)
     }
 
-    /// Its time in milliseconds since 1970.
+    /// Returns the time of signing in milliseconds since 1970.
     pub fn time_ms(&self) -> u64 {
         self.time_s.saturating_mul(1000)
     }
@@ -84,9 +86,9 @@ fn key_id(witness: &Member) -> [u8; 4] {
 /// A certificate with countersignatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Countersigned {
-    /// The orderer's certificate.
+    /// The certificate of the organisation that sequences the ledger.
     pub certificate: Certificate,
-    /// At most one of each organisation, in the order of their names.
+    /// The countersignatures, at most one per organisation, sorted by the organisations' names.
     pub countersignatures: Vec<Countersignature>,
 }
 codec_struct!(Countersigned { certificate, countersignatures });
@@ -116,7 +118,7 @@ impl From<Certificate> for Countersigned {
 pub struct Extension {
     /// The hash of the smaller tree's last leaf.
     pub leaf: Digest,
-    /// Its inclusion path in the larger tree.
+    /// That leaf's inclusion path in the larger tree.
     pub path: Vec<Digest>,
 }
 codec_struct!(Extension { leaf, path });

@@ -1,5 +1,7 @@
-//! What the journal does on this machine's disk: `cargo run --release -p waybill-storage --example journal_bench [DIRECTORY]`.
-//! Give a directory on the disk in question; the system's temporary one is often in memory.
+//! This example measures the journal on this machine's disk.
+//!
+//! Run it with `cargo run --release -p waybill-storage --example journal_bench [DIRECTORY]`. Give a directory on the
+//! disk in question, because the system's temporary directory is often in memory.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,8 +1,8 @@
-//! The stored rows of all of a node's ledgers, in one [table](crate::table).
+//! This module is the archive, which stores the rows of all of a node's ledgers in one [table](crate::table).
 //!
 //! Rows collect in memory and are flushed together within 30 seconds. After a crash the archive is therefore consistent
-//! as of some earlier moment, and its writers replay the rest from the journal and the Raft log, which only need to
-//! keep what the archive lacks. It can have the only copy of a ledger, so its files have [parity](crate::parity).
+//! as of some earlier moment. Its writers replay the rest from the journal and the Raft log, which need to keep only
+//! what the archive lacks. The archive may hold the only copy of a ledger, so its files have [parity](crate::parity).
 
 mod damage;
 
@@ -44,7 +44,8 @@ pub enum ReadError {
 #[derive(Clone, Debug)]
 pub struct Archive(Arc<Shared>, Blocking);
 
-/// Calls a function that may wait for the disk, once. A caller with an async runtime uses this to keep its workers free.
+/// A function that runs, exactly once, a closure that may wait for the disk. A caller with an async runtime supplies
+/// one that keeps its workers free.
 pub type Blocking = fn(&mut dyn FnMut());
 
 const INLINE: Blocking = |work| work();
@@ -102,7 +103,7 @@ impl Archive {
         ))
     }
 
-    /// The same rows, read through `blocking`.
+    /// Returns a handle to the same archive, whose reads run through `blocking`.
     pub fn reading_through(self, blocking: Blocking) -> Self {
         Archive(self.0, blocking)
     }
@@ -170,7 +171,8 @@ impl Archive {
             bytes += (key.len() + value.len()) as u64;
             bytes > FULL_BYTES
         });
-        // Rows that are removed individually take up space until their files are merged.
+        // Drop whole files of a large range first, because rows that are removed one by one take up space until their
+        // files are merged.
         if is_large {
             self.flush()?;
             self.0.table.drop_files(range.clone())?;
@@ -190,7 +192,7 @@ impl Archive {
     }
 }
 
-/// Rows that are looked for and read through a [`Blocking`].
+/// An iterator that both seeks and reads its rows through a [`Blocking`].
 struct Rows<I, Open>(LazyCell<I, Open>, Blocking);
 
 impl<I: Iterator<Item = Row>, Open: FnOnce() -> I> Iterator for Rows<I, Open> {

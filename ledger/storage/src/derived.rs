@@ -1,4 +1,6 @@
-//! Helpers for databases of derived state. Damage to one loses no data: it only costs the time to rebuild it.
+//! This module has helpers for databases of derived state.
+//!
+//! Damage to such a database loses no data: it only costs the time to rebuild it.
 
 use std::fs;
 use std::io;

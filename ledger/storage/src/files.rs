@@ -1,4 +1,6 @@
-//! Atomic replacement of small files, such as keys and the genesis, and free disk space.
+//! This module replaces small files atomically, such as keys and the genesis.
+//!
+//! It also measures the free disk space.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -19,7 +21,8 @@ pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
     replace_checked(path, bytes, readers, |_, _| Ok(()))
 }
 
-/// The same, if `check` accepts the new file. It gets that file once it is synced, and may change its owner and permissions.
+/// Like `replace`, but only if `check` accepts the new file. `check` is called once that file is synced, and may change
+/// its owner and permissions.
 pub fn replace_checked(
     path: &Path,
     bytes: &[u8],
@@ -43,12 +46,14 @@ pub fn replace_checked(
     File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Like [`replace`], for a file that only [`load`] reads. It has its content twice, each with a checksum, so one damaged place loses nothing.
+/// Like [`replace`], for a file that only [`load`] reads. The file holds the content twice, each copy with a checksum,
+/// so damage in one place loses nothing.
 pub fn store(path: &Path, content: &[u8]) -> io::Result<()> {
     replace(path, &with_checksum(content).repeat(2), Readers::Owner)
 }
 
-/// Reads a whole file. `None` if there is no such file, which is the only failure that means "nothing".
+/// Reads a whole file. Returns `None` only if there is no such file: any other failure is an error, and does not mean
+/// that nothing is stored.
 pub fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -1,8 +1,8 @@
-//! The one way to go on after a read has failed.
+//! This module provides the one permitted way to continue after a read has failed.
 //!
 //! A ledger or a store that cannot be read is not an empty one, so a failed read is normally passed on with `?`. Some
-//! reads only serve a hint, or have a branch that is right whatever the answer would have been. Those call
-//! [`Hint::or_log`], which names that branch. `.ci/rooms.py` refuses the other ways to drop such an error.
+//! reads only serve as a hint, or have a fallback that is right whatever the answer would have been. Those call
+//! [`Hint::or_log`], which names that fallback in the log. `.ci/rooms.py` refuses the other ways to drop such an error.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

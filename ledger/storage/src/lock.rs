@@ -1,16 +1,16 @@
-//! Locks that keep a second process out of a directory.
+//! This module provides the file locks that keep a second process out of a directory.
 
 use std::fs::{File, TryLockError};
 
-/// An exclusive lock on a file, which ends when this is dropped.
+/// An exclusive lock on a file, which is released when this value is dropped.
 ///
-/// Closing a file is not enough for that. While any thread starts a child process, the child has a copy of the descriptor, and so
-/// keeps the lock.
+/// The lock is released explicitly, because closing the file is not enough. While any thread is starting a child
+/// process, the child has a copy of the descriptor, and would keep the lock.
 #[derive(Debug)]
 pub struct FileLock(File);
 
 impl FileLock {
-    /// Does not wait for another holder. The caller may close `file` afterwards.
+    /// Takes the lock, or fails at once if somebody else holds it. The caller may close `file` afterwards.
     pub fn acquire(file: &File) -> Result<Self, TryLockError> {
         let file = file.try_clone().map_err(TryLockError::Error)?;
         file.try_lock().map(|()| FileLock(file))

@@ -1,8 +1,11 @@
-//! Parity for the files of a [table](crate::table), so that a flipped bit or a lost sector is repaired without any other copy.
+//! This module keeps parity data for the files of a [table](crate::table).
 //!
-//! A table never changes a file that it has written, except `current`. Each gets a file in `parity/` with its length, the checksum of
-//! every page, and for each group of pages their XOR. Neighbouring pages are in different groups, and one page of each can be repaired.
-//! Parity is not synced: a file that fails its own checksum is written again by the next check.
+//! With it, a flipped bit or a lost sector can be repaired without any other copy. A table never changes a file that it
+//! has written, except `current`. Each file gets a companion in `parity/` that holds its length, the checksum of every
+//! page, and the XOR of each group of pages. Neighbouring pages are in different groups, and one damaged page per group
+//! can be repaired.
+//!
+//! Parity is not synced. A parity file that fails its own checksum is written again by the next check.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,7 +18,7 @@ use crate::hint::Hint;
 
 const DIR: &str = "parity";
 const PAGE_BYTES: usize = 4096;
-/// So parity takes about 3 % of a large file's size.
+/// How many pages share one page of parity. With 32, parity takes about 3 % of a large file's size.
 const PAGES_PER_GROUP: usize = 32;
 /// How many files get their parity after one flush. An archive of an earlier release has none at first.
 const NEW_FILES_MAX: usize = 32;
@@ -25,16 +28,16 @@ const NEW_FILES_MAX: usize = 32;
 pub struct Protected {
     file: PathBuf,
     parity: PathBuf,
-    /// Whether it has rows. The others are small, and say which files make up the table.
+    /// Whether the file contains rows. The other files are small, and say which files make up the table.
     pub(crate) has_rows: bool,
 }
 
-/// The result of a check. The worst is the greatest.
+/// The result of checking a file. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// No damage was found.
     Intact,
-    /// It was damaged, and is as it was written again.
+    /// The file was damaged, and has been restored to its original content.
     Repaired,
     /// It is damaged beyond what parity can repair.
     Damaged,
@@ -58,7 +61,8 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<Protected>> {
     Ok(all)
 }
 
-/// Gives new files their parity, and removes that of former ones. The table must not be writing.
+/// Writes parity for new files, and removes the parity of files that are gone. The table must not be writing at the
+/// same time.
 pub(crate) fn update(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir.join(DIR))?;
     let mut unused =
@@ -78,10 +82,11 @@ fn numbers(dir: &Path, prefix: &str) -> io::Result<BTreeSet<u64>> {
 }
 
 impl Protected {
-    /// Compares the file with its parity, and repairs it. With `adopts`, a file without parity gets one.
+    /// Compares the file with its parity, and repairs it if possible. If `adopts` is true, parity is written for a file
+    /// that has none.
     pub(crate) fn check(&self, adopts: bool) -> io::Result<Condition> {
         let file = match File::options().read(true).write(true).open(&self.file) {
-            // A merge has replaced it.
+            // The file is gone because a merge has replaced it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Condition::Intact),
             file => file?,
         };

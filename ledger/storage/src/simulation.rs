@@ -1,4 +1,4 @@
-//! The seam at which the simulator stands in for the threads of journals and archives, and for `/dev/shm`.
+//! This module lets the simulator replace the threads of journals and archives, and `/dev/shm`.
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -12,7 +12,7 @@ pub trait Scheduler: Sync {
     fn spawn(&self, work: Box<dyn FnOnce() + Send>) -> u64;
     /// Lets a thread run until it waits. False if it cannot: it has ended, has crashed, or is the caller.
     fn run(&self, thread: u64) -> bool;
-    /// Returns when the signal is given or the time is over, or earlier.
+    /// Waits until the signal is given or the time-out has passed. It may also return early.
     fn wait(&self, signal: usize, timeout: Option<Duration>);
     /// Gives the signal to all who wait for it.
     fn notify(&self, signal: usize);
@@ -20,7 +20,7 @@ pub trait Scheduler: Sync {
     fn memory_dir(&self) -> PathBuf;
 }
 
-/// From now on, journals and archives of this process start no threads.
+/// Installs the simulator's scheduler. From then on, the journals and archives of this process start no real threads.
 pub fn install(scheduler: &'static dyn Scheduler) {
     SCHEDULER.get_or_init(|| scheduler);
 }

@@ -1,7 +1,8 @@
-//! An on-disk sorted map (an LSM tree) for data that grows with history. Its files are searched, never loaded whole.
+//! This module is an on-disk sorted map (an LSM tree) for data that grows with history.
 //!
-//! A table has no write-ahead log. A crash loses everything since the last [flush](Table::flush), so writers must be
-//! able to replay it from a journal. Rows that were written together survive together or not at all.
+//! Its files are searched, and never loaded whole. A table has no write-ahead log: a crash loses everything since the
+//! last [flush](Table::flush), so writers must be able to replay that from a journal. Rows that were written together
+//! survive together or not at all.
 
 use crate::derived;
 use crate::lock::FileLock;
@@ -20,14 +21,16 @@ const OPEN_FILES_MAX: usize = 64;
 /// The initial file size. Every fourth flush rewrites the four files of the top level, so they are kept small in order
 /// not to delay the journal's syncs.
 const FILE_BYTES_MIN: u64 = 2 << 20;
-/// Opening a table reads a little of each file, so files grow once there are about this many, …
+/// The approximate number of files beyond which files grow larger instead of more numerous. Opening a table reads a
+/// little of each file.
 const FILES: u64 = 256;
-/// … up to this size.
+/// The size up to which files grow.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The maximum number of merges after one flush. A large backlog is worked off over several flushes.
 const MERGES_MAX: usize = 8;
 
-/// The sizes of the tables that are worth rewriting whole. In a larger one, ordinary merges keep deleted rows to a share of it.
+/// The range of sizes in which a table is worth rewriting whole. In a larger table, ordinary merges keep deleted rows
+/// to a fraction of it.
 const SHRUNK_BYTES: RangeInclusive<u64> = 2 * FILE_BYTES_MIN..=128 << 20;
 /// A marker file: the table was found to be damaged, so the next opening fails too.
 pub(crate) const DAMAGED_MARKER: &str = "condemned";
@@ -179,8 +182,8 @@ impl Table {
         (0..MERGES_MAX).try_for_each(|_| self.read(self.tree.compact(strategy.clone(), outdated)))
     }
 
-    /// Rewrites a small table if about half of its rows are deletions, or deleted. Merges go by the sizes of levels, and would leave
-    /// some 100 MB of those. Flushes wait meanwhile.
+    /// Rewrites a small table if about half of its rows are deletions or deleted rows. Ordinary merges are triggered by
+    /// the sizes of levels, and would leave some 100 MB of such rows. Flushes wait until the rewrite is done.
     pub(crate) fn shrink(&self) -> Result<(), TableError> {
         let _one_at_a_time = self.flushing.lock();
         let is_wasteful = 4 * self.tree.tombstone_count() >= self.tree.approximate_len() as u64;

@@ -1,11 +1,12 @@
-//! Text files that people edit or send, however an editor saved them.
+//! This module reads text files that people edit or send, however an editor saved them.
 
 use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Far above the genesis of the largest network. It keeps a wrong path, such as a device, from using up the memory.
+/// The maximum size of a text file, which is far above that of the largest network's genesis. The limit keeps a wrong
+/// path, such as a device, from using up the memory.
 const BYTES_MAX: u64 = 256 << 20;
 
 /// Reads a file and [decodes](decode) it. The error does not name the file.

@@ -1,4 +1,6 @@
-//! Work that the node cannot go on without. Whoever waits for the journal or the archive would otherwise wait forever.
+//! This module runs the threads that a node cannot do without, and aborts the process if one panics.
+//!
+//! Callers that wait for the journal or the archive would otherwise wait forever.
 
 #[cfg(feature = "simulation")]
 use crate::simulation::{Scheduler, scheduler};
@@ -18,7 +20,7 @@ pub(crate) enum Thread {
 }
 
 impl Thread {
-    /// Starts one, in the caller's span.
+    /// Starts a thread, which runs in the caller's tracing span.
     pub fn spawn(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<Self> {
         #[cfg(feature = "simulation")]
         if let Some(scheduler) = scheduler() {
@@ -36,7 +38,7 @@ impl Thread {
             Thread::Real(_, handle) => {
                 // The lock is held while waiting, so that a second caller waits as well.
                 if let Some(handle) = handle.lock().take() {
-                    // A panic in it has aborted the process.
+                    // The result can be ignored, because a panic in the thread would have aborted the process.
                     let _ = handle.join();
                 }
             }
@@ -60,7 +62,8 @@ impl Thread {
     }
 }
 
-/// A condition variable for such threads. As with any, a wait may end without a reason.
+/// A condition variable for these threads that also works in the simulator. As with any condition variable, a wait may
+/// end spuriously.
 #[derive(Debug, Default)]
 pub(crate) struct Signal(Condvar);
 

@@ -1,4 +1,6 @@
-//! A grant takes effect only once its receiver has accepted the owner. Needs rules 0.4.
+//! Defines the entry with which an organisation accepts or declines an owner's grants.
+//!
+//! From rules 0.4 on, a grant takes effect only once its receiver has accepted the owner or the topic.
 
 use crate::ids::OrgId;
 use crate::{codec_enum, codec_struct};
@@ -7,11 +9,12 @@ use alloc::string::String;
 /// An organisation accepts or declines what an owner grants it, now and later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Respond {
-    /// The owner. It may have left the network.
+    /// The owner whose grants are answered. It may have left the network.
     pub owner: OrgId,
-    /// The owner's name for one topic. `None` means all, and an operator's response then replaces those about single topics.
+    /// The owner's name for one topic. `None` means all of the owner's topics, and an operator's response then replaces
+    /// earlier responses about individual topics.
     pub topic: Option<String>,
-    /// The response.
+    /// Whether the organisation accepts or declines, and why.
     pub response: Response,
 }
 codec_struct!(Respond { owner, topic, response });
@@ -26,17 +29,17 @@ pub enum Response {
     Declined = 2,
     /// The owner is in the core, or was when it shared something.
     Core = 3,
-    /// One of the two has invited the other.
+    /// One of the two organisations has invited the other into the network.
     Invited = 4,
     /// `plain.names.of.partners` covers the owner.
     Configured = 5,
     /// The organisation has granted the owner something by name.
     Granted = 6,
-    /// It has asked the owner for access.
+    /// The organisation has asked the owner for access.
     Asked = 7,
-    /// One of its clients, sources or sinks has used the full name of a topic.
+    /// One of the organisation's clients, sources or sinks has used the full name of one of the owner's topics.
     Used = 8,
-    /// The owner shared something with it before rules 0.4.
+    /// The owner shared something with the organisation before rules 0.4.
     Earlier = 9,
 }
 codec_enum!(Response as u8);
@@ -47,7 +50,7 @@ impl Response {
         self != Response::Declined
     }
 
-    /// Whether an operator gave it. Only such a response replaces another.
+    /// Whether an operator gave this response. Only such a response replaces an earlier one.
     pub fn is_explicit(self) -> bool {
         matches!(self, Response::Accepted | Response::Declined)
     }

@@ -1,4 +1,4 @@
-//! Entries that grant partners access to an organisation's topics, and that change topic settings.
+//! These entries grant partners access to topics, and change topic settings.
 //!
 //! Kafka's tools show and edit the grants as ACLs with the principal `Org:NAME`. The grants are stored on the system
 //! ledger, so anyone can later determine which ones applied at a given time.
@@ -82,9 +82,9 @@ pub struct Grant {
     pub topics: TopicPattern,
     /// The partner, or `None` for every organisation.
     pub partner: Option<OrgId>,
-    /// The operation.
+    /// The operation that the grant allows or denies.
     pub operation: PartnerOperation,
-    /// Whether it is allowed or denied.
+    /// True if the grant allows the operation, and false if it denies it.
     pub allow: bool,
     /// When the grant expires, if ever, in milliseconds since 1970.
     pub until_ms: Option<u64>,
@@ -104,7 +104,7 @@ codec_struct!(AlterAccess { removed, added });
 /// A change of a topic's settings by its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterSettings {
-    /// The topic.
+    /// The id of the topic whose settings change.
     pub topic: TopicId,
     /// The new value of each setting. `None` restores Kafka's default.
     pub changes: Vec<(String, Option<String>)>,
@@ -141,7 +141,7 @@ codec_struct!(OfferTopics { topics, description });
 /// An offer that only one organisation can take up. Needs rules 0.4.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfferTo {
-    /// The addressee.
+    /// The only organisation that may take up the offer.
     pub partner: OrgId,
     /// What is offered, or withdrawn.
     pub offer: OfferTopics,
@@ -163,7 +163,7 @@ codec_struct!(AccessRequest { owner, topics, operation });
 /// Files or withdraws an access request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AskAccess {
-    /// The request.
+    /// The owner, topics and operation that are asked for.
     pub request: AccessRequest,
     /// The purpose, shown to the owner's operators. `None` withdraws the request.
     pub purpose: Option<String>,

@@ -1,4 +1,6 @@
-//! The network addresses of nodes.
+//! Parses and checks the network addresses of nodes.
+//!
+//! The form of an address says who may dial it:
 //!
 //! | address | who dials it |
 //! |---|---|
@@ -40,7 +42,8 @@ pub fn check_addresses(nodes: &[NodeEntry]) -> Result<(), String> {
     }
 }
 
-/// The `host:port` at which another node dials one with this address, if it can. Siblings are of the same organisation.
+/// Returns the `host:port` at which another node can dial a node with this address, or `None` if it cannot.
+/// `is_sibling` says whether both nodes belong to the same organisation.
 pub fn to_dial(address: &str, is_sibling: bool) -> Option<&str> {
     match NodeEntry::internal(address) {
         Some(internal) => is_sibling.then_some(internal),
@@ -48,10 +51,11 @@ pub fn to_dial(address: &str, is_sibling: bool) -> Option<&str> {
     }
 }
 
-/// What the genesis of `waybill dev` has for every address. The real ones are chosen at each start and set in the directory.
+/// The placeholder for every address in the genesis of `waybill dev`. The real addresses are chosen at each start and
+/// set in the directory.
 pub const CHOSEN_AT_START: &str = "127.0.0.1:0";
 
-/// Where a node is, for people, such as `at host:port` or `without an address`.
+/// Describes for people where a node is, for example `at host:port` or `without an address`.
 pub fn place_of(node: &NodeEntry) -> String {
     match node.peer_address.as_str() {
         "" => "without an address".into(),

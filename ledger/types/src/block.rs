@@ -1,7 +1,8 @@
-//! The [`Body`] that PBFT orders, and the [`Block`] that executing it produces.
+//! Defines the [`Body`] that PBFT sequences, and the [`Block`] that executing it produces.
 //!
-//! PBFT votes on the digest of the body. Header, outcomes and offsets are derived when the body executes, in order,
-//! so that a null request in a view change is just an empty block and the pipeline stays deep.
+//! PBFT votes on the digest of the body. The header, outcomes and offsets are derived later, when the bodies are
+//! executed in order. A null request in a view change is therefore just an empty block, and many bodies can be in
+//! flight at once.
 
 use crate::codec::{Reader, decode_items};
 use crate::digest::{Digest, Hasher};
@@ -70,7 +71,7 @@ impl Body {
 /// A block as nodes exchange it: the header, the body as it was voted on, and the outcome of each entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The header.
+    /// The header that was derived by executing the body.
     pub header: Header,
     /// The encoded [`Body`].
     pub body: Bytes,
@@ -183,15 +184,15 @@ impl Codec for Rejection {
 /// A leaf of the ledger's Merkle tree: an entry and its outcome. A receipt proves the inclusion of leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaf {
-    /// The block.
+    /// The height of the block that contains the entry.
     pub height: Height,
     /// The block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
     /// The envelope's header and the entry's index in it. `None` for the first block's configuration.
     pub origin: Option<(EnvelopeHeader, u32)>,
-    /// The entry.
+    /// The ledger entry, as its origin submitted it.
     pub entry: LedgerEntry,
-    /// Its outcome.
+    /// The result of executing the entry.
     pub outcome: Outcome,
 }
 codec_struct!(Leaf { height, time_ms, origin, entry, outcome });

@@ -1,4 +1,6 @@
 //! Formats ledger time in UTC with milliseconds, and parses the times that people write.
+//!
+//! Ledger time is a number of milliseconds since 1970, and its text form follows RFC 3339.
 
 use alloc::{format, string::String};
 use time::{Date, Month, UtcDateTime};
@@ -10,7 +12,8 @@ const JULIAN_DAY_OF_1970: i32 = UtcDateTime::UNIX_EPOCH.to_julian_day();
 
 /// Milliseconds since 1970 as `2023-11-14T22:13:20.000Z`.
 pub fn utc(time_ms: u64) -> String {
-    // Other organisations can put any number on a ledger, and `Date` ends with the year 9999.
+    // Count whole 400-year cycles separately, because other organisations can put any number on a ledger, and `Date`
+    // ends with the year 9999.
     let days = time_ms / MS_PER_DAY;
     let date = Date::from_julian_day(JULIAN_DAY_OF_1970 + (days % DAYS_PER_400_YEARS) as i32);
     let (year, month, day) = date.unwrap_or(Date::MAX).to_calendar_date();
@@ -32,7 +35,7 @@ pub fn parse_utc(text: &str) -> Option<u64> {
     let month = digits(date.next()?, 2)?;
     let day = digits(date.next()?, 2)?;
     let (clock, offset) = match time.strip_suffix(" UTC") {
-        // As the web page shows times.
+        // Accept the suffix with which the web page shows times.
         Some(clock) => (clock, "Z"),
         None => time.split_at(time.find(['Z', 'z', '+', '-'])?),
     };

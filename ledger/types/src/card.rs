@@ -1,4 +1,6 @@
-//! An organisation's own statement of which legal entity it is, and the fingerprint by which partners know its root.
+//! A card is an organisation's own statement of which legal entity it is.
+//!
+//! This module also defines the fingerprint by which partners recognise the organisation's root key.
 
 use crate::codec::Codec;
 use crate::codec_struct;
@@ -10,18 +12,18 @@ use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
 
-/// What an organisation says of itself. Nobody else has checked it.
+/// What an organisation states about itself. Nobody else has checked the statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Card {
-    /// The organisation.
+    /// The organisation that the card describes.
     pub org: OrgId,
-    /// Counts its cards from 1.
+    /// The card's number among the organisation's cards, counted from 1.
     pub revision: u64,
-    /// Its name in law.
+    /// The organisation's legal name.
     pub legal_name: String,
-    /// Its postal address, in one line.
+    /// The organisation's postal address, on one line.
     pub address: String,
-    /// Its entry in a register of companies, with the register's name. Empty if it has none.
+    /// The organisation's number in a register of companies, with the register's name. Empty if it has none.
     pub register_number: String,
 }
 codec_struct!(Card { org, revision, legal_name, address, register_number });
@@ -29,16 +31,16 @@ codec_struct!(Card { org, revision, legal_name, address, register_number });
 /// A [`Card`] with its root's signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedCard {
-    /// The statement.
+    /// The card that the root has signed.
     pub card: Card,
     /// The root that has signed.
     pub root: PublicKey,
-    /// Its signature over [`Card::signed`].
+    /// The root's signature over [`Card::signed`].
     pub signature: Signature,
 }
 codec_struct!(SignedCard { card, root, signature });
 
-/// Why a card is not accepted. Each names a field.
+/// Why a card is not accepted. Each variant names the field at fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CardError {
     /// A field that is needed is empty.
@@ -47,7 +49,7 @@ pub enum CardError {
     /// A field is too long.
     #[error("the {0} has more than {max} bytes", max = Card::FIELD_BYTES_MAX)]
     TooLong(&'static str),
-    /// A field could forge or rearrange the lines around it.
+    /// A field contains a control character, with which it could forge or rearrange the lines around it.
     #[error("the {0} has a line break, or another control character: write it in one line, with commas")]
     Control(&'static str),
 }
@@ -66,7 +68,8 @@ impl Card {
         hasher.finish()
     }
 
-    /// Checks the fields. Replicas must agree on this, so it names characters and does not ask Unicode's tables.
+    /// Checks the fields. All replicas must reach the same result, so the forbidden characters are listed here instead
+    /// of being looked up in Unicode's tables.
     pub fn check(&self) -> Result<(), CardError> {
         let is_control = |character| matches!(character, '\0'..='\x1f' | '\x7f'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
         for (name, text, is_needed) in [
@@ -97,7 +100,8 @@ impl fmt::Display for Card {
 }
 
 impl SignedCard {
-    /// Whether the root that it names has signed it for this network. Whose root that is, the caller must check.
+    /// Whether the root named in `root` has signed the card for this network. The caller must check that this root
+    /// belongs to the card's organisation.
     pub fn verifies(&self, founding: &Digest) -> bool {
         self.root.verifies(&self.card.signed(founding, &self.root).0, &self.signature)
     }
@@ -128,7 +132,8 @@ impl fmt::Display for Fingerprint {
 impl FromStr for Fingerprint {
     type Err = &'static str;
 
-    /// Takes what was copied from a contract: in either case, and with spaces, colons or hyphens anywhere.
+    /// Parses a fingerprint as people copy it from a written contract: in upper or lower case, and with spaces, colons
+    /// or hyphens anywhere.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let digits = text.chars().filter(|it| !it.is_whitespace() && !matches!(it, ':' | '-'));
         let digits: String = digits.map(|digit| digit.to_ascii_lowercase()).collect();

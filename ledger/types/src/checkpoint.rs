@@ -1,8 +1,9 @@
-//! Checkpoints (signed notes over a ledger's tree head) and certificates (checkpoints signed by a quorum).
+//! Defines checkpoints and their certificates.
 //!
-//! The text is a C2SP `tlog-checkpoint`: origin, tree size, root, then our extension lines. A replica's PBFT checkpoint
-//! message carries its signature over exactly this text, so a receipt (C2SP `tlog-proof`) can use PBFT's stable
-//! checkpoint unchanged.
+//! A checkpoint is a signed note over a ledger's tree head, and a certificate is a checkpoint that a quorum has signed.
+//! The note's text is a C2SP `tlog-checkpoint`: origin, tree size and root, followed by Waybill's extension lines. A
+//! replica's PBFT checkpoint message carries its signature over exactly this text, so a receipt (C2SP `tlog-proof`) can
+//! use PBFT's stable checkpoint unchanged.
 
 use crate::codec::{Codec, DecodeError};
 use crate::codec_struct;
@@ -16,19 +17,19 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 /// A ledger's state after a block, as replicas sign it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// The network.
+    /// The network that the ledger belongs to.
     pub network: NetworkId,
-    /// The ledger.
+    /// The ledger whose state is described.
     pub ledger: LedgerId,
-    /// The cluster that ordered it.
+    /// The cluster that sequenced the ledger.
     pub cluster: ClusterId,
     /// The epoch whose replicas sign.
     pub epoch: Epoch,
-    /// The last block.
+    /// The height of the last block that the checkpoint covers.
     pub height: Height,
-    /// The hash of its header.
+    /// The hash of that block's header.
     pub head: Digest,
-    /// Its executed time, in milliseconds since 1970.
+    /// The last block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
     /// How many leaves the Merkle tree has.
     pub tree_size: u64,
@@ -94,7 +95,7 @@ codec_struct!(Certificate { checkpoint, signatures });
 /// Why a certificate is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// Its epoch is not that of the given membership.
+    /// The checkpoint's epoch differs from the epoch of the given membership.
     #[error("the certificate belongs to a different epoch")]
     WrongEpoch,
     /// A signer is not a member, or the signatures are not in ascending order.
@@ -119,7 +120,7 @@ impl Certificate {
         self.verify_by(membership, PublicKey::verifies)
     }
 
-    /// The same with another function that verifies a signature, such as one with a cache.
+    /// Works like `verify`, but checks each signature with the function `verifies`, which may for example use a cache.
     pub fn verify_by(
         &self,
         membership: &Membership,

@@ -1,4 +1,7 @@
-//! Entries that senders and readers submit when a delivery goes wrong.
+//! Senders and readers submit these entries when a delivery goes wrong.
+//!
+//! A sender can dispute a false `Receive`. A reader can demand batches and then claim that they were not served, and
+//! the sender can answer that claim.
 
 use crate::codec_struct;
 use crate::digest::Digest;
@@ -9,18 +12,19 @@ use alloc::string::String;
 /// origin's organisation has sent, and the `Receive` stays on the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dispute {
-    /// Who signed the `Receive`.
+    /// The organisation that signed the disputed `Receive`.
     pub receiver: OrgId,
-    /// Its first offset.
+    /// The first offset of the disputed `Receive`.
     pub first: Offset,
-    /// Its last offset.
+    /// The last offset of the disputed `Receive`.
     pub last: Offset,
-    /// Its digest of the salts.
+    /// The digest of the salts, as the disputed `Receive` states it.
     pub salts: Digest,
 }
 codec_struct!(Dispute { receiver, first, last, salts });
 
-/// The origin's organisation is waiting for whatever it lacks of `first..=last`. The topic's deadline starts with this block.
+/// The origin's organisation is waiting for the batches in `first..=last` that it still lacks. The topic's delivery
+/// deadline starts with the block that records this entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Demand {
     /// The first offset.
@@ -52,7 +56,7 @@ impl NotServed {
         self.demanded_ms.saturating_add(self.deadline_ms)
     }
 
-    /// The same claim for a subrange of its offsets. `None` if `first..=last` is not within them.
+    /// Returns this claim limited to `first..=last`, or `None` if that range is not within the claim's offsets.
     pub fn narrowed(&self, first: Offset, last: Offset) -> Option<Self> {
         (self.first <= first && last <= self.last).then_some(NotServed { first, last, ..*self })
     }

@@ -1,7 +1,8 @@
-//! The canonical encoding: fixed-width big-endian integers, `u32` length prefixes, one tag byte per enum.
+//! Defines the canonical encoding of everything on a ledger.
 //!
-//! One value has exactly one encoding, and [`Codec::from_bytes`] accepts nothing else. Lengths are checked against
-//! what is left of the input before anything is allocated.
+//! Integers are big-endian and of fixed width, lengths are `u32` prefixes, and each enum has one tag byte. One value
+//! has exactly one encoding, and [`Codec::from_bytes`] accepts nothing else. Lengths are checked against what is left
+//! of the input before anything is allocated.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
@@ -164,7 +165,7 @@ pub fn decode_items<T>(
     count: u32,
     decode: impl Fn(&mut Reader) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
-    /// The count is untrusted, so it reserves no more than this many items in advance.
+    /// The most items for which memory is reserved in advance, because the count is untrusted.
     const PREALLOCATED_ITEMS_MAX: usize = 64;
     let count = count as usize;
     if count > input.remaining() {

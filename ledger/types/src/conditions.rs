@@ -1,4 +1,7 @@
-//! Conditions that an owner can set on a topic: a contract, sealing, and a delivery deadline.
+//! Defines the conditions that an owner can set on a topic.
+//!
+//! The conditions are a contract, sealing, and a delivery deadline. The entries that install a contract and end a
+//! quarantine are here too.
 
 use crate::digest::{Commitment, Digest};
 use crate::ids::Offset;
@@ -54,7 +57,7 @@ impl Runtime {
     /// All runtimes that this build supports.
     pub const ALL: [Runtime; 1] = [Runtime::Wasmi2];
 
-    /// Its name in `waybill.contract.runtime`.
+    /// Returns the runtime's name, as it is written in the setting `waybill.contract.runtime`.
     pub const fn name(self) -> &'static str {
         match self {
             Runtime::Wasmi2 => "wasmi-2.0.6",
@@ -102,7 +105,7 @@ codec_struct!(InstallContract { name, module });
 pub struct Decide {
     /// The batch's first offset.
     pub offset: Offset,
-    /// The decision.
+    /// Whether the batch is released, rejected, or has expired.
     pub ruling: Ruling,
     /// The pseudonym of the user who decides, as in [`Declaration::principal`]. All zeros if anonymous.
     pub principal: Digest,
@@ -116,9 +119,9 @@ codec_struct!(Decide { offset, ruling, principal, reason });
 pub enum Ruling {
     /// Consumers get the batch.
     Release,
-    /// No consumer ever gets it.
+    /// No consumer ever gets the batch.
     Reject,
-    /// It is rejected because its deadline has passed. Any node can submit this.
+    /// The batch is rejected because its deadline has passed. Any node can submit this ruling.
     Expire,
 }
 codec_enum!(Ruling { 1 => Release, 2 => Reject, 3 => Expire });

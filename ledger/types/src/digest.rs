@@ -1,4 +1,6 @@
-//! SHA-256 with a domain tag, and the salted commitment to a payload.
+//! Provides SHA-256 with domain tags, and the salted commitment to a payload.
+//!
+//! The tag keeps a digest that was made for one purpose from being mistaken for a digest of another kind.
 
 use crate::codec_struct;
 use crate::hex::Hex;

@@ -1,5 +1,6 @@
-//! The entries that an organisation can submit to a ledger. They name neither their author, which is in the
-//! enclosing [`Envelope`](crate::Envelope), nor the ledger.
+//! Defines the entries that an organisation can submit to a ledger.
+//!
+//! An entry names neither its ledger nor its author. The enclosing [`Envelope`](crate::Envelope) identifies both.
 
 use crate::access::PartnerOperation;
 use crate::claims::{Answer, Demand, Dispute, NotServed};
@@ -72,13 +73,14 @@ pub enum LedgerEntry {
     Demand(Demand),
     /// Demanded batches have missed the topic's deadline.
     NotServed(NotServed),
-    /// Their sender replies.
+    /// A sender replies to a claim that its batches were not served.
     Answer(Answer),
-    /// A successor continues the ledger. It is not ordered: the successor appends it in a block of its own.
+    /// A successor continues the ledger. This entry is not sequenced by consensus: the successor appends it in a block
+    /// of its own.
     TakeOver(Box<Takeover>),
     /// A replica's vote on who else may submit. It [closes](crate::Body::closes) its body.
     Admit(Admission),
-    /// Files or uploads go.
+    /// Files or unfinished uploads are dropped.
     DropFiles(DropFiles),
     /// A receiver has checked whole files.
     FilesChecked(FilesChecked),
@@ -118,7 +120,7 @@ codec_enum!(LedgerEntry {
 });
 
 impl LedgerEntry {
-    /// How many offsets it takes if it is appended.
+    /// Returns how many offsets this entry takes if it is appended.
     pub fn offset_count(&self) -> u32 {
         match self {
             LedgerEntry::Send(send) => send.record_count,
@@ -128,7 +130,7 @@ impl LedgerEntry {
         }
     }
 
-    /// The log start offset after it, if it moves that.
+    /// Returns the new log start offset, if this entry moves the log start.
     pub fn log_start(&self) -> Option<Offset> {
         match self {
             LedgerEntry::Advance(Advance { log_start })
@@ -159,7 +161,7 @@ pub struct SendEntry {
     pub producer: Option<Producer>,
     /// Present if and only if the topic has a contract, except in chunks and notes. Boxed, since most topics have none.
     pub declaration: Option<Box<Declaration>>,
-    /// Present if and only if the topic is one of files.
+    /// The part that the batch plays in a file. Present if and only if the topic carries files.
     pub piece: Option<Box<Piece>>,
 }
 
@@ -169,8 +171,8 @@ impl SendEntry {
     /// In `attributes`: a control batch, which no producer may send.
     pub const CONTROL: i16 = 1 << 5;
 
-    /// The kind byte after the timestamps. Release 0.1 reads it as a boolean, so it rejects all but the first two
-    /// values.
+    /// The values of the kind byte, which follows the timestamps. Release 0.1 reads that byte as a boolean, so it
+    /// rejects all but the first two values.
     const NO_PRODUCER: u8 = 0;
     const IDEMPOTENT_PRODUCER: u8 = 1;
     const TRANSACTIONAL_PRODUCER: u8 = 2;
@@ -178,7 +180,8 @@ impl SendEntry {
     const DECLARATION_FOLLOWS: u8 = 0x80;
     const PIECE_FOLLOWS: u8 = 0x40;
 
-    /// The file that the batch is a piece of, given its own offset.
+    /// Returns the file that the batch is a piece of. `offset` is the batch's own offset, which identifies the file if
+    /// the batch begins one.
     pub fn file(&self, offset: Offset) -> Option<Offset> {
         Some(self.piece.as_ref()?.file.unwrap_or(offset))
     }
@@ -275,7 +278,7 @@ pub struct Commit {
 }
 codec_struct!(Commit { group, offset });
 
-/// `to` was refused the batch at `offset`.
+/// Records that the organisation `to` was refused the batch at `offset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refuse {
     /// Who was refused.
@@ -287,7 +290,7 @@ pub struct Refuse {
 }
 codec_struct!(Refuse { to, offset, reason });
 
-/// Everything before an offset is deleted: Kafka's log start offset.
+/// Moves Kafka's log start offset forward, which deletes everything before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Advance {
     /// The first offset that is kept.
@@ -348,7 +351,7 @@ codec_struct!(Rewrite { erased_through, batches });
 pub struct Rewritten {
     /// The batch's first offset.
     pub first: Offset,
-    /// Its last offset.
+    /// The offset of the batch's last record.
     pub last: Offset,
     /// The commitment to the payload that is replaced.
     pub before: Commitment,
@@ -387,7 +390,7 @@ pub struct Config {
     pub writers: Vec<OrgId>,
     /// Every node that may submit entries to this ledger, with its key.
     pub origins: Vec<Member>,
-    /// The rules of the first block. Later configurations must have the same.
+    /// The rules of the first block. Later configurations must name the same rules.
     pub rules: Rules,
     /// Kafka's `max.message.bytes`.
     pub batch_bytes_limit: u32,

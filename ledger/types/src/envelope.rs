@@ -1,7 +1,8 @@
-//! Envelopes: groups of entries signed by one node (their *origin*), and the order in which they execute.
+//! An envelope is a group of entries that one node, their *origin*, has signed.
 //!
-//! An Ed25519 verification costs every replica about 35 us, so a node signs the Merkle root of a *group* once
-//! (RFC 6962 tree over the encoded entries). A receipt carries that signature and one entry's path.
+//! An Ed25519 verification costs every replica about 35 us, so a node signs only the Merkle root of the whole group (an
+//! RFC 6962 tree over the encoded entries). A receipt carries that signature and one entry's path. This module also
+//! defines the order in which an origin's envelopes execute.
 
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
@@ -15,7 +16,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 /// What an origin signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EnvelopeHeader {
-    /// The cluster that must order it. The envelope is not valid in any other.
+    /// The cluster that must sequence the envelope. The envelope is not valid in any other cluster.
     pub cluster: ClusterId,
     /// The node that submits and signs it.
     pub origin: NodeId,
@@ -57,7 +58,7 @@ impl Codec for Envelope {
         self.signature.encode(out);
         self.entries.encode(out);
     }
-    /// Checks what needs no key: that the count and the root match the entries.
+    /// Decodes an envelope and makes the checks that need no key: the count and the root must match the entries.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let envelope = Self::decode_agreed(input)?;
         if envelope.header.root != merkle::root(&leaf_hashes(&envelope.entries)) {

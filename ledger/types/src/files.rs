@@ -1,7 +1,8 @@
-//! What a ledger knows of files. It never sees a name.
+//! Defines what a ledger knows of files, which never includes their names.
 //!
-//! A file is a run of batches from one sender, interleaved with those of other files: notes and chunks, then the manifest that
-//! commits them. Each batch has one record, and the offset of the first identifies the file.
+//! A file is a series of batches from one sender, interleaved with the batches of other files. Notes and chunks come
+//! first, and then the manifest that commits them. Each batch has one record, and the offset of the first batch
+//! identifies the file.
 
 use crate::ids::{Height, Offset};
 use crate::{codec_enum, codec_struct};
@@ -17,7 +18,7 @@ pub const MANIFEST_BYTES_MAX: u32 = 8192 + 128;
 /// The part that a batch plays in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// The file, or `None` if this batch begins one.
+    /// The first offset of the file that the batch belongs to, or `None` if this batch begins a file.
     pub file: Option<Offset>,
     /// What it holds.
     pub kind: PieceKind,
@@ -32,11 +33,12 @@ pub enum PieceKind {
     Note,
     /// Some of the file's bytes.
     Chunk(Chunk),
-    /// Name, size and hashes. It ends the upload.
+    /// The file's name, size and hashes. The manifest ends the upload.
     Manifest {
         /// The name's guard.
         guard: Guard,
-        /// The file was read from an original. Receipts must say so also when the manifest has been erased.
+        /// Whether the sender reads the file from an original. This is on the ledger because receipts must say so even
+        /// after the manifest has been erased.
         in_place: bool,
     },
 }
@@ -52,18 +54,18 @@ impl PieceKind {
 /// Where a chunk belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// Tells the writers of one upload apart: its parts, and repeated attempts. 0 is the one that began it.
+    /// Distinguishes the writers of one upload, which are its parts and repeated attempts. Writer 0 began the upload.
     pub writer: u64,
-    /// Its position among that writer's chunks.
+    /// The chunk's position among that writer's chunks.
     pub index: u32,
     /// How many bytes of the file it has.
     pub size_bytes: u32,
-    /// The sender keeps no copy, and reads it from the original.
+    /// Whether the sender keeps no copy of the chunk, and reads it from the original file.
     pub in_place: bool,
 }
 codec_struct!(Chunk { writer, index, size_bytes, in_place });
 
-/// Makes a change conditional on what its gateway has seen of a name.
+/// Makes a change to a file name conditional on the name not having changed since the gateway last saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guard {
     /// A keyed hash of the name, below [`Guard::SLOTS`]. Names that share a slot only cost each other a retry.
@@ -78,12 +80,13 @@ impl Guard {
     pub const SLOTS: u16 = 1024;
 }
 
-/// Files or uploads go. It counts for those that the origin's organisation has sent, or for all if it owns the topic.
+/// Drops files or unfinished uploads. The drop applies only to files that the origin's organisation has sent, or to all
+/// listed files if that organisation owns the topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DropFiles {
-    /// In ascending order.
+    /// The first offsets of the files, in ascending order.
     pub files: Vec<Offset>,
-    /// Why.
+    /// Why the files are dropped.
     pub reason: DropReason,
     /// Present if a user deletes a name.
     pub guard: Option<Guard>,
@@ -102,17 +105,17 @@ impl DropFiles {
 pub enum DropReason {
     /// A user has deleted it.
     Deleted = 1,
-    /// A newer version has its name.
+    /// A newer version has replaced the file under the same name.
     Replaced = 2,
     /// Retention has ended.
     Expired = 3,
-    /// Its upload was never completed, or the contract has rejected it.
+    /// The upload was never completed, or the contract has rejected the file.
     Abandoned = 4,
-    /// It was sent in place, and the original changed before every reader had it.
+    /// The file was sent in place, and its original changed before every reader had received it.
     Withdrawn = 5,
-    /// Its name belongs to another organisation's file.
+    /// The file's name already belongs to another organisation's file.
     Refused = 6,
-    /// Its name was erased.
+    /// The files with this name were erased.
     Erased = 7,
 }
 codec_enum!(DropReason as u8);

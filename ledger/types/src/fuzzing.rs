@@ -1,7 +1,7 @@
-//! Building blocks for the fuzz targets of all crates, and the target for this crate's own decoders.
+//! Provides building blocks for the fuzz targets of all crates, and the target for this crate's own decoders.
 //!
-//! Only built with the feature `fuzzing`, and not part of the API. A target is one function with two callers: the
-//! fuzzer (`consensus/fuzz`) and a test that replays the corpus.
+//! The module is built only with the feature `fuzzing`, and is not part of the API. A target is one function with two
+//! callers: the fuzzer (`consensus/fuzz`) and a test that replays the corpus.
 
 use crate::access::{
     AccessRequest, AlterAccess, AlterSettings, AskAccess, DeclineAccess, Grant, OfferTopics, PartnerOperation,

@@ -1,4 +1,4 @@
-//! The header of a block.
+//! Defines a block's header, which links the block into its ledger's chain.
 
 use crate::codec::Codec;
 use crate::codec_struct;
@@ -8,7 +8,7 @@ use crate::ids::{Height, LedgerId, Offset};
 /// The part of a block that execution computes. Its hash is the chain head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The ledger.
+    /// The ledger that the block belongs to.
     pub ledger: LedgerId,
     /// The position in the chain, from 1. Also the PBFT sequence number.
     pub height: Height,

@@ -1,4 +1,6 @@
-//! Byte strings in hexadecimal. Only lower case is written and accepted, so each value has one spelling.
+//! Converts byte strings to and from hexadecimal.
+//!
+//! Only lower case is written and accepted, so each value has one spelling.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,6 +1,8 @@
-//! Holds on partners: a topic's owner pauses what one partner does with the topic, and later releases or revokes it.
+//! These entries place and end holds on partners.
 //!
-//! Batches that a topic's contract quarantines are something else: see [`Decide`](crate::conditions::Decide).
+//! With a hold, a topic's owner pauses what one partner does with the topic. The owner later releases the partner, or
+//! revokes its access. A hold is unrelated to the quarantine of batches by a topic's contract: for that, see
+//! [`Decide`](crate::conditions::Decide).
 
 use crate::access::PartnerOperation;
 use crate::ids::{OrgId, TopicId};
@@ -39,12 +41,12 @@ impl HoldScope {
         self.operations().contains(&operation)
     }
 
-    /// The scope that pauses what either does.
+    /// Returns the scope that pauses everything that either of the two pauses.
     pub fn with(self, other: HoldScope) -> HoldScope {
         if self == other { self } else { HoldScope::Both }
     }
 
-    /// Its name in settings, commands and events.
+    /// Returns the scope's name, as it appears in settings, commands and events.
     pub fn name(self) -> &'static str {
         self.into()
     }
@@ -70,13 +72,13 @@ impl FromStr for HoldScope {
 /// The owner places a hold on a partner, or widens the one in force.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HoldPartner {
-    /// Which of the owner's topics.
+    /// The owner's topic on which the partner is held.
     pub topic: TopicId,
     /// Who is held.
     pub partner: OrgId,
     /// What is paused, in addition to what already is.
     pub scope: HoldScope,
-    /// Why. It stays on the ledger.
+    /// The reason for the hold, which stays on the ledger.
     pub reason: String,
 }
 codec_struct!(HoldPartner { topic, partner, scope, reason });
@@ -84,13 +86,13 @@ codec_struct!(HoldPartner { topic, partner, scope, reason });
 /// The owner ends its hold on a partner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndPartnerHold {
-    /// Which of the owner's topics.
+    /// The owner's topic on which the partner was held.
     pub topic: TopicId,
     /// Who was held.
     pub partner: OrgId,
     /// The partner has lost the access that was paused. The state machine accepts this only after the owner has revoked it.
     pub revoked: bool,
-    /// Why. It stays on the ledger.
+    /// The reason for ending the hold, which stays on the ledger.
     pub reason: String,
 }
 codec_struct!(EndPartnerHold { topic, partner, revoked, reason });

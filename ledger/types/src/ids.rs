@@ -1,4 +1,6 @@
-//! Identifiers of organisations, nodes, topics, ledgers and the PBFT clusters that order them.
+//! Defines the identifiers that ledgers use.
+//!
+//! They name organisations, nodes, topics, ledgers, and the PBFT clusters that sequence the ledgers.
 
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
@@ -30,7 +32,7 @@ impl OrgId {
         }
     }
 
-    /// The name.
+    /// Returns the organisation's name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -97,7 +99,7 @@ pub struct ClusterId(pub Digest);
 codec_struct!(ClusterId(_));
 
 impl ClusterId {
-    /// The cluster that orders `ledger` of `network`, whose first body has this digest.
+    /// Derives the id of the cluster that sequences `ledger` in `network` from the digest of the ledger's first body.
     pub fn new(network: NetworkId, ledger: LedgerId, first_body: Digest) -> Self {
         let mut preimage = Vec::new();
         network.encode(&mut preimage);
@@ -107,9 +109,10 @@ impl ClusterId {
     }
 }
 
-/// Numbers the sets of replicas that order a ledger: from 1, and one higher after each reconfiguration.
+/// Numbers the successive sets of replicas that sequence a ledger. It starts at 1, and rises by one with each
+/// reconfiguration.
 pub type Epoch = u32;
-/// A block's position in its chain, from 1. It equals the PBFT sequence number that ordered it.
+/// A block's position in its chain, from 1. It equals the block's PBFT sequence number.
 pub type Height = u64;
 /// A Kafka record offset.
 pub type Offset = i64;

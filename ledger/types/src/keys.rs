@@ -1,4 +1,6 @@
-//! Public keys and signatures: Ed25519 for signing, and X25519 for sealed topics.
+//! Defines the public keys and signatures that appear on ledgers.
+//!
+//! Signatures use Ed25519, and the keys for sealed topics use X25519.
 
 use crate::codec_struct;
 use crate::hex::Hex;

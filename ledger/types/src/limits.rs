@@ -1,18 +1,21 @@
-//! What the core says about how much a member may make it hold. Both entries need rules 0.4.
+//! With these entries, the core limits how much a member may make it hold.
+//!
+//! One entry sets a limit, and the other reports a measurement. Both need rules 0.4.
 
 use crate::ids::OrgId;
 use crate::{codec_enum, codec_struct};
 use core::str::FromStr;
 
-/// Something of which a member can make others hold too much.
+/// A resource of which a member could make other organisations hold too much.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub enum Measure {
-    /// The partitions of its topics on the system ledger.
+    /// The number of partitions in the member's topics on the system ledger.
     Partitions,
-    /// All its entries on the system ledger, which is never cut.
+    /// The size of all the member's entries on the system ledger, which is never cut.
     SystemBytes,
-    /// The ledgers of its topics, and its batches' entries in other topics, as far as the core keeps them.
+    /// The size of the ledgers of the member's topics, and of its batches' entries in other topics, as far as the core
+    /// keeps them.
     LedgerBytes,
 }
 codec_enum!(Measure { 1 => Partitions, 2 => SystemBytes, 3 => LedgerBytes });
@@ -34,23 +37,25 @@ impl FromStr for Measure {
 /// An organisation of the core says what it allows a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitMember {
-    /// The member.
+    /// The member that the limit applies to.
     pub member: OrgId,
     /// What is limited.
     pub measure: Measure,
-    /// `None` restores the default.
+    /// The new limit, or `None` to restore the default.
     pub limit: Option<u64>,
 }
 codec_struct!(LimitMember { member, measure, limit });
 
-/// An organisation of the core says what it holds of a member's topics. The system ledger cannot know that by itself.
+/// An organisation of the core reports how much it holds of a member's topics. The system ledger has no other way to
+/// know that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeasureMember {
-    /// The member.
+    /// The member whose ledgers were measured.
     pub member: OrgId,
-    /// Its [`Measure::LedgerBytes`] there.
+    /// The member's [`Measure::LedgerBytes`] at the reporting organisation.
     pub held_bytes: u64,
-    /// How much there is room for, unless a [`LimitMember`] says otherwise.
+    /// How many bytes the reporting organisation has room for. This is its limit for the member, unless a
+    /// [`LimitMember`] sets another.
     pub room_bytes: u64,
 }
 codec_struct!(MeasureMember { member, held_bytes, room_bytes });

@@ -1,4 +1,6 @@
-//! The replicas of one epoch, and the size of a quorum.
+//! Describes the replicas of one epoch, and how many of them make a quorum.
+//!
+//! The votes that change a ledger's replicas or origins are also defined here.
 
 use crate::codec_struct;
 use crate::ids::{Epoch, NodeId, OrgId};
@@ -8,7 +10,7 @@ use alloc::{collections::BTreeSet, vec::Vec};
 /// A node that signs: a replica of a cluster, or an origin of entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// The node.
+    /// The node's id, which is unique in the network.
     pub node: NodeId,
     /// The node's organisation. Faults are counted per organisation, not per node.
     pub org: OrgId,
@@ -20,7 +22,7 @@ codec_struct!(Member { node, org, key });
 /// The replicas of a cluster in one epoch. A replica's PBFT index is its position in this list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
-    /// The epoch.
+    /// The number of the epoch in which these replicas serve.
     pub epoch: Epoch,
     /// The replicas, in the order of their indices.
     pub members: Vec<Member>,
@@ -45,11 +47,11 @@ codec_struct!(Reconfiguration { membership, origins, left });
 /// receipt has to show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admission {
-    /// One more than that of the ledger's last admission, from 1.
+    /// The admission's number. It starts at 1, and is one higher than the number of the ledger's previous admission.
     pub number: u64,
     /// Nodes that may submit from now on, in ascending order. Listing an existing origin replaces its key.
     pub origins: Vec<Member>,
-    /// Nodes that may no longer.
+    /// Nodes that may no longer submit.
     pub left: Vec<NodeId>,
 }
 codec_struct!(Admission { number, origins, left });
@@ -76,7 +78,8 @@ impl Membership {
         quorum(self.size())
     }
 
-    /// Whether the replicas that agree could sign a certificate: they are a quorum, and of a quorum of the organisations.
+    /// Whether the replicas that agree could sign a certificate. They must be a quorum of the replicas, and belong to a
+    /// quorum of the organisations.
     pub fn has_quorum(&self, agrees: impl Fn(&Member) -> bool) -> bool {
         let agreeing: Vec<_> = self.members.iter().filter(|member| agrees(member)).collect();
         let organisations: BTreeSet<_> = agreeing.iter().map(|member| &member.org).collect();
@@ -98,7 +101,7 @@ impl Membership {
         self.members.iter().map(|member| &member.org).collect::<BTreeSet<_>>().len()
     }
 
-    /// Whether one organisation runs all replicas, and so orders alone.
+    /// Whether one organisation runs all replicas, and so sequences the ledger alone.
     pub fn is_of_one_organisation(&self) -> bool {
         self.members.windows(2).all(|pair| pair[0].org == pair[1].org)
     }

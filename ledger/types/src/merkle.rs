@@ -1,4 +1,7 @@
-//! RFC 6962 Merkle tree arithmetic: leaf and node hashes, a growing tree's frontier, inclusion proofs.
+//! Implements the Merkle tree arithmetic of RFC 6962.
+//!
+//! That covers leaf and node hashes, the frontier of a growing tree, and inclusion proofs. Ledgers, envelopes and
+//! receivers' signatures for batches all use these trees.
 
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::digest::{Digest, Hasher};

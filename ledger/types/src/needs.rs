@@ -1,4 +1,7 @@
-//! Which [`Rules`] an entry or a body needs.
+//! Works out which [`Rules`] an entry or a body needs.
+//!
+//! Replicas sequence only the entries that the rules in force allow, so that every release which supports those rules
+//! can decode the block.
 
 use crate::block::Body;
 use crate::entry::{LedgerEntry, SystemChange};
@@ -71,7 +74,8 @@ impl Rules {
         first.chain(entries.map(Rules::of)).max().unwrap_or(Rules::FIRST)
     }
 
-    /// Whether these rules let replicas order the entry. They neither propose nor accept any other.
+    /// Whether these rules let replicas sequence the entry. Replicas neither propose nor accept an entry that is not
+    /// allowed.
     pub fn allow(self, entry: &LedgerEntry) -> bool {
         Rules::of(entry) <= self && !matches!(entry, LedgerEntry::TakeOver(_))
     }

@@ -1,4 +1,6 @@
-//! The public description of a network's organisations and nodes, and changes to it.
+//! Describes a network's organisations and nodes, and the changes to them.
+//!
+//! Everything here is public: it holds names, addresses, certificates and public keys.
 
 use crate::codec::{Codec, DecodeError, Reader, decode_items};
 use crate::digest::{Digest, Hasher};
@@ -9,22 +11,22 @@ use crate::{codec_enum, codec_struct};
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
 
-/// An organisation.
+/// The public description of an organisation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrgEntry {
-    /// Its name.
+    /// The organisation's name, which is unique in the network.
     pub id: OrgId,
-    /// Its CA certificate (X.509, DER): issues the certificates of its nodes and connectors.
+    /// The organisation's CA certificate (X.509, DER). That CA issues the certificates of its nodes and connectors.
     pub ca_certificate: Bytes,
-    /// Its offline root key.
+    /// The public half of the organisation's offline root key.
     pub root_key: PublicKey,
 }
 codec_struct!(OrgEntry { id, ca_certificate, root_key });
 
-/// A node.
+/// The public description of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeEntry {
-    /// Its number, unique in the network; also its Kafka broker id.
+    /// The node's number, which is unique in the network and is also its Kafka broker id.
     pub id: NodeId,
     /// The organisation that runs it.
     pub org: OrgId,
@@ -59,9 +61,10 @@ impl NodeEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
 #[strum(serialize_all = "lowercase")]
 pub enum Role {
-    /// It orders the system ledger and others' topics, keeps the global ledger, witnesses, and approves joins.
+    /// The organisation sequences the system ledger and others' topics, keeps the global ledger, acts as a witness, and
+    /// approves joins.
     Core,
-    /// It takes part only in its own trade.
+    /// The organisation takes part only in the topics that concern it.
     Member,
     /// A member that has asked to vote on the topics to which it is a party.
     Voter,
@@ -84,9 +87,9 @@ impl core::str::FromStr for Role {
 /// An organisation and its nodes: the content of its `organisation.json`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrganisationNodes {
-    /// The organisation.
+    /// The organisation's name, CA certificate and root key.
     pub org: OrgEntry,
-    /// Its nodes, in ascending order of id.
+    /// The organisation's nodes, in ascending order of id.
     pub nodes: Vec<NodeEntry>,
 }
 codec_struct!(OrganisationNodes { org, nodes });
@@ -94,7 +97,7 @@ codec_struct!(OrganisationNodes { org, nodes });
 /// The organisations that founded a network, and their approval threshold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founding {
-    /// Its organisations, in ascending order of name.
+    /// The founding organisations with their nodes, in ascending order of name.
     pub parts: Vec<OrganisationNodes>,
     /// More than this percentage of the organisations must approve when one joins or leaves. 50 means a simple
     /// majority.
@@ -112,13 +115,15 @@ impl Founding {
 /// A change to one organisation: it joins, changes its nodes or keys, or leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkChange {
-    /// Prevents replay of a signed change. Counts from 1. Changes that need other organisations' approval share one
-    /// counter. Each organisation has a separate counter for changes that it makes alone, so that it cannot invalidate
-    /// the others' pending changes. Its approved changes that name a role have a third, which counts from 1,000,000,001.
+    /// A counter that prevents the replay of a signed change. It counts from 1. Changes that need other organisations'
+    /// approval share one counter. Each organisation has a separate counter for the changes that it makes alone, so
+    /// that it cannot invalidate the others' pending changes. An organisation's approved changes that name a role use a
+    /// third counter, which counts from 1,000,000,001.
     pub revision: u64,
     /// The organisation after the change. An empty list of nodes means that it leaves.
     pub part: OrganisationNodes,
-    /// Its role after the change. Without one it keeps its role, and a newcomer joins the core.
+    /// The organisation's role after the change. With `None`, an existing organisation keeps its role, and a newcomer
+    /// joins the core.
     pub role: Option<Role>,
     /// The approving organisations, by name, with their root keys' signatures over [`NetworkChange::signed`].
     pub consents: Vec<(OrgId, Signature)>,
@@ -144,7 +149,8 @@ impl Codec for NetworkChange {
 }
 
 impl NetworkChange {
-    /// Flag in the number of consents. No list is that long, so releases before 0.3 fail to decode it.
+    /// A flag in the encoded number of consents, which says that a role follows. No list is that long, so releases
+    /// before 0.3 fail to decode it.
     const ROLE_FOLLOWS: u32 = 0x8000_0000;
 
     /// Adds an organisation's signature, in place of an earlier one.

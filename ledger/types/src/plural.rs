@@ -1,4 +1,4 @@
-//! Numbers with their nouns, for messages.
+//! Formats numbers with their nouns for messages, in the singular or the plural.
 
 use alloc::format;
 use alloc::string::{String, ToString};

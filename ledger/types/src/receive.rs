@@ -1,4 +1,6 @@
-//! What a receiver signs for the batches that it has verified and stored.
+//! Defines what a receiver signs for the batches that it has verified and stored.
+//!
+//! These entries are the receiver's side of the evidence of a delivery, from which receipts are built.
 
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::digest::{Commitment, Digest};
@@ -16,7 +18,8 @@ pub struct Receive {
     pub last: Offset,
     /// A hash of the receiver and the salts of the range. Only a receiver that was served the payloads can compute it.
     pub salts: Digest,
-    /// Which payloads they were. Before rules 0.4 a receiver signs only for the offsets.
+    /// The Merkle root of the received batches, which identifies their payloads. `None` before rules 0.4, when a
+    /// receiver signs only for the offsets.
     pub batches: Option<BatchesRoot>,
 }
 
@@ -24,8 +27,9 @@ impl Receive {
     const OFFSETS_TAG: u8 = 3;
     const BATCHES_TAG: u8 = 44;
 
-    /// With its tag as a [`LedgerEntry`](crate::LedgerEntry). Every value of the fields before `batches` may be on a ledger, so only
-    /// the tag can say that more follows.
+    /// Encodes this together with its tag as a [`LedgerEntry`](crate::LedgerEntry). The fields before `batches` have no
+    /// spare value for a flag, because any value may already be on a ledger, so only the tag can say that `batches`
+    /// follows.
     pub(crate) fn encode_tagged(&self, out: &mut Vec<u8>) {
         out.push(if self.batches.is_some() { Self::BATCHES_TAG } else { Self::OFFSETS_TAG });
         (self.first, self.last).encode(out);
@@ -49,11 +53,11 @@ impl Receive {
 pub struct ReceiveAgain {
     /// The batch's first offset.
     pub first: Offset,
-    /// Its last offset.
+    /// The offset of the batch's last record.
     pub last: Offset,
-    /// As in a [`Receive`], of the new payload's salt.
+    /// A hash of the receiver and the new payload's salt, computed as in a [`Receive`].
     pub salts: Digest,
-    /// The new payload.
+    /// The root that identifies the new payload. It covers exactly one batch.
     pub batches: BatchesRoot,
 }
 codec_struct!(ReceiveAgain { first, last, salts, batches });
@@ -61,7 +65,8 @@ codec_struct!(ReceiveAgain { first, last, salts, batches });
 /// The Merkle root of consecutive [`ReceivedBatch`]es.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchesRoot {
-    /// How often each of the batches had been rewritten. With it, whoever has the ledger knows every leaf.
+    /// How often each of the batches had been rewritten. With this number, anyone who has the ledger can rebuild every
+    /// leaf under the root.
     pub revision: u32,
     /// The number of batches.
     pub count: u32,
@@ -71,7 +76,7 @@ pub struct BatchesRoot {
 codec_struct!(BatchesRoot { revision, count, root });
 
 impl BatchesRoot {
-    /// The most batches under one root. It keeps the path of one to eight hashes.
+    /// The most batches under one root. The limit keeps a batch's path to at most eight hashes.
     pub const COUNT_MAX: usize = 256;
 
     /// The root of these batches, which are in the order of their offsets.
@@ -81,15 +86,15 @@ impl BatchesRoot {
     }
 }
 
-/// One payload, as its receiver signs for it. Sender and offsets are included, so that whoever orders the ledger cannot credit the
-/// same bytes to another sender or place.
+/// One payload, as its receiver signs for it. The sender and offsets are included, so that the replicas that sequence
+/// the ledger cannot credit the same bytes to another sender or other offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceivedBatch {
     /// Who sent it.
     pub sender: OrgId,
     /// The batch's first offset.
     pub first: Offset,
-    /// Its last offset.
+    /// The offset of the batch's last record.
     pub last: Offset,
     /// The commitment that the payload matched.
     pub commitment: Commitment,
@@ -97,7 +102,7 @@ pub struct ReceivedBatch {
 codec_struct!(ReceivedBatch { sender, first, last, commitment });
 
 impl ReceivedBatch {
-    /// Its hash as a leaf.
+    /// Returns the batch's leaf hash in the tree under a `BatchesRoot`.
     pub fn hash(&self) -> Digest {
         merkle::leaf_hash(&self.to_bytes())
     }

@@ -1,4 +1,6 @@
-//! A receiver's signed pull request, and how a [`Retrieve`] carries it.
+//! Defines a receiver's signed pull request, and how a [`Retrieve`] carries it.
+//!
+//! The sender puts the request on the ledger as evidence that the receiver asked for the batches.
 
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
@@ -10,7 +12,7 @@ use alloc::{boxed::Box, vec::Vec};
 /// A receiver's request to a sender's connector for a range of batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullRequest {
-    /// The network.
+    /// The network that the ledger belongs to.
     pub network: NetworkId,
     /// The ledger whose batches are asked for.
     pub ledger: LedgerId,
@@ -42,16 +44,16 @@ pub struct SignedPullRequest {
 codec_struct!(SignedPullRequest { request, signature });
 
 impl PullRequest {
-    /// An open pull covers only batches that are ordered at most this long after its time. Otherwise one signature would let a sender
-    /// claim every later delivery.
+    /// An open pull covers only batches that are sequenced at most this many milliseconds after the request's time.
+    /// Otherwise one signature would let a sender claim every later delivery.
     pub const OPEN_FOR_MS: u64 = 10_000;
 
-    /// Whether it asks for the offsets to come.
+    /// Whether this is an open pull, which also asks for offsets that do not exist yet.
     pub fn is_open(&self) -> bool {
         self.last == Offset::MAX
     }
 
-    /// Whether a batch that was ordered at this time is early enough for it.
+    /// Whether this request covers a batch that was sequenced at `ordered_ms`. Only an open pull has a time limit.
     pub fn covers_time(&self, ordered_ms: u64) -> bool {
         !self.is_open() || ordered_ms <= self.time_ms.saturating_add(Self::OPEN_FOR_MS)
     }

@@ -60,8 +60,8 @@ impl Rules {
         self >= Rules::SECOND
     }
 
-    /// A primary may throttle an origin with too many rejected entries. Backups on earlier releases would take
-    /// that for censorship and replace the primary.
+    /// A primary may throttle an origin with too many rejected entries. Backups on earlier releases would mistake that
+    /// for censorship and replace the primary.
     pub fn let_origins_wait(self) -> bool {
         self >= Rules::SECOND
     }
@@ -155,7 +155,7 @@ impl Rules {
         self >= Rules::THIRD
     }
 
-    /// Nodes take copies of their organisation's batches before these are ordered.
+    /// Nodes take copies of their organisation's batches before the batches are sequenced.
     pub fn know_copies(self) -> bool {
         self >= Rules::THIRD
     }
@@ -180,8 +180,8 @@ impl Rules {
         self >= Rules::THIRD
     }
 
-    /// Topics have a `waybill.ordering`, and three nodes of their owner can order them. Private ones are registered on the
-    /// organisation's ledger, which also numbers changes of access.
+    /// Topics have a `waybill.ordering`, and three nodes of their owner can sequence them. Private topics are
+    /// registered on the organisation's ledger, which also numbers changes of access.
     pub fn know_owner_ordering(self) -> bool {
         self >= Rules::THIRD
     }
@@ -201,7 +201,7 @@ impl Rules {
         self >= Rules::THIRD
     }
 
-    /// Nodes countersign the checkpoints of ledgers that another organisation orders alone.
+    /// Nodes countersign the checkpoints of ledgers that another organisation sequences alone.
     pub fn know_countersignatures(self) -> bool {
         self >= Rules::THIRD
     }
@@ -226,7 +226,7 @@ impl Rules {
         self >= Rules::THIRD
     }
 
-    /// Topics can hold [files](crate::files), and organisations' ledgers access keys for S3.
+    /// Topics can hold [files](crate::files), and organisations' ledgers can hold access keys for S3.
     pub fn know_files(self) -> bool {
         self >= Rules::THIRD
     }
@@ -281,7 +281,8 @@ impl Rules {
         self >= Rules::FOURTH
     }
 
-    /// Under a steady flow evidence is deferred, since every node hurries its own when another asks.
+    /// Under a steady flow of batches, nodes defer their evidence. That is safe because every node flushes its deferred
+    /// evidence when another node asks for it.
     pub fn defer_evidence(self) -> bool {
         self >= Rules::FOURTH
     }
@@ -311,7 +312,7 @@ impl Rules {
         self >= Rules::FOURTH
     }
 
-    /// Whether every node matches an ACL's host that is a range of addresses. An earlier one would ignore such a denial.
+    /// Every node understands an ACL whose host is a range of addresses. An earlier release would ignore such a denial.
     pub fn know_address_ranges(self) -> bool {
         self >= Rules::FOURTH
     }

@@ -1,4 +1,6 @@
-//! The ledgers' part of sealing: flags that mark encrypted batches, and the public keys that wrap their data keys.
+//! Defines the ledgers' part of sealing.
+//!
+//! Ledgers hold only the flags that mark encrypted batches, and the public keys that wrap the batches' data keys.
 
 use crate::conditions::Sealing;
 use crate::entry::SendEntry;

@@ -1,4 +1,6 @@
-//! The changes of the system ledger: topics, their placement, and who may use them.
+//! Defines the changes that organisations submit to the system ledger.
+//!
+//! They concern the network's members, its topics, the topics' placement, and who may use the topics.
 
 mod ordering;
 
@@ -52,15 +54,15 @@ pub enum SystemChange {
     EndPartnerHold(EndPartnerHold),
     /// The owner makes a private topic known to the network.
     PublishTopic(PublishTopic),
-    /// A reader or writer lets a topic's owner order it alone.
+    /// A reader or writer agrees that a topic's owner sequences the topic alone.
     Consent(Consent),
-    /// A change of access, in its owner's order.
+    /// A change of access, with a number that fixes its position among its owner's changes.
     Numbered(Numbered),
     /// An organisation accepts or declines what an owner grants it.
     Respond(Respond),
     /// An organisation of the core says what it allows a member.
     LimitMember(LimitMember),
-    /// It says what it holds of a member's ledgers.
+    /// An organisation of the core reports how much it holds of a member's ledgers.
     MeasureMember(MeasureMember),
     /// An organisation says which legal entity it is.
     PublishCard(Box<SignedCard>),
@@ -138,7 +140,7 @@ pub struct Policy {
 codec_struct!(Policy { readers, writers, settings });
 
 /// The initial state of a range of partitions, where it differs from the network's genesis. It is included so that the
-/// topic's entry alone proves who orders each partition and who may submit to it.
+/// topic's entry alone proves who sequences each partition and who may submit to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beginning {
     /// The first partition of the range, which extends to the next `Beginning`.
@@ -174,7 +176,8 @@ impl Codec for Beginning {
 /// The network's nodes and rules at the time a ledger was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founders {
-    /// Every node of the network, in ascending order.
+    /// The nodes that the ledger starts with, in ascending order. For a partition, these are the nodes of the core and
+    /// the owner, and any other nodes in the placement.
     pub nodes: Vec<Member>,
     /// The rules in force in the network.
     pub rules: Rules,
@@ -190,8 +193,8 @@ impl Codec for Founders {
     }
 }
 
-/// Adds partitions to a topic. It repeats the whole topic, so that this entry alone proves, like the topic's
-/// creation, who orders each partition and what its first block is.
+/// Adds partitions to a topic. It repeats the whole topic, so that this entry alone proves, like the topic's creation,
+/// who sequences each partition and what its first block is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddPartitions {
     /// The topic, unchanged except that the new partitions follow the existing ones.
@@ -206,7 +209,7 @@ codec_struct!(AddPartitions { topic, created_ms, created_height });
 /// Assigns partitions of a topic to other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MovePartitions {
-    /// The topic.
+    /// The id of the topic whose partitions move.
     pub topic: TopicId,
     /// For each partition to move, its index and the nodes that should run its replicas. No index appears twice.
     pub placements: Vec<(u32, Vec<NodeId>)>,

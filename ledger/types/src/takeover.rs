@@ -1,18 +1,21 @@
-//! A successor continues a ledger whose owner ordered it alone, and has lost too many of the nodes that did.
+//! In a *takeover*, a successor node continues a ledger whose replicas are lost.
 //!
-//! The lost replicas can neither vote for the next epoch nor certify their last block, so the organisation's root signs the step
-//! instead. The old epoch ends with its last certified block. What the successor has executed beyond that belongs to the new epoch,
-//! and is followed by a block with the [`Takeover`]:
+//! This applies to a ledger that its owner sequenced alone, once the owner has lost too many of the replicas. The lost
+//! replicas can neither vote for the next epoch nor certify their last block, so the organisation's root signs the step
+//! instead. The old epoch ends with its last certified block. Any blocks that the successor has executed beyond that
+//! belong to the new epoch, and are followed by a block with the [`Takeover`]:
 //!
 //! ```text
 //! height   ... certified | ... last | last + 1: the takeover, and a gap of offsets | ...
 //! epoch        lost      | the successor's
 //! ```
 //!
-//! The system ledger is *re-created* in the same way, whoever ordered it. The roots then stand in for their lost replicas: it takes
-//! as many as could have voted for another epoch. The block may go on with the changes of the network that admit the successor.
+//! The system ledger is *re-created* in the same way, even if several organisations sequenced it. Their roots then
+//! stand in for the lost replicas, and enough roots must sign that their replicas could have voted for another epoch.
+//! The takeover's block may also contain the changes of the network that admit the successor.
 //!
-//! The same step sets back the time of a ledger that has run ahead. Its only replica is then its own successor.
+//! The same step can set back the time of a ledger whose time has run ahead. The ledger's only replica is then its own
+//! successor.
 
 use crate::codec::decode_items;
 use crate::codec::{Codec, DecodeError, Reader};
@@ -30,7 +33,7 @@ use core::ops::RangeInclusive;
 pub const GAP: u32 = 2_000_000_000;
 /// The largest gap. It is served as one empty Kafka batch, whose offset delta is an `i32`.
 pub const GAP_MAX: u32 = 2_140_000_000;
-/// Flag in the number of organisations that were not waited for: the fields of rules 0.4 follow them.
+/// A flag in the encoded length of `without`, which says that the fields of rules 0.4 follow that list.
 const OPTIONS_FOLLOW: u32 = 0x8000_0000;
 
 /// The step that a root signs.
@@ -40,11 +43,11 @@ pub struct Takeover {
     pub cluster: ClusterId,
     /// The epoch that begins.
     pub epoch: Epoch,
-    /// Its only replica.
+    /// The node that continues the ledger, as the only replica of the new epoch.
     pub successor: Member,
     /// The last height that the lost replicas are known to have certified.
     pub certified: Height,
-    /// The last block that is continued.
+    /// The header of the last block before the takeover, from which the successor continues.
     pub last: Header,
     /// The organisations that were not waited for, in ascending order. They may know of later blocks.
     pub without: Vec<OrgId>,
@@ -52,22 +55,23 @@ pub struct Takeover {
     pub skipped: u32,
     /// The earlier time from which the ledger goes on, in milliseconds since 1970. It needs rules 0.4.
     pub set_back_to_ms: Option<u64>,
-    /// The root of the successor's organisation. No ledger of a partition can check that it is, so its readers do.
+    /// The root key of the successor's organisation. A partition's state machine cannot check whose key this is, so the
+    /// ledger's readers must check it.
     pub root: PublicKey,
     /// The root's signature over [`Takeover::signed`].
     pub signature: Signature,
-    /// Those of other roots. Only a takeover of the system ledger has and encodes any.
+    /// The signatures of other organisations' roots. Only a takeover of the system ledger has or encodes any.
     pub consents: Vec<Consent>,
 }
 
 /// The signature of another organisation's root over [`Takeover::signed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consent {
-    /// The organisation.
+    /// The organisation that consents to the takeover.
     pub org: OrgId,
-    /// Its root.
+    /// The public root key of the consenting organisation.
     pub root: PublicKey,
-    /// The signature.
+    /// The signature made with `root`.
     pub signature: Signature,
 }
 codec_struct!(Consent { org, root, signature });
@@ -109,7 +113,7 @@ impl Codec for Takeover {
 }
 
 impl Takeover {
-    /// The digest that the root signs: that of all fields before the signature.
+    /// Returns the digest that the root signs, which covers all fields before the signature.
     pub fn signed(&self) -> Digest {
         let mut step = Vec::new();
         self.encode_step(&mut step);
@@ -137,7 +141,8 @@ impl Takeover {
         self.consents.iter().map(|consent| (&consent.org, consent.root)).chain([(&self.successor.org, self.root)])
     }
 
-    /// The organisations of these replicas that have not signed, unless the others stand for a quorum.
+    /// Returns the organisations of the lost replicas that have not signed. The result is empty if the signers'
+    /// replicas already make a quorum.
     pub fn lacking_consent<'a>(&self, lost: &'a Membership) -> BTreeSet<&'a OrgId> {
         let has_signed = |member: &Member| self.roots().any(|(org, _)| *org == member.org);
         if lost.has_quorum(has_signed) {
@@ -156,7 +161,8 @@ impl Takeover {
         Membership { epoch: self.epoch, members: vec![self.successor.clone()] }
     }
 
-    /// Whether it can end the epoch of these replicas of this cluster, and its [roots](Self::roots) have signed it.
+    /// Whether this takeover can end the epoch of the `lost` replicas in this cluster, and its [roots](Self::roots)
+    /// have signed it.
     pub fn follows(&self, cluster: ClusterId, lost: &Membership) -> bool {
         let is_entitled = match self.last.ledger {
             LedgerId::SYSTEM => self.lacking_consent(lost).is_empty() && self.consents.len() <= lost.size(),
@@ -165,7 +171,8 @@ impl Takeover {
         let signed = self.signed();
         self.cluster == cluster
             && is_entitled
-            // Receipts do not call this step a takeover, so it must not replace any replica.
+            // Receipts do not report a step that sets the time back as a takeover, so such a step must not replace any
+            // replica.
             && self.set_back_to_ms.is_none_or(|time_ms| time_ms < self.last.time_ms && lost.members == [self.successor.clone()])
             && lost.epoch.checked_add(1) == Some(self.epoch)
             && (1..=self.last.height).contains(&self.certified)

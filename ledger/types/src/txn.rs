@@ -1,5 +1,7 @@
-//! Kafka's transactions (KIP-98) on a partition's ledger. They are called `Txn` in code, as in Kafka's protocol, since a
-//! [`LedgerEntry`](crate::LedgerEntry) is anything that is put on a ledger.
+//! Represents Kafka's transactions (KIP-98) on a partition's ledger.
+//!
+//! In code they are called `Txn`, as in Kafka's protocol. The general term for anything that is put on a ledger is
+//! [`LedgerEntry`](crate::LedgerEntry).
 
 use crate::ids::OrgId;
 use crate::{codec_enum, codec_struct};
@@ -9,7 +11,7 @@ use crate::{codec_enum, codec_struct};
 pub struct TxnId {
     /// The producer's organisation. Two organisations may use the same producer id.
     pub org: OrgId,
-    /// The producer.
+    /// The Kafka producer id, which is unique within `org`.
     pub producer_id: i64,
     /// Increases with each transaction of this producer. Coordinators use the start time in milliseconds since 1970, so
     /// that the numbers of all producers of an organisation advance together.
@@ -18,7 +20,7 @@ pub struct TxnId {
 codec_struct!(TxnId { org, producer_id, number });
 
 impl TxnId {
-    /// The id of no transaction. Asking whether that has expired changes nothing, but makes a block.
+    /// Returns an id that no transaction has. An `Expired` entry with this id changes nothing, but produces a block.
     pub fn none_of(org: OrgId) -> Self {
         TxnId { org, producer_id: -1, number: 0 }
     }
@@ -37,7 +39,7 @@ codec_enum!(Ending { 0 => Abort, 1 => Commit });
 /// The origin's organisation ends one of its transactions on this partition. It takes one offset, as Kafka's control batch does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// The producer.
+    /// The Kafka producer id of the transaction that ends.
     pub producer_id: i64,
     /// The epoch that consumers see in the control batch. The state machine uses `number` instead.
     pub producer_epoch: i16,

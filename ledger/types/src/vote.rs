@@ -1,6 +1,6 @@
-//! What a replica signs when it votes, and the proof that a replica signed conflicting votes.
+//! Defines what a replica signs when it votes, and the proof of conflicting votes.
 //!
-//! This is defined here rather than in the PBFT crate because ledgers verify it too: an [`Equivocation`] is a
+//! This is defined here rather than in the PBFT crate because ledgers verify votes too: an [`Equivocation`] is a ledger
 //! entry.
 
 use crate::digest::Digest;
@@ -53,11 +53,11 @@ pub fn preimage(
 pub struct Equivocation {
     /// The epoch in which the replica voted.
     pub epoch: Epoch,
-    /// Its index in that epoch's membership.
+    /// The replica's index in that epoch's membership.
     pub replica: u8,
     /// The kind of both votes.
     pub kind: Kind,
-    /// The view.
+    /// The PBFT view of both votes.
     pub view: u64,
     /// The sequence; 0 for votes about a view.
     pub sequence: u64,

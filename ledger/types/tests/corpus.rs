@@ -1,4 +1,4 @@
-//! Replays the fuzzing corpus as an ordinary test.
+//! Replays the fuzzing corpus as an ordinary test, so that its inputs are checked without a fuzzer.
 
 #[path = "../../../consensus/fuzz/replay.rs"]
 mod replay;

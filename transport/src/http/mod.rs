@@ -1,4 +1,6 @@
-//! Serves HTTP/1.1 on one connection, for the connector and for every listener of a gateway. [`client`] has the other side.
+//! This module serves HTTP/1.1 on one connection.
+//!
+//! The connector and every HTTP listener of a gateway use it. [`client`] is the other side.
 
 pub mod client;
 mod stall;
@@ -27,7 +29,7 @@ impl<B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + '
 /// The limits of one connection.
 #[derive(Debug)]
 pub struct Protocol {
-    /// For a request's head, and between two requests.
+    /// The time limit for reading a request's head, and for the pause between two requests.
     pub read_timeout: Duration,
     /// How long a write may wait for a client that does not read.
     pub write_timeout: Option<Duration>,
@@ -39,7 +41,7 @@ pub struct Protocol {
     pub closing: Closing,
 }
 
-/// When a connection takes no further request. The one that is under way is still answered.
+/// When the server stops taking further requests on a connection. A request that is under way is still answered.
 #[derive(Debug)]
 pub enum Closing {
     /// It stays for as long as the client uses it.
@@ -65,7 +67,7 @@ impl Protocol {
         self.try_serve(socket, move |request| answer(request).map(Ok).boxed()).await
     }
 
-    /// The same for answers that may fail. A failure ends the connection without a response.
+    /// Like `serve`, for answers that may fail. A failure ends the connection without a response.
     pub async fn try_serve<B: ResponseBody>(
         &self,
         socket: Box<dyn Socket + '_>,

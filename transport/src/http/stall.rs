@@ -1,4 +1,6 @@
-//! Ends a connection whose client does not read. hyper has no such limit.
+//! This module ends a connection whose client has stopped reading.
+//!
+//! It adds a time limit on writes, which hyper does not have.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;

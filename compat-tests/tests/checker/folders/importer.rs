@@ -1,6 +1,6 @@
-//! An application at the file server that takes the files out of a sink's folder.
+//! Imitates an application on the file server that takes files out of a sink's folder.
 //!
-//! The order in which they have appeared comes from inotify, since neither listings nor file times are exact enough.
+//! It learns the order in which files appeared from inotify, since neither listings nor file times are exact enough.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,14 +1,16 @@
-//! Seeded rounds for sources and sinks: writers at acme and importers at globex have the habits of real applications, while nodes
-//! are killed and disks fill up or go away. The rules are in [`waybill_checker::folders`].
+//! Runs seeded rounds for sources and sinks.
+//!
+//! Writers at acme and importers at globex behave like real applications, while nodes are killed and disks fill up or
+//! disappear. The rules that a round must satisfy are in [`waybill_checker::folders`].
 //!
 //! | module | holds |
 //! |---|---|
 //! | `plan` | what a seed decides: settings, habits and faults |
-//! | `settings` | the tables of sources and sinks |
-//! | `sites` | the two nodes and their shares |
+//! | `settings` | the configuration tables of sources and sinks |
+//! | `sites` | the two nodes and their file shares |
 //! | `writer` | the habits of applications that write files |
-//! | `importer` | an application that takes them out |
-//! | `round` | the faults, while the writers are at work |
+//! | `importer` | an application that takes files out of a sink |
+//! | `round` | the faults, which run while the writers are at work |
 //! | `verdict` | the checks at the end |
 
 mod importer;

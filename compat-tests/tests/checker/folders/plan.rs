@@ -1,4 +1,6 @@
-//! What a seed decides. Every round has every kind of sender, sink, habit and fault, and the seed combines them.
+//! Derives a round of sources and sinks from a seed.
+//!
+//! Every round has every kind of sender, sink, habit and fault. The seed decides how they are combined.
 
 use std::time::Duration;
 

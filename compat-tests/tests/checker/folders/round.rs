@@ -1,4 +1,6 @@
-//! Runs a plan's phases. Nothing waits for deliveries between them, so each fault also meets what the one before has held up.
+//! Runs the phases of a plan.
+//!
+//! Nothing waits for deliveries between phases, so each fault also hits the files that the previous fault has delayed.
 
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};

@@ -1,4 +1,6 @@
-//! The tables of a route's source and sink. Each has a folder on its share that is named after the topic.
+//! Writes the configuration tables of a route's source and sink.
+//!
+//! Each of the two has a folder on its file share that is named after the topic.
 
 use std::path::Path;
 use std::time::Duration;

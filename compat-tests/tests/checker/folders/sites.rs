@@ -1,4 +1,4 @@
-//! The two companies of a round. Each has one node, and a share with its folders.
+//! Sets up the two companies of a round, each with one node and a file share for its folders.
 
 use std::fs::{self, File};
 use std::io::Write;

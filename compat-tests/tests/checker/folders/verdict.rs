@@ -1,4 +1,4 @@
-//! Gathers what the judge needs, and looks for files where none should be.
+//! Gathers the facts for a round's verdict, and looks for files where none should be.
 
 use std::collections::BTreeMap;
 use std::fs;

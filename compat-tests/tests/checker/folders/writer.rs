@@ -1,7 +1,8 @@
-//! An application that writes files, and remembers which it has finished.
+//! Imitates an application that writes files into a source, and remembers which it has finished.
 //!
-//! It does nothing that a source cannot know of: it overwrites only what has been sent, and files whose times may be equal have
-//! names in the order in which they were finished. Triggers are the exception, since the source has a pattern for them.
+//! It does nothing that a source could not detect. It overwrites only files that have been sent, and it names files
+//! whose times may be equal in the order in which they were finished. Triggers are the exception, since the source
+//! recognises them by a pattern.
 
 use std::fs::{self, File};
 use std::io::Write;

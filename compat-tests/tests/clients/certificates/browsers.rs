@@ -1,4 +1,4 @@
-//! A certificate and the separate checker, opened from files in Chromium and Firefox.
+//! Opens a certificate and the stand-alone checker as local files in Chromium and Firefox.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! Changes to a certificate, made by somebody who knows its format.
+//! Tampers with certificates, as somebody who knows their format would.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

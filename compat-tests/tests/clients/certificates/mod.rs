@@ -1,4 +1,6 @@
-//! Certificates: exported between two companies, mailed, changed, and checked by each verifier.
+//! Tests delivery certificates between two companies.
+//!
+//! The certificates are exported, mailed and tampered with, and each verifier checks them.
 
 mod browsers;
 mod edits;

@@ -1,4 +1,6 @@
-//! The test vectors as certificates. A forged receipt makes none, so it is put into the page of a valid one.
+//! Tests the receipts' test vectors as certificates.
+//!
+//! A forged receipt cannot be exported as a certificate, so it is inserted into the page of a valid one.
 
 use std::fs;
 use std::path::{Path, PathBuf};

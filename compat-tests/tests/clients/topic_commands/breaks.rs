@@ -1,4 +1,4 @@
-//! Connections that break, a node that is killed, and more input than fits in memory.
+//! Tests the topic commands with connections that break, a node that is killed, and more input than fits in memory.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};

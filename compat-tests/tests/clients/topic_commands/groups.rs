@@ -1,4 +1,4 @@
-//! `waybill group` at a partner.
+//! Tests `waybill group` at an organisation that reads a partner's topic.
 
 use std::time::Duration;
 

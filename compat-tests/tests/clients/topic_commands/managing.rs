@@ -1,4 +1,6 @@
-//! Two companies that have met by `init` and `join` manage their topics. Commands find their node without options.
+//! Tests managing topics at two companies that were set up with `init` and `join`.
+//!
+//! The commands must find their node without any options.
 
 use serde_json::{Value, json};
 use waybill_compat_tests::command;

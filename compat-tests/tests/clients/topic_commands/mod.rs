@@ -1,4 +1,4 @@
-//! `waybill topic` and `waybill group`, with librdkafka at the other end.
+//! Tests `waybill topic` and `waybill group`, with librdkafka at the other end.
 
 mod breaks;
 mod groups;

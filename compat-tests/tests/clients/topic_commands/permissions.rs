@@ -1,4 +1,4 @@
-//! The commands have a Kafka client's logins, ACLs, quotas and lines in the audit log.
+//! Tests that the commands are subject to the same logins, ACLs, quotas and audit log as a Kafka client.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Producing and consuming on `waybill dev`.
+//! Tests `waybill topic produce` and `consume` on `waybill dev`.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Requests to the page without a browser.
+//! Sends requests to the web page without a browser.
 
 use std::fs;
 use std::io::{Read, Write};

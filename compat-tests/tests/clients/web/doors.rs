@@ -1,4 +1,6 @@
-//! Both doors of a `waybill node`: host names, sign-in, sessions, tokens and permissions.
+//! Tests who gets into the web page of a `waybill node`, on the HTTP port and on `web.listener`.
+//!
+//! This covers host names, signing in, sessions, tokens and permissions.
 
 use std::net::TcpStream;
 

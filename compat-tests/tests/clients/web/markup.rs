@@ -1,4 +1,4 @@
-//! Markup in every field that a partner controls, and in those of our own clients.
+//! Tests that markup is shown as text, in every field that a partner or one of our own clients controls.
 
 use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::librdkafka::{commit, create_shared_topic, create_topic, keyed, produce};

@@ -1,4 +1,4 @@
-//! The web page, in Chromium and by hand.
+//! Tests the web page, both in Chromium and with hand-written HTTP requests.
 
 mod client;
 mod doors;

@@ -1,4 +1,4 @@
-//! Browsing a partner's records at one of three nodes, with everything that hides or removes some.
+//! Tests browsing a partner's records at one of three nodes, with every feature that hides or removes records.
 
 use std::fs;
 use std::time::Duration;

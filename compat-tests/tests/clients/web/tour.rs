@@ -1,4 +1,4 @@
-//! Watching the exchange on the page, and deciding what waits.
+//! Tests how an operator watches an exchange on the web page, and decides on what is waiting.
 
 use waybill_compat_tests::binary;
 use waybill_compat_tests::browser::{Browser, ENTER, TAB};

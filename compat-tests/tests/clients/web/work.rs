@@ -1,4 +1,4 @@
-//! A day's work on the page, without Kafka's tools.
+//! Tests that an operator can do a day's work on the web page, without Kafka's tools.
 
 use std::fs;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! What each run does to the folder: little if little has changed, and nothing that leaves it worse.
+//! Tests what each run of a backup does to its destination.
+//!
+//! A run must write little if little has changed, and must never leave the backup worse than before.
 
 use std::fs;
 

@@ -1,5 +1,7 @@
-//! A node is killed and its directory is deleted. `waybill restore` and the root make its successor from what `waybill backup` has
-//! left.
+//! Tests backups and restores.
+//!
+//! A node is killed and its directory is deleted. `waybill restore` and the root then create its successor from what
+//! `waybill backup` has written.
 
 mod destination;
 mod schemas;

@@ -1,4 +1,6 @@
-//! A schema topic is restored as any other. Its offsets then have a gap, and a schema may be lost.
+//! Tests that a schema topic is restored like any other topic.
+//!
+//! Its offsets then have a gap, and a schema may be lost.
 
 mod full_run {
     use serde_json::Value;

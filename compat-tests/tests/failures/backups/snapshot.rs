@@ -1,4 +1,4 @@
-//! The founder's machine is reset to a snapshot, and `waybill recover` brings it back.
+//! Tests that `waybill recover` brings a founder back after its machine is reset to a snapshot.
 
 use std::fs;
 

@@ -1,4 +1,6 @@
-//! The founder of two companies loses its only node, which had the system ledger and half of the Raft group.
+//! Tests the recovery of a founder that loses its only node in a network of two companies.
+//!
+//! That node had the system ledger, and was half of the Raft group.
 
 use std::process::Command;
 

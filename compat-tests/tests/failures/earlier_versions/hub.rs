@@ -1,4 +1,4 @@
-//! The hub that release 0.4 has made. `fixture::joined::hub` lists what it holds.
+//! Tests the hub that release 0.4 has stored. `fixture::joined::hub` lists its contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

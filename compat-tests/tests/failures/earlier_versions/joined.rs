@@ -1,4 +1,4 @@
-//! The network that release 0.3 has made with `init` and `join`. `fixture::joined::store` lists its topics.
+//! Tests the network that release 0.3 has set up with `init` and `join`. `fixture::joined::store` lists its topics.
 
 use std::fs;
 

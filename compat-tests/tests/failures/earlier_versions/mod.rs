@@ -1,4 +1,6 @@
-//! What an earlier version has stored, this one opens whole, goes on with, and still has after a kill.
+//! Tests that this release works with data that earlier releases have stored.
+//!
+//! It must open all of that data, continue from it, and still have it after being killed.
 
 mod hub;
 mod joined;

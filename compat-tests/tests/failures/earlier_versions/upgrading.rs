@@ -1,4 +1,4 @@
-//! How the three companies of a `joined` fixture upgrade: all on one day, or on different days.
+//! Upgrades the three companies of a `joined` fixture, either all at once or on different days.
 
 use serde_json::Value;
 use waybill_compat_tests::companies::Machine;

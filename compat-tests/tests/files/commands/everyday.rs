@@ -1,4 +1,4 @@
-//! Files, folders and pipes between two organisations, and what people get wrong.
+//! Tests sending files, folders and pipes between two organisations, and the usual mistakes.
 
 use std::ffi::OsStr;
 use std::fs;

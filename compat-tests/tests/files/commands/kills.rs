@@ -1,4 +1,4 @@
-//! Commands and nodes are killed in the middle of a file, and connections go idle.
+//! Tests transfers whose command or node is killed in the middle of a file, and connections that go idle.
 
 use std::fs;
 use std::io::Write;

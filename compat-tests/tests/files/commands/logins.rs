@@ -1,4 +1,4 @@
-//! `--command-config` as people have it, and what ACLs let each user do.
+//! Tests `--command-config` with the files that people already have, and what ACLs let each user do.
 
 use std::fs;
 

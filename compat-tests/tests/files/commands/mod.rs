@@ -1,4 +1,4 @@
-//! `waybill file`, and how commands log in.
+//! Tests `waybill file`, and how commands log in.
 
 mod everyday;
 mod kills;

@@ -1,4 +1,4 @@
-//! The order in which `send` makes files appear, triggers, and input from commands that fail.
+//! Tests the order in which `send` makes files appear, including triggers, and input from commands that fail.
 
 use waybill_compat_tests::network::Data;
 use waybill_compat_tests::turn;

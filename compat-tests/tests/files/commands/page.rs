@@ -1,4 +1,4 @@
-//! Files on the web page, in Chromium.
+//! Tests files on the web page, in Chromium.
 
 use waybill_compat_tests::browser::{Browser, ENTER};
 use waybill_compat_tests::network::Data;

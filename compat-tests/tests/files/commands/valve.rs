@@ -1,4 +1,6 @@
-//! A relay that stops after some bytes, so that a kill comes in the middle of a transfer however fast the machine is.
+//! Provides a relay that stops after a given number of bytes.
+//!
+//! A test uses it to kill a process in the middle of a transfer, however fast the machine is.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Earlier versions of a name, and what the ledger adds to the log.
+//! Tests earlier versions of a file, and the lines that the ledger contributes to the file log.
 
 use waybill_compat_tests::network::Data;
 use waybill_compat_tests::organisations::{Organisations, take};

@@ -1,4 +1,4 @@
-//! `send --wait` on topics where a file does not simply arrive.
+//! Tests `send --wait` on topics where a file does not arrive straight away.
 
 use std::fs;
 

@@ -1,4 +1,6 @@
-//! A prefix as a source, and another as a sink. The tests' S3 server keeps each object as a file.
+//! Tests sources and sinks that are prefixes in buckets.
+//!
+//! The tests' S3 server keeps each object as a file.
 
 use waybill_compat_tests::harness::Process;
 use waybill_compat_tests::organisations::Organisations;

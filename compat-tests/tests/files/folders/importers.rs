@@ -1,4 +1,4 @@
-//! What the programs that empty a sink can rely on.
+//! Tests the guarantees for programs that take files out of a sink.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

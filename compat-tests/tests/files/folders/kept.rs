@@ -1,4 +1,4 @@
-//! A file that is signed for stays until the organisation's sinks have written it, unless it is erased.
+//! Tests that a file which is signed for stays until the organisation's sinks have written it, unless it is erased.
 
 use std::fs;
 

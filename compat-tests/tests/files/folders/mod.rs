@@ -1,4 +1,6 @@
-//! Sources and sinks. Paths are relative to the directory that has all organisations' own.
+//! Tests sources and sinks.
+//!
+//! Paths in these tests are relative to the directory that contains all organisations' directories.
 
 mod buckets;
 mod importers;

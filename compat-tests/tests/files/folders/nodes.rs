@@ -1,4 +1,4 @@
-//! An original is its organisation's only copy, however many nodes and backups that has.
+//! Tests that a source's original is the organisation's only copy, however many nodes and backups it has.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Each file appears once, below the sink's root, and over nobody else's.
+//! Tests that a sink writes each file once, below its own root, and never over another sender's file.
 
 use std::collections::BTreeSet;
 use std::fs;

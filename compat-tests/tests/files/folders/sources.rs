@@ -1,4 +1,4 @@
-//! Originals stay where they are, and other programs do with them what they like.
+//! Tests sources, whose original files stay in place where other programs may change or delete them.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, symlink};

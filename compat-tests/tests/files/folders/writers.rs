@@ -1,4 +1,4 @@
-//! Programs that write into a source pause, use temporary names, write triggers, and use a name again.
+//! Tests sources with programs that pause while writing, use temporary names, write triggers and reuse names.
 
 use std::collections::BTreeSet;
 use std::fs;

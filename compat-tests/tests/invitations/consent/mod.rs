@@ -1,4 +1,6 @@
-//! Grants that their receivers have not answered or have declined: what senders see, and what stops and resumes at the receiver.
+//! Tests grants that their receivers have not answered or have declined.
+//!
+//! The tests check what senders see, and what stops and resumes at the receiver.
 
 mod receivers;
 mod schemas;

@@ -1,4 +1,4 @@
-//! Nothing of a topic happens at an organisation that does not accept it, except erasures.
+//! Tests that an organisation processes nothing but erasures from a topic that it does not accept.
 
 use serde_json::Value;
 use waybill_compat_tests::companies::Machine;

@@ -1,4 +1,4 @@
-//! Two partners' registries have given different schemas the same id and GUID.
+//! Tests two partners whose registries have given the same id and GUID to different schemas.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

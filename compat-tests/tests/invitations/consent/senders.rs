@@ -1,4 +1,4 @@
-//! Globex sends files, and initech answers late or declines.
+//! Tests what globex sees when it sends files and initech accepts late or declines.
 
 use std::fs;
 

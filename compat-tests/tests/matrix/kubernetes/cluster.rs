@@ -1,4 +1,4 @@
-//! A real cluster of one machine, in namespaces of its own, and a shell beside it.
+//! Runs a real Kubernetes cluster of one machine in separate namespaces, with a shell beside it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

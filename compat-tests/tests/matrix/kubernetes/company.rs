@@ -1,4 +1,6 @@
-//! A company's namespace, with one release that is called `waybill`. Pods are given by their numbers.
+//! Manages a company's namespace, which has one Helm release called `waybill`.
+//!
+//! Pods are identified by their numbers.
 
 use super::cluster::Cluster;
 

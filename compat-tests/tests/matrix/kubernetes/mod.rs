@@ -1,7 +1,8 @@
-//! `docker/chart` on a real kubelet, with the commands of `docs/guides/kubernetes.md`.
+//! Tests `docker/chart` on a real kubelet, with the commands of `docs/guides/kubernetes.md`.
 //!
-//! Acme founds a network with Helm, issues its own certificates, and backs up to a volume. Globex joins from rendered templates, as
-//! Argo CD applies them, brings a certificate, and backs up to a bucket. Both namespaces enforce the restricted Pod Security Standard.
+//! Acme founds a network with Helm, issues its own certificates, and backs up to a volume. Globex joins from rendered
+//! templates, as Argo CD applies them, brings its own certificate, and backs up to a bucket. Both namespaces enforce
+//! the restricted Pod Security Standard.
 
 mod cluster;
 mod company;

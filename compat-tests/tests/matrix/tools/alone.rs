@@ -1,4 +1,4 @@
-//! Applications at an organisation whose partners are off.
+//! Tests that Kafka Streams and Connect run at an organisation whose partners are off.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};

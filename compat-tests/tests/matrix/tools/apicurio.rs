@@ -1,4 +1,6 @@
-//! Apicurio Registry with its storage in Kafka: two instances share their schemas through a topic, and rebuild them from it.
+//! Tests Apicurio Registry with its storage in Kafka.
+//!
+//! Two instances share their schemas through a topic, and rebuild them from it.
 
 use std::path::Path;
 

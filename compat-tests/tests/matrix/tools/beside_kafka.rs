@@ -1,4 +1,6 @@
-//! `docs/guides/beside-kafka.md`, with its files as they are: from acme's Apache Kafka through two MirrorMakers and Waybill to globex's.
+//! Runs `docs/guides/beside-kafka.md` with the guide's files unchanged.
+//!
+//! Records travel from acme's Apache Kafka through two MirrorMakers and Waybill to globex's Apache Kafka.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{PermissionsExt, symlink};

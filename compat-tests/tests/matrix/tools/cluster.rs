@@ -1,4 +1,4 @@
-//! `kafka-cluster`, `kafka-features`, `kafka-metadata-quorum` and `kafka-broker-api-versions`.
+//! Tests `kafka-cluster`, `kafka-features`, `kafka-metadata-quorum` and `kafka-broker-api-versions`.
 
 use waybill_compat_tests::network::{Network, ORGANISATIONS};
 

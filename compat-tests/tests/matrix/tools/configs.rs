@@ -1,4 +1,4 @@
-//! `kafka-configs`.
+//! Tests `kafka-configs` on topics, brokers, users and groups.
 
 use rdkafka::producer::Producer;
 use rdkafka::types::RDKafkaErrorCode;

@@ -1,4 +1,4 @@
-//! Kafka Connect in distributed mode, with its connectors for files.
+//! Tests Kafka Connect in distributed mode, with its connectors for files.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! `kafka-console-producer` and `kafka-console-consumer`.
+//! Tests `kafka-console-producer` and `kafka-console-consumer`.
 
 use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::network::Network;

@@ -1,4 +1,4 @@
-//! Debezium in Kafka Connect: a partner reads the snapshot of a PostgreSQL table, and then its changes.
+//! Tests Debezium in Kafka Connect: a partner reads the snapshot of a PostgreSQL table, and then its changes.
 
 use serde_json::json;
 use waybill_compat_tests::client::{Installed, Toolchain};

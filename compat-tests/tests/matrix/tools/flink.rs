@@ -1,4 +1,4 @@
-//! Flink's Kafka source and its exactly-once sink, in a job that fails and goes on from a checkpoint.
+//! Tests Flink's Kafka source and its exactly-once sink, in a job that fails and resumes from a checkpoint.
 
 use std::process::Command;
 

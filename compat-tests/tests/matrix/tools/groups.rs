@@ -1,4 +1,4 @@
-//! `kafka-consumer-groups` and `kafka-groups`.
+//! Tests `kafka-consumer-groups` and `kafka-groups`.
 
 use std::thread;
 

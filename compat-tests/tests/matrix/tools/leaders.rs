@@ -1,4 +1,6 @@
-//! `kafka-reassign-partitions` and `kafka-leader-election` in an organisation of three nodes, under Java's clients.
+//! Tests `kafka-reassign-partitions` and `kafka-leader-election` while Java clients are running.
+//!
+//! The organisation has three nodes.
 
 use std::fs;
 use std::thread;

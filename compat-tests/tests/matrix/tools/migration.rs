@@ -1,4 +1,4 @@
-//! A live group moves from the classic protocol to that of KIP-848 and back, one member at a time.
+//! Tests moving a live group from the classic protocol to KIP-848's and back, one member at a time.
 
 use std::collections::BTreeSet;
 use std::thread;

@@ -1,4 +1,4 @@
-//! MirrorMaker 2.
+//! Tests copying topics with MirrorMaker 2.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! `kafka-get-offsets`.
+//! Tests that `kafka-get-offsets` finds the ends of partitions, and offsets by timestamp.
 
 use waybill_compat_tests::librdkafka::{create_topic, produce};
 use waybill_compat_tests::network::Network;

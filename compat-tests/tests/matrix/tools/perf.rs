@@ -1,4 +1,4 @@
-//! `kafka-producer-perf-test` and `kafka-consumer-perf-test`.
+//! Tests `kafka-producer-perf-test` and `kafka-consumer-perf-test`.
 
 use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::network::Network;

@@ -1,5 +1,7 @@
-//! `kafka-acls`, `waybill access` and `waybill audit --permissions`: a laboratory's results, which one user of acme writes and another
-//! may not, which globex may read, then may not, then may again because it has asked, and which a third organisation asks for in vain.
+//! Tests `kafka-acls`, `waybill access` and `waybill audit --permissions` on a laboratory's results.
+//!
+//! One user of acme may write the results, and another may not. Globex may read them, loses its access, and regains it
+//! by asking. A third organisation asks in vain.
 
 use serde_json::Value;
 use waybill_compat_tests::network::Network;

@@ -1,4 +1,4 @@
-//! Java programs that run until they are stopped, such as Connect's worker, MirrorMaker and Kafka itself.
+//! Starts and stops long-running Java programs, such as Connect's worker, MirrorMaker and Kafka itself.
 
 use std::fs;
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The share consumers of Java, franz-go and confluent-kafka, each with explicit acknowledgements.
+//! Tests the share consumers of Java, franz-go and confluent-kafka, each with explicit acknowledgements.
 
 use std::io::Write;
 use std::process::{Command, Stdio};

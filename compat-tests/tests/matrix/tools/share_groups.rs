@@ -1,4 +1,4 @@
-//! Share groups through `kafka-console-share-consumer`, `kafka-share-groups`, `kafka-groups` and `kafka-configs`.
+//! Tests share groups through `kafka-console-share-consumer`, `kafka-share-groups`, `kafka-groups` and `kafka-configs`.
 
 use std::fs;
 use std::thread;

@@ -1,4 +1,4 @@
-//! Kafka Streams.
+//! Tests Kafka Streams at two organisations, and through kills and lost state.
 
 use std::collections::BTreeMap;
 use std::fs;

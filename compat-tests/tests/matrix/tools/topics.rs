@@ -1,4 +1,4 @@
-//! `kafka-topics`.
+//! Tests creating, describing, growing and deleting topics with `kafka-topics`.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `kafka-transactions`.
+//! Tests that `kafka-transactions` shows and terminates an open transaction.
 
 use waybill_compat_tests::librdkafka::{create_topic, read_all, texts};
 use waybill_compat_tests::network::Network;

@@ -1,4 +1,6 @@
-//! The suite is built below `target/compat/librdkafka/`, once: a stamp says what from.
+//! Builds the suite once, below `target/compat/librdkafka/`.
+//!
+//! A stamp file records what it was built from.
 
 use std::env;
 use std::ffi::OsStr;

@@ -1,4 +1,6 @@
-//! The tests that need a provider or sessions that end. `waybill dev` has neither, so they get configured nodes.
+//! Sets up nodes for the tests that need an identity provider or expiring sessions.
+//!
+//! `waybill dev` has neither, so these tests get configured nodes.
 
 use std::process::Command;
 

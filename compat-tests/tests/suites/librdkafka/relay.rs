@@ -1,7 +1,7 @@
-//! A TCP relay that delays the start of each connection.
+//! Provides a TCP relay that delays the start of each connection.
 //!
-//! Over loopback, the broker's certificate can arrive within librdkafka's first call of `SSL_connect`. If the client rejects it
-//! there, it reports `_TRANSPORT` instead of the `_SSL` that test 0097 expects.
+//! Over loopback, the broker's certificate can arrive within librdkafka's first call of `SSL_connect`. If the client
+//! rejects it there, it reports `_TRANSPORT` instead of the `_SSL` that test 0097 expects.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One number of the suite: its process, and the verdict.
+//! Runs one number of the suite in its own process, and decides whether it has passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,6 @@
-//! Client configuration and environment per test. Without them, the tests named here skip themselves.
+//! Supplies the client configuration and environment that individual tests need.
+//!
+//! Without them, the tests named here skip themselves.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Building the test programs of a package that cargo has downloaded.
+//! Builds the test programs of a package that cargo has downloaded.
 
 use std::collections::BTreeMap;
 use std::env;

@@ -1,4 +1,4 @@
-//! The cluster that some of rust-rdkafka's tests hard-code: one broker, with id 0, at `localhost:9092`.
+//! Provides the cluster that some of rust-rdkafka's tests hard-code: one broker, with id 0, at `localhost:9092`.
 //!
 //! It runs in a network namespace with only a loopback device, so its fixed ports cannot collide with the machine's.
 

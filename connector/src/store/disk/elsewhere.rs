@@ -1,4 +1,5 @@
-//! Full segments that are kept on another medium instead of this disk, addressed by segment number.
+//! The disk store uses this interface for full segments that have moved to another medium. They are addressed by
+//! segment number.
 
 use crate::store::{Labelled, StoreError};
 use bytes::Bytes;
@@ -15,7 +16,8 @@ pub(in crate::store) trait Elsewhere: Debug + Send + Sync {
     /// The payload of a record, verified by its checksum.
     fn read(&self, record: &Listed, object_bytes: u64) -> Result<Bytes, StoreError>;
 
-    /// The payloads of a segment's label records, concatenated, if they can be had without reading each.
+    /// Returns the payloads of a segment's label records, concatenated, or `None` if they would have to be read one by
+    /// one.
     fn labels(&self, segment: u64, object_bytes: u64, records: &[Listed]) -> Result<Option<Bytes>, StoreError>;
 
     /// Deletes a segment; one that is not there counts as deleted. Fails while an upload of it may still arrive.
@@ -30,6 +32,7 @@ pub(in crate::store) trait Elsewhere: Debug + Send + Sync {
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Found {
     pub elsewhere: Arc<dyn Elsewhere>,
-    /// Its segments and the lengths of their objects, or why they cannot be listed now.
+    /// The medium's segments, by number, with the lengths of their objects, or the reason why they cannot be listed
+    /// now.
     pub objects: Result<BTreeMap<u64, u64>, StoreError>,
 }

@@ -1,4 +1,4 @@
-//! The location of each payload, and how much of each segment is still live.
+//! The index records where each payload is, and how much of each segment is still live.
 //!
 //! The index is derived state, and the journal is the source of truth. Each record's stream id is the start of its
 //! commitment, and removals are journalled too, so scanning record headers rebuilds the index. A mark records how far
@@ -75,19 +75,22 @@ impl Place {
     }
 }
 
-/// The key of the mark; those of payloads are longer.
+/// The key of the row that holds the mark. It cannot collide with a payload's key, which is longer.
 const MARK: &[u8] = b"indexed";
 /// Present during a rebuild, so that a rebuild interrupted by a crash starts again.
 const REBUILDING: &[u8] = b"rebuilding";
-/// Followed by a segment's number: the key of its [`Usage`].
+/// The prefix of the rows that hold each segment's [`Usage`]. The segment's number follows it.
 const SEGMENT: &[u8] = b"segment";
-/// Followed by the number of a segment with bytes that must be destroyed. See [`Index::condemn`].
+/// The prefix of the rows that name the segments with bytes that must be destroyed. The segment's number follows it.
+/// See [`Index::condemn`].
 const CONDEMNED: &[u8] = b"condemned";
-/// Followed by a payload's key, and the number of a segment that has its bytes, removed or not. The value is its [`Labelled`]
-/// while it has one. Written without a lookup, and still finds both copies of a payload that was stored twice. Releases up to 0.2
-/// wrote it only on removal.
+/// The prefix of the rows that record which segments have a payload's bytes, whether or not the payload is removed. The
+/// payload's key and the segment's number follow it. The value is the payload's [`Labelled`] for as long as it has one.
+///
+/// These rows are written without a lookup, yet they find both copies of a payload that was stored twice. Releases up
+/// to 0.2 wrote them only on removal.
 const REMAINS: &[u8] = b"remains/";
-/// Followed by a [`Labelled`]. A row may outlive its payload.
+/// The prefix of the rows by which payloads are listed. A [`Labelled`] follows it. A row may outlive its payload.
 const LABELLED: &[u8] = b"labelled/";
 /// Present once the index has been compared with the bucket that holds full segments.
 const COMPARED: &[u8] = b"compared";
@@ -111,7 +114,7 @@ pub(in crate::store) struct Indexed {
 pub(in crate::store) struct Usage {
     /// Payloads that were not removed.
     pub payloads: u64,
-    /// Their bytes.
+    /// The size of those payloads' records, in bytes.
     pub used_bytes: u64,
     /// Bytes of all records.
     pub bytes: u64,
@@ -172,7 +175,7 @@ pub(in crate::store) struct Mark {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct Lost {
     pub count: u64,
-    /// Some of them.
+    /// The keys of the first few lost payloads.
     pub named: Vec<Key>,
     /// Where the first and the last of them had been.
     pub between: Option<(Position, Position)>,
@@ -244,13 +247,14 @@ impl Index {
         self.rows.table().write(rows);
     }
 
-    /// The segments that have a payload's bytes. Its current place may be missing, if an earlier release stored it.
+    /// Returns the segments that have a payload's bytes. If an earlier release stored the payload, its current segment
+    /// may be missing from the list.
     pub fn remains(&self, key: Key) -> Result<Vec<u64>, TableError> {
         let rows = self.rows.table().range(remains_key(key, 0)..=remains_key(key, u64::MAX));
         rows.map(|row| Ok(trailing_number(&row?.0).unwrap_or(0))).collect()
     }
 
-    /// A segment is gone, and with it its copies of these payloads.
+    /// Records that a segment is gone, and with it its copies of these payloads.
     pub fn forget_remains(&self, segment: u64, keys: impl Iterator<Item = Key>) {
         self.rows.table().write(keys.map(|key| (remains_key(key, segment), None)));
     }
@@ -267,7 +271,8 @@ impl Index {
         Ok(Some(Indexed { key, place, labelled: row.and_then(|row| Labelled::from_bytes(&row)) }))
     }
 
-    /// The payloads of a segment that has disappeared are absent, although they still have places.
+    /// Returns whether a payload is stored. The payloads of a segment that has disappeared count as absent, although
+    /// the index still has their places.
     pub fn presence(&self, key: Key) -> Result<Presence, TableError> {
         Ok(match self.find(key)? {
             Some(found) if !self.state.lock().segments.contains_key(&found.place.position.segment) => Presence::Absent,
@@ -416,7 +421,8 @@ impl Index {
         self.state.lock().segments.get(&number).is_some_and(|usage| usage.used_bytes == usage.bytes)
     }
 
-    /// Durably counts a dead byte in a payload's segment, which is then no longer [all live](Self::is_all_live).
+    /// Durably counts one dead byte in a payload's segment, so that the segment is no longer [all
+    /// live](Self::is_all_live) and is not read in runs.
     pub fn suspect(&self, key: Key) -> Result<(), TableError> {
         let segment = self.place(key)?.map(|place| place.position.segment);
         let Some(number) = segment.filter(|number| self.is_all_live(*number)) else { return Ok(()) };
@@ -446,7 +452,7 @@ impl Index {
         Ok(self.rows.table().get(COMPARED)?.is_some())
     }
 
-    /// Notes that it has been compared.
+    /// Records durably that the index has been compared with the objects.
     pub fn set_compared(&self) -> Result<(), TableError> {
         self.rows.table().write([(COMPARED.to_vec(), Some(Vec::new()))]);
         self.flush()
@@ -467,7 +473,7 @@ impl Index {
         }
     }
 
-    /// The segment is gone.
+    /// Forgets a segment that is gone, and returns its last usage.
     pub fn forget_segment(&self, number: u64) -> Option<Usage> {
         let mut state = self.state.lock();
         state.changed.insert(number);

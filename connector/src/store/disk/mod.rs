@@ -1,10 +1,10 @@
-//! The disk store: journal segment files with group commit, and an on-disk index.
+//! The disk store keeps payloads in journal segment files with group commit, and finds them through an on-disk index.
 //!
 //! A record is `canonical batch | salt[32] | commitment[32]`. Its stream id is the first half of the commitment, so the
 //! index can be rebuilt from record headers. As on the wire, the salt follows the batch.
 //!
-//! A payload's label is a record of its own, directly before it, which releases up to 0.2 skip. If a segment ends between the two,
-//! reclaiming it copies both.
+//! A payload's label is a separate record directly before the payload, which releases up to 0.2 skip. If a segment ends
+//! between the label and the payload, reclaiming that segment copies both.
 //!
 //! Removals are written as records of their own, so rebuilding the index never brings a payload back. The bytes are
 //! deleted with their segment: when less than half of a segment is live, [`reclaim`] copies the live records to the end
@@ -48,7 +48,7 @@ use waybill_types::{Commitment, Digest, Salt};
 /// Salt and commitment.
 pub(super) const TRAILER_BYTES: usize = 64;
 
-/// Payloads of so many bytes do not wait for others to share their sync.
+/// Once this many payload bytes are queued, a write does not wait for others to share its sync.
 const WORTH_A_SYNC_BYTES: usize = 128 << 10;
 
 /// How long closing waits for a running reclaim.
@@ -87,13 +87,13 @@ impl Default for DiskOptions {
 /// Why a disk store does not open.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The segment files.
+    /// The segment files cannot be opened.
     #[error(transparent)]
     Journal(#[from] journal::OpenError),
-    /// The index, which may be deleted: it is rebuilt.
+    /// The index cannot be opened. It is safe to delete the index, which is then rebuilt.
     #[error(transparent)]
     Index(#[from] TableError),
-    /// The connector's progress notes.
+    /// The connector's progress notes cannot be opened or written.
     #[error("the connector's notes cannot be written: {0}")]
     Notes(#[from] sled::Error),
     /// The index must be compared with the segments on the other medium, which is unavailable.
@@ -126,7 +126,8 @@ pub struct DiskStore {
     lost_payloads: u64,
     /// The most recent reclaim task.
     reclaiming: Mutex<Option<Job<()>>>,
-    /// Each flush of the index keeps its directory locked.
+    /// The flushes of the index that are under way. Closing waits for them, because each keeps the index's directory
+    /// locked.
     flushes: Writes,
 }
 
@@ -194,7 +195,8 @@ impl DiskStore {
             AppendError::QueueFull { .. } | AppendError::Closed => StoreError::Unavailable(error.to_string()),
         })?;
         if plug.holds() && self.queue_bytes_limit - self.queue.available_permits() < WORTH_A_SYNC_BYTES {
-            // Of payloads that arrive together, the first would otherwise get a sync of its own, and the rest wait for two.
+            // Let payloads that arrived together join this sync. Otherwise the first would get a sync of its own, and
+            // the rest would wait for two.
             tokio::task::yield_now().await;
         }
         drop(plug);
@@ -241,7 +243,7 @@ impl DiskStore {
         task.await.unwrap_or_else(|_| (0..count).map(|_| Err(closed())).collect())
     }
 
-    /// The payloads that are on the disk, and where the others are.
+    /// Reads the payloads that are on the local disk, and says where the others are.
     pub(super) async fn locate(&self, commitments: Vec<Commitment>) -> Vec<Result<Located<Kept>, StoreError>> {
         self.at(commitments, read_whole).await
     }
@@ -432,12 +434,13 @@ pub(super) fn split(mut record: Bytes, expected: &Commitment) -> Result<Kept, St
     Ok(Kept { batch: record, salt: Salt(salt) })
 }
 
-/// Reads something of a payload at its place. `None` if that is not on the disk.
+/// Reads all or part of a payload's record at its place. Returns `None` if that segment is not on the local disk.
 type Work<T> = fn(&Journal, Place, &Commitment) -> Result<Option<T>, StoreError>;
 
 fn locate_one<T>(medium: &Medium, commitment: &Commitment, work: Work<T>) -> Result<Located<T>, StoreError> {
     let mut tried = None;
-    // It may have been copied to another segment meanwhile.
+    // If the segment is gone, look the payload up again, because reclaiming may have copied it to another segment since
+    // the lookup.
     while let Some(place) = medium.place(Key::from(commitment))?.filter(|place| tried != Some(*place)) {
         if let Some(found) = work(&medium.journal, place, commitment)? {
             return Ok(Located::Here(found));

@@ -1,4 +1,4 @@
-//! Opens a disk store, reconciling the index with the journal and with the segments on the other medium.
+//! This module opens a disk store, and reconciles its index with the journal and with the segments on the other medium.
 
 use super::elsewhere::{Elsewhere, Found};
 use super::index::{Index, Key, Mark, Place};
@@ -19,7 +19,7 @@ struct Opening<'a> {
     dir: &'a Path,
     options: &'a DiskOptions,
     elsewhere: Option<Arc<dyn Elsewhere>>,
-    /// The segments that are elsewhere, as far as that is known.
+    /// The segments that are known to be on the other medium, with the lengths of their objects.
     objects: BTreeMap<u64, u64>,
 }
 
@@ -139,7 +139,7 @@ impl Opening<'_> {
             // Index in write order, so that later removals and re-insertions win.
             let behind = objects.split_off(&record.position.segment);
             self.note_objects(&mut replay, std::mem::replace(&mut objects, behind))?;
-            // The same segment is still on the disk.
+            // If this segment is both on the disk and on the other medium, index it from the disk only.
             objects.remove(&record.position.segment);
             let position = record.position;
             let stream = record.stream;
@@ -210,7 +210,7 @@ impl Opening<'_> {
 /// Puts records into the index, in the order in which they were written.
 struct Replay<'a> {
     index: &'a Index,
-    /// The record before, if that was a label.
+    /// The label in the previous record, if that record was a label.
     label: Option<Labelled>,
 }
 
@@ -239,7 +239,7 @@ impl Replay<'_> {
             index.remove(&removed, Mark { position, stream }, length.max(1));
         } else {
             let key = Key::from(stream);
-            // The journal does not say why a payload was stored again. Its earlier copy may be damaged.
+            // The journal does not say why a payload was stored again, so assume that its earlier copy may be damaged.
             if index.place(key)?.is_some_and(|earlier| earlier.position < position) {
                 index.suspect(key)?;
             }

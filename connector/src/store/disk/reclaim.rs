@@ -1,4 +1,4 @@
-//! Removes payloads and reclaims their space.
+//! This module removes payloads from the disk store and reclaims their space.
 //!
 //! ```text
 //! remove  -> a removal record, synced -> dropped from the index
@@ -35,7 +35,8 @@ pub(in crate::store) struct Medium {
     pub index: Index,
     /// Holds the segments that have left the disk.
     elsewhere: Option<Arc<dyn Elsewhere>>,
-    /// Held while payloads are removed or copied: a copy must not bring back what was removed meanwhile.
+    /// Held while payloads are removed or copied, so that a copy cannot bring back a payload that is removed at the
+    /// same time.
     changing: Mutex<()>,
     reclaiming: AtomicBool,
 }
@@ -74,7 +75,8 @@ impl Medium {
         })
     }
 
-    /// Calls `begin` unless the segment has left the disk. It cannot be reclaimed during the call.
+    /// Calls `begin` if the segment is still on the disk, and returns whether it did. The segment cannot be reclaimed
+    /// during the call.
     pub fn begin_move(&self, segment: u64, begin: impl FnOnce()) -> bool {
         let _alone = self.changing.lock();
         self.journal.has_segment(segment).then(begin).is_some()
@@ -85,7 +87,7 @@ impl Medium {
         self.elsewhere.as_deref().zip(self.index.object(segment))
     }
 
-    /// Whether a segment is anywhere.
+    /// Whether a segment exists, on the disk or on the other medium.
     pub fn has_segment(&self, segment: u64) -> bool {
         self.journal.has_segment(segment) || self.index.object(segment).is_some()
     }
@@ -153,15 +155,16 @@ impl Medium {
         }
     }
 
-    /// Removes those of the payloads that are here. The removal is durable on return. The bytes are deleted later.
+    /// Removes any of these payloads that are stored. The removal is durable on return, and the bytes are deleted
+    /// later.
     pub fn remove(self: &Arc<Self>, commitments: &[Commitment]) -> Result<Removed, StoreError> {
         let _alone = self.changing.lock();
         self.remove_found(self.find(commitments)?)
     }
 
-    /// Removes those of the payloads that are here, and destroys their bytes. Segments stay [condemned](Index::condemned) until the
-    /// caller confirms that no copy is left. After a failure, the next call continues the work. With `seals`, the newest segment
-    /// ends in any case.
+    /// Removes any of these payloads that are stored, and destroys their bytes. Segments stay
+    /// [condemned](Index::condemned) until the caller confirms that no copy is left. After a failure, the next call
+    /// continues the work. If `seals` is set, the newest segment is sealed even if it holds none of the payloads.
     pub fn destroy(self: &Arc<Self>, commitments: &[Commitment], seals: bool) -> Result<Destroyed, StoreError> {
         let _alone = self.changing.lock();
         let found = self.find(commitments)?;
@@ -185,22 +188,24 @@ impl Medium {
         Ok(Destroyed { removed, segments: condemned, newest })
     }
 
-    /// Continues failed destructions in the segments that have left the disk. They stay condemned until one is confirmed.
+    /// Continues failed destructions in the segments that have left the disk. The segments stay condemned until a
+    /// destruction is confirmed.
     pub fn reclaim_condemned_objects(self: &Arc<Self>) -> Result<(), StoreError> {
         let _alone = self.changing.lock();
         let mut objects = self.index.condemned().into_iter().filter(|segment| self.object(*segment).is_some());
         objects.try_for_each(|segment| self.reclaim_segment(segment))
     }
 
-    /// Ends the newest segment. The journal does not end an empty one, and the index takes one for full only after a record in the
-    /// next. So there is a record on either side, which removes nothing.
+    /// Seals the newest segment. The journal does not seal an empty segment, and the index treats a segment as full
+    /// only once the next one has a record. An empty removal record is therefore written before the seal and another
+    /// after it.
     pub fn seal(self: &Arc<Self>) -> Result<(), StoreError> {
         self.note_removed(Vec::new())?;
         self.journal.seal(|| {}).map_err(unavailable)?;
         self.note_removed(Vec::new())
     }
 
-    /// The payload that a record is the label of, if it is one and can be read.
+    /// Returns the payload that `record` labels, if the record is a label and can be read.
     fn labelled_by(&self, record: Option<&Listed>) -> Result<Option<Indexed>, StoreError> {
         let label = match record.filter(|record| record.stream == LABELS).map(|record| self.read(record)) {
             None | Some(Err(StoreError::Corrupt(_))) => None,
@@ -312,7 +317,8 @@ impl Medium {
         match self.object(segment) {
             Some((elsewhere, _)) => elsewhere.delete(segment)?,
             None => {
-                // The file system does not overwrite what it frees.
+                // Overwrite the removed payloads first, because the file system does not overwrite the blocks that it
+                // frees.
                 if self.index.condemned().contains(&segment) {
                     self.journal.blank(segment, &gone).map_err(unread)?;
                 }
@@ -371,7 +377,8 @@ impl<'a> Copies<'a> {
         }
     }
 
-    /// Appends a payload, or else removals, without waiting for the sync unless too many bytes are already in flight.
+    /// Appends a payload, or a removal record if `of` is `None`. It waits for a sync only if too many bytes are already
+    /// in flight.
     fn append(&mut self, of: Option<Indexed>, payload: Bytes) -> Result<(), StoreError> {
         let length = payload.len() as u32;
         while self.under_way > 0 && self.under_way_bytes + u64::from(length) > COPIED_BYTES_MAX {

@@ -1,6 +1,7 @@
-//! Disk space that payloads must leave free for the index and for the ledgers, without which the node stops.
+//! This module keeps disk space free for the index and the ledgers, without which the node stops.
 //!
-//! Copies of partners' batches must leave more, so that they stop well before the organisation's own writes do.
+//! Copies of partners' batches must leave more space free than the organisation's own payloads, so they are refused
+//! well before its own writes are.
 
 use crate::store::StoreError;
 use parking_lot::Mutex;
@@ -10,10 +11,12 @@ use waybill_storage::files::DiskSpace;
 
 /// How often free space is checked. Payloads written within this interval cannot use up the reserve.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Copies leave a tenth of the disk to our own writes, within these bounds. The lower one is three segments.
+/// Partners' copies leave a tenth of the disk free for our own writes, within these bounds. The lower bound is three
+/// segments.
 const OWN_BYTES_MIN: u64 = 192 << 20;
 const OWN_BYTES_MAX: u64 = 2 << 30;
-/// A partner also leaves this fraction of what it has here, so the largest stops first and the others go on.
+/// A partner must also leave free a quarter of the bytes that it already has here. The largest partner is therefore
+/// stopped first, and the others can continue.
 const LEFT_FREE_FRACTION: u64 = 4;
 
 /// Refuses payloads while free disk space is below the reserve.
@@ -48,7 +51,7 @@ impl Reserve {
         self.space().map_or(u64::MAX, |space| room_for_copies(space, self.bytes, stored_bytes))
     }
 
-    /// `None` if the disk cannot be measured. The write itself then reports the problem.
+    /// Returns the disk's free space, or `None` if it cannot be measured. The write itself then reports the problem.
     fn space(&self) -> Option<DiskSpace> {
         let mut looked = self.looked.lock();
         looked.take_if(|(at, _)| at.elapsed() >= LOOK_EVERY);

@@ -1,15 +1,15 @@
-//! A table whose new rows wait in a list until it is next used.
+//! `Staged` is a table whose new rows wait in a list until the table is next used.
 //!
-//! Producers wait while the journal's thread indexes their payloads. A row takes several microseconds to go into the table's skip
-//! list, and less when many go in together, in order.
+//! Producers wait while the journal's thread indexes their payloads. Inserting a row into the table's skip list takes
+//! several microseconds, but less when many rows are inserted together in sorted order.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use waybill_storage::table::{Change, Table};
 
-/// So many rows are worth a background task, and take about a millisecond.
+/// The number of waiting rows that justifies a background task. Inserting them takes about a millisecond.
 const ROWS_DUE: usize = 384;
-/// With so many waiting, whoever adds more writes them.
+/// The number of waiting rows at which the caller that adds more must write them to the table itself.
 const ROWS_MAX: usize = 16_384;
 /// About what a row of the index takes in memory.
 const ROW_BYTES: u64 = 128;
@@ -38,18 +38,19 @@ impl Staged {
         }
     }
 
-    /// Returns true once when enough rows wait. The caller should then have the [table](Self::table) used.
+    /// Returns true, to one caller only, when enough rows are waiting. That caller should then arrange for
+    /// [table](Self::table) to be called, which writes them.
     pub fn claim(&self) -> bool {
         self.waiting.lock().len() >= ROWS_DUE && !self.is_claimed.swap(true, Ordering::Relaxed)
     }
 
-    /// The table, with all rows that were added before.
+    /// Writes all waiting rows to the table, and returns the table.
     pub fn table(&self) -> &Table {
         let _alone = self.writing.lock();
         let mut rows = std::mem::take(&mut *self.waiting.lock());
         self.is_claimed.store(false, Ordering::Relaxed);
         if !rows.is_empty() {
-            // The newest row of a key counts.
+            // If a key has several rows, keep only the newest.
             rows.reverse();
             rows.sort_by(|left, right| left.0.cmp(&right.0));
             rows.dedup_by(|older, newer| older.0 == newer.0);

@@ -1,7 +1,7 @@
-//! A bucket's address and credentials.
+//! This module parses a bucket's address and finds its credentials.
 //!
 //! The address names the bucket and prefix. Everything else comes from the environment variables that each provider's
-//! own tools use ([`VARIABLES`]). If they give no credentials, those of the machine or container are used.
+//! own tools use ([`VARIABLES`]). If they give no credentials, the machine's or container's credentials are used.
 
 use super::requests::Clients;
 use object_store::aws::AmazonS3Builder;
@@ -127,7 +127,7 @@ impl BucketAddress {
         VARIABLES.iter().flat_map(|(_, variables)| *variables).any(|(known, _)| *known == variable)
     }
 
-    /// The same address with `name` appended to the prefix.
+    /// Returns this address with `name` appended to its prefix.
     pub(super) fn part(&self, name: &str) -> Self {
         BucketAddress { prefix: self.prefix.clone().join(name), ..self.clone() }
     }
@@ -137,7 +137,7 @@ impl BucketAddress {
         self.connect_paginated().map(|(client, prefix)| (client as _, prefix))
     }
 
-    /// The same, for a caller that lists page by page.
+    /// Like `connect`, but returns a client that can also list objects page by page.
     pub fn connect_paginated(&self) -> Result<(Arc<dyn BucketClient>, Path), String> {
         let url = self.url.as_str();
         // Keep retries short: callers have their own timeouts and retries.

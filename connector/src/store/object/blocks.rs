@@ -1,5 +1,7 @@
-//! A cache of recently read blocks of objects. Consecutive payloads are adjacent, so a reader of one soon wants the
-//! next, and the cost of a request outweighs that of its bytes.
+//! This module caches recently read blocks of objects.
+//!
+//! Consecutive payloads are adjacent, so a reader of one payload soon wants the next, and a request costs more than its
+//! bytes do.
 
 use crate::cache::{Cache, bounded};
 use crate::store::StoreError;
@@ -14,7 +16,8 @@ pub(super) const BLOCK_BYTES: u64 = 1 << 20;
 /// A segment, and the block's number in its object.
 type Key = (u64, u64);
 
-/// A bounded cache of blocks. A block has its entry while it is fetched, so that `forget` also reaches those under way.
+/// A bounded cache of blocks. A block already has its entry while it is being fetched, so that `forget` also evicts
+/// blocks that are still on their way.
 #[derive(Debug)]
 pub(super) struct Blocks(Cache<Key, Arc<OnceCell<Bytes>>>);
 
@@ -32,7 +35,8 @@ impl Blocks {
         self.entry(key).get_or_try_init(|| fetch).await.cloned()
     }
 
-    /// The cache's own `get_or_insert_with` makes room afterwards, and may evict the new entry for it.
+    /// Returns a block's entry, and creates it if necessary. The cache's own `get_or_insert_with` is not used, because
+    /// it makes room after inserting and may evict the new entry.
     fn entry(&self, key: Key) -> Arc<OnceCell<Bytes>> {
         let mut blocks = self.0.lock();
         blocks.get(&key).cloned().unwrap_or_else(|| {

@@ -1,4 +1,4 @@
-//! The objects of one store, and the requests that access them.
+//! This module names one store's objects in the bucket, and makes the requests that access them.
 //!
 //! | key, below `PREFIX/NETWORK/node-NUMBER` | holds |
 //! |---|---|
@@ -56,13 +56,13 @@ pub(super) struct Bucket {
     pub recent: OnceLock<Weak<Recent>>,
 }
 
-/// Why a segment's object must not be deleted.
+/// The state of a segment's upload, which says whether its object may be deleted.
 #[derive(Clone, Copy, Debug, Default)]
 struct Upload {
     is_running: bool,
     /// An upload has failed here, but the bucket may complete it until this time.
     in_doubt_until: Option<Instant>,
-    /// The object with this number is somebody else's.
+    /// Whether the object with this number was written by another user of the same prefix.
     is_foreign: bool,
 }
 
@@ -199,7 +199,8 @@ impl Bucket {
         let path = self.segment(segment);
         let object_bytes = payload.content_length() as u64;
         self.blocks.forget(segment);
-        // Not a conditional write: some servers lack those, and refuse them only after the upload, with a status that is retried.
+        // Look before writing, instead of using a conditional write. Some servers lack conditional writes, and refuse
+        // them only after the upload, with a status that the client retries.
         let known = self.ask(READ_TIMEOUT, self.objects.head(&path)).await?;
         if known.is_none() {
             self.put(WRITE_TIMEOUT, &path, payload).await?;
@@ -228,7 +229,7 @@ impl Bucket {
         written
     }
 
-    /// Bytes of a segment's object; none if that is gone.
+    /// Reads a range of a segment's object. Returns `None` if the object is gone.
     pub async fn read(&self, segment: u64, range: Range<u64>, object_bytes: u64) -> Result<Option<Bytes>, StoreError> {
         let path = self.segment(segment);
         if range.end > object_bytes || range.is_empty() {

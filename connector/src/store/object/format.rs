@@ -1,4 +1,4 @@
-//! The object format: a segment as it was on disk, followed by a listing from which the index can be rebuilt.
+//! An object holds a segment as it was on disk, followed by a listing from which the index can be rebuilt.
 //!
 //! ```text
 //! | image of the segment: positions are offsets | labels | record | record | ... | listing bytes | crc | "WAYBSEG1" |

@@ -1,7 +1,8 @@
-//! The local part of a store whose disk may be older than its bucket.
+//! This module imports the local part of a store whose disk may be older than its bucket.
 //!
-//! Its segments may have the numbers of other objects, and it would take the bucket's recent copies for ones that it has. So the store
-//! starts from the bucket, as after the loss of its disk, and then takes the payloads that only the old part has.
+//! The old disk's segments may have the same numbers as different objects in the bucket, and the store would wrongly
+//! assume that it already has the payloads in the bucket's recent copies. The store therefore starts from the bucket,
+//! as after the loss of its disk, and then imports the payloads that only the old part has.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use super::moving::Moving;
 use crate::store::disk::{DiskOptions, DiskStore, Medium, OpenError};
 use crate::store::{Store, StoreError, closed, unavailable};
 
-/// Moves the local part out of `dir`, for the store's next opening. It can be repeated.
+/// Moves the local part out of `dir`, to be imported when the store is next opened. It is safe to call this again.
 pub(crate) fn set_aside(dir: &Path) -> io::Result<()> {
     let aside = aside_of(dir);
     if dir.exists() && !aside.exists() {

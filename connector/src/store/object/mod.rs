@@ -1,4 +1,4 @@
-//! Stores payloads in a bucket: S3, Google Cloud Storage, Azure Blob Storage, or a compatible service.
+//! The object store keeps payloads in a bucket: S3, Google Cloud Storage, Azure Blob Storage, or a compatible service.
 //!
 //! ```text
 //! keep   -> the disk store, synced: acknowledged -> segment full -> moved to the bucket, deleted locally
@@ -25,7 +25,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `address` | bucket, prefix, credentials |
-//! | `requests` | its HTTP clients, and what follows a redirect |
+//! | `requests` | the bucket's HTTP clients, and the handling of redirects |
 //! | `bucket` | object names and all requests |
 //! | `format` | the layout of an object |
 //! | `blocks` | the read cache |
@@ -76,7 +76,7 @@ const SEGMENT_BYTES: u64 = 32 << 20;
 /// Settings of an object store.
 #[derive(Clone, Debug)]
 pub struct ObjectOptions {
-    /// The bucket.
+    /// The bucket, the prefix within it, and the credentials.
     pub address: BucketAddress,
     /// Whether a write also waits until the bucket has a copy.
     pub wait_for_bucket: bool,
@@ -84,7 +84,8 @@ pub struct ObjectOptions {
     pub local_bytes_limit: u64,
     /// Cache size for recently read parts of objects.
     pub cache_bytes_limit: usize,
-    /// How long after we have given up an upload the bucket may still complete it. No request can cancel one, or ask for its fate.
+    /// How long the bucket may still complete an upload after we have given up on it. No request can cancel an upload,
+    /// or ask what became of it.
     pub late_write_limit: Duration,
 }
 
@@ -106,7 +107,8 @@ impl ObjectOptions {
         Bucket::new(name, node.0, self)?.check_access().await?.map_err(|error| error.to_string())
     }
 
-    /// The same settings under a per-network prefix, since nodes of two networks may have the same number.
+    /// Returns these settings with the network's own prefix appended, because nodes of two networks may have the same
+    /// number.
     pub(crate) fn of_network(&self, network: &NetworkId) -> Self {
         let name: String = network.0.to_string().chars().take(16).collect();
         ObjectOptions { address: self.address.part(&name), ..self.clone() }
@@ -118,9 +120,9 @@ impl ObjectOptions {
 pub struct ObjectStore {
     moving: Arc<Moving>,
     local_bytes_limit: u64,
-    /// Those that wait for the bucket.
+    /// The writes that are waiting for their copy in the bucket.
     writes: Writes,
-    /// Until then copies that an earlier process was uploading may appear.
+    /// The time until which copies that an earlier process was uploading may still appear in the bucket.
     late_copies_until: Instant,
     tasks: Tasks,
 }
@@ -302,7 +304,8 @@ impl Store for ObjectStore {
                 return Err(StoreError::Unavailable(what));
             }
             match self.moving.recent {
-                // A job, so that dropping the future does not cancel the write. A stop ends its wait for the bucket.
+                // Run the write as a job, so that dropping the future does not cancel it. Stopping the tasks ends its
+                // wait for the bucket.
                 Some(_) => {
                     let moving = self.moving.clone();
                     let write = self.writes.begin();
@@ -392,7 +395,7 @@ impl Store for ObjectStore {
     }
 
     fn room_for_copies(&self, _stored_bytes: u64) -> u64 {
-        // Nearly all of those are in the bucket.
+        // Ignore the partner's stored bytes, because nearly all of them are in the bucket and not on the disk.
         self.moving.disk.room_for_copies(0)
     }
 

@@ -1,11 +1,12 @@
-//! Moves full segments from the disk to the bucket, one at a time.
+//! This module moves full segments from the disk to the bucket, one at a time.
 //!
 //! ```text
 //! full -> written to the bucket -> read back -> recorded durably in the index -> deleted from the disk
 //! ```
 //!
-//! After a crash at any step the segment is in at least one place. The next start uploads again whatever the index does
-//! not record as moved. A segment that is reclaimed on the disk has its object deleted too, in case an upload has left one.
+//! After a crash at any step the segment is in at least one place. The next start uploads again every segment that the
+//! index does not record as moved. When a segment is reclaimed on the disk, its object is deleted too, in case an
+//! upload has left one.
 
 use super::bucket::{Bucket, Contents};
 use super::recent::{self, Recent};
@@ -27,7 +28,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How long to wait for a segment to be moved, so that its recent copies can be deleted.
 const COPIES_GO_WITHIN: Duration = Duration::from_secs(30);
-/// Copies of a lost disk that are imported at a time. Each has up to 8 MiB, and most have one batch.
+/// How many recent copies of a lost disk are imported at a time. Each holds up to 8 MiB, and most hold one batch.
 const IMPORTS_AT_ONCE: usize = 16;
 const LOOK_AT_COPIES_EVERY: Duration = Duration::from_millis(100);
 
@@ -40,7 +41,8 @@ pub(super) struct Moving {
     pub recent: Option<Arc<Recent>>,
     /// Held while moving a segment and while destroying payloads, so that no payload is destroyed during its upload.
     pub one_at_a_time: tokio::sync::Mutex<()>,
-    /// Set once the bucket has been compared with the index. Not at the start, if it was unavailable then.
+    /// Set once the bucket has been compared with the index. That happens at the start, or later if the bucket was
+    /// unavailable then.
     compared: OnceCell<()>,
     /// Damaged segments, which stay on the disk. Their readers get an error.
     unmovable: Mutex<BTreeSet<u64>>,
@@ -66,7 +68,7 @@ impl Moving {
             newest: AtomicU64::new(0),
         };
         moving.measure();
-        // An earlier process may have been uploading.
+        // An earlier process may have been uploading the full segments, so treat their uploads as in doubt.
         let medium = moving.disk.medium();
         let is_full_here =
             |segment: &u64| medium.journal.has_segment(*segment) && segment < medium.journal.segment_numbers().end();
@@ -105,8 +107,8 @@ impl Moving {
         Ok(())
     }
 
-    /// Checks once that the bucket has no segment that the index lacks, and takes over the copies that it has. `listed` saves a
-    /// request.
+    /// Checks, once, that the bucket has no segment that the index lacks, and takes over the bucket's recent copies. A
+    /// caller that has already listed the bucket passes `listed` to save a request.
     pub async fn compare(&self, listed: Option<Contents>) -> Result<(), StoreError> {
         let compare = || async {
             let medium = self.disk.medium();
@@ -114,7 +116,7 @@ impl Moving {
                 Some(listed) => listed,
                 None => self.bucket.list().await?,
             };
-            // Segments of a lost disk may have the same numbers.
+            // An unknown segment may come from a lost disk, and its number could clash with one of ours.
             if let Some(segment) = segments.into_keys().find(|segment| !medium.has_segment(*segment)) {
                 return Err(unavailable(format!(
                     "the bucket has a segment {segment} that this store does not know: restart it"
@@ -136,7 +138,7 @@ impl Moving {
         }
         match &self.recent {
             Some(recent) => recent.adopt(own),
-            // The disk has all of these that were acknowledged.
+            // The copies can be deleted, because the disk has every acknowledged payload in them.
             None => {
                 for name in own {
                     self.bucket.delete_recent(&name).await?;
@@ -154,12 +156,12 @@ impl Moving {
         Ok(taken)
     }
 
-    /// Stores those of the payloads that are not here. Returns how many.
+    /// Stores any of these payloads that are missing here, and returns how many it has stored.
     pub async fn keep_missing(&self, records: Vec<Record>) -> Result<u64, StoreError> {
         let found = self.disk.find(records.iter().map(|record| record.commitment).collect()).await?;
         let mut keeping = Vec::new();
         for (record, found) in records.into_iter().zip(found) {
-            // Its label may have ended a segment that was reclaimed.
+            // A stored payload can lack its label, if the label was the last record of a segment that was reclaimed.
             let lacks_label = found == Presence::Unlabelled && record.label.is_some();
             keeping.extend((found == Presence::Absent || lacks_label).then(|| self.keep(record)));
         }
@@ -175,7 +177,7 @@ impl Moving {
                 let what = format!("copies of payloads up to segment {segment} are still in the bucket");
                 return Err(StoreError::Unavailable(what));
             }
-            // A mostly dead segment is not moved.
+            // A mostly dead segment is never moved, so it must be reclaimed.
             self.disk.reclaim();
             tokio::time::sleep(LOOK_AT_COPIES_EVERY).await;
         }
@@ -210,10 +212,12 @@ impl Moving {
         self.compare(None).await?;
         let _alone = self.one_at_a_time.lock().await;
         let next = self.disk.medium().index.to_move(&self.unmovable.lock());
-        // Mostly dead segments are reclaimed instead of moved, and have copies too.
+        // Clean up even if there is nothing to move, because segments that were reclaimed instead of moved have recent
+        // copies too.
         let Some(segment) = next else { return self.forget_spent_copies().await.map(|()| false) };
-        // Finish failed destructions before their removal records reach the bucket: an index rebuilt from it would no longer list
-        // those payloads. An error does not stop the upload, or an object that cannot be deleted would fill the disk.
+        // Finish failed destructions before their removal records reach the bucket, because an index rebuilt from the
+        // bucket would no longer list those payloads. An error does not stop the upload, since one object that cannot
+        // be deleted would otherwise fill the disk.
         if let Err(error) = self.disk.on_medium(Medium::reclaim_condemned_objects).await {
             tracing::debug!(store = self.name, %error, "condemned objects cannot be reclaimed yet");
         }
@@ -222,7 +226,7 @@ impl Moving {
             Ok(medium.begin_move(segment, || bucket.begin_upload(segment)).then(|| medium.journal.image(segment)))
         });
         let moved = match image.await? {
-            // It was reclaimed meanwhile.
+            // The segment has been reclaimed since it was chosen.
             None => return Ok(true),
             Some(Ok(image)) => self.upload(segment, image).await,
             Some(Err(error @ ReadError::Corrupt { .. })) => {
@@ -242,7 +246,8 @@ impl Moving {
     }
 
     async fn forget_spent_copies(&self) -> Result<(), StoreError> {
-        // Read first: a segment that begins meanwhile is only here too.
+        // Read the newest segment's number before measuring, because a segment that begins in between is also only on
+        // the disk.
         let newest = *self.disk.medium().journal.segment_numbers().end();
         let first_here = self.measure().map_or(newest, |first| first.min(newest));
         let Some(recent) = &self.recent else { return Ok(()) };

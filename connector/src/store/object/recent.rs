@@ -1,9 +1,9 @@
-//! Copies in the bucket of payloads whose segments are not full yet, for operators who want nothing acknowledged while
-//! it is on a single disk.
+//! This module copies payloads to the bucket while their segments are not full yet.
 //!
-//! Payloads that arrive during one upload are batched into the next object. Copies are deleted once their payloads'
-//! segments are in the bucket. A store that has lost its disk imports them when it opens. Each copy is named after its
-//! journal, so a store that still has that journal does not import it.
+//! It is for operators who want nothing acknowledged while it is on a single disk. Payloads that arrive during one
+//! upload are batched into the next object. Copies are deleted once their payloads' segments are in the bucket. A store
+//! that has lost its disk imports them when it opens. Each copy is named after its journal, so a store that still has
+//! that journal does not import it.
 //!
 //! ```text
 //! copy = payload | payload | ...        payload = length[4] | batch | salt[32] | commitment[32]
@@ -40,7 +40,7 @@ const DELETES_AT_ONCE: usize = 16;
 pub(super) struct Recent {
     /// How the names of this process's copies begin.
     prefix: String,
-    /// The newest segment at the start: payloads in earlier processes' copies are in none after it.
+    /// The newest segment when this process started. No payload in an earlier process's copies is in a later segment.
     first_segment: u64,
     /// Counts the calls to `copy_again`, to give their objects distinct names.
     again: AtomicU64,
@@ -64,8 +64,8 @@ pub(super) struct Copy {
     /// The oldest and the newest segment that one of its payloads went to.
     first_segment: AtomicU64,
     segment: AtomicU64,
-    /// Set if its write has failed, or an earlier process made it: it may hold payloads that never reached the disk. Deleting it
-    /// before this time might not be final.
+    /// Set if the copy's write has failed, or if an earlier process made it. The copy may then hold payloads that never
+    /// reached the disk. A deletion before this time might not be final, because the upload could still arrive.
     in_doubt_until: Option<Instant>,
 }
 
@@ -101,7 +101,7 @@ impl Recent {
         Recent { prefix, first_segment, again: AtomicU64::new(0), queue, room, room_bytes, written }
     }
 
-    /// Takes over those of our journal's copies that earlier processes have left.
+    /// Takes over the copies of our journal that earlier processes have left.
     pub fn adopt(&self, mut names: Vec<String>) {
         let mut written = self.written.lock();
         let known: HashSet<_> = written.iter().map(|copy| copy.name.clone()).collect();
@@ -109,12 +109,13 @@ impl Recent {
         written.extend(names.into_iter().map(|name| Copy::new(name, self.first_segment, Some(Instant::now()))));
     }
 
-    /// From when on all copies that are in doubt can be deleted. `None` if there are none.
+    /// Returns the time from which all copies that are in doubt can be deleted, or `None` if no copy is in doubt.
     pub fn in_doubt_until(&self) -> Option<Instant> {
         self.written.lock().iter().filter_map(|copy| copy.in_doubt_until).max()
     }
 
-    /// Whether a copy has payloads of a segment that is gone. No index knows of those that were removed.
+    /// Whether any copy has payloads of a segment that is gone. The index no longer knows of that segment's removed
+    /// payloads, which the copy may still hold.
     pub fn outlives_a_segment(&self, exists: impl Fn(u64) -> bool) -> bool {
         let segments = |copy: &Arc<Copy>| {
             let newest = copy.segment.load(Ordering::Acquire);
@@ -143,13 +144,14 @@ impl Recent {
         let name = format!("{}-again-{:08x}", self.prefix, self.again.fetch_add(1, Ordering::Relaxed));
         let parts = records.into_iter().flat_map(|(labelled, record)| frame(labelled, vec![record]));
         let (copied, copy) = write(bucket, name, parts.collect(), newest).await;
-        // They are a few megabytes, and may have begun in the segment before.
+        // The records take a few megabytes, so the first of them may be in the previous segment.
         copy.went_to(newest.saturating_sub(1));
         self.written.lock().push(copy);
         copied
     }
 
-    /// Deletes copies of payloads whose segments are in the bucket: all before `first_here`.
+    /// Deletes the copies whose payloads are all in segments before `first_here`, which is the first segment that is
+    /// only on the disk.
     pub async fn forget_before(&self, bucket: &Bucket, first_here: u64) -> Result<(), StoreError> {
         let now = Instant::now();
         let is_spent = |copy: &&Arc<Copy>| {
@@ -157,7 +159,8 @@ impl Recent {
                 && copy.segment.load(Ordering::Acquire) < first_here
                 && copy.in_doubt_until.is_none_or(|until| until <= now)
         };
-        // They stay listed until they are deleted, so that a concurrent call does not return before.
+        // Copies stay in `written` until they are deleted, so that a concurrent call does not return before they are
+        // gone.
         let spent: Vec<_> = self.written.lock().iter().filter(is_spent).map(|copy| copy.name.clone()).collect();
         for names in spent.chunks(DELETES_AT_ONCE) {
             try_join_all(names.iter().map(|name| bucket.delete_recent(name))).await?;
@@ -189,7 +192,7 @@ async fn drive(
             frame(record.labelled(), record.parts.iter().cloned().chain([trailer]).collect())
         });
         let (copied, copy) = write(&bucket, format!("{prefix}-{number:08x}"), parts.collect(), 0).await;
-        // Our own reference keeps it from being deleted until the writers have theirs.
+        // Our own reference keeps the copy from being deleted until the writers have their references.
         written.lock().push(copy.clone());
         for waiting in group {
             let _ = waiting.kept.send(copied.clone().map(|()| copy.clone()));

@@ -1,4 +1,5 @@
-//! Gives `object_store` its HTTP clients, for a bucket and for the services that issue its credentials.
+//! This module gives `object_store` its HTTP clients, both for a bucket and for the services that issue its
+//! credentials.
 
 use super::bucket::WRITE_TIMEOUT;
 use futures_util::future::BoxFuture;
@@ -15,7 +16,8 @@ use waybill_transport::http::client::{Client, Proxies, Schemes, Settings};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REDIRECTS_MAX: usize = 10;
-/// Parts of the names of headers with credentials, such as `x-amz-security-token`. Azure's source of a copy can have a signature.
+/// Substrings of the names of headers that carry credentials, such as `x-amz-security-token`. Azure's
+/// `x-ms-copy-source` is included because its URL can contain a signature.
 const SECRET_HEADERS: [&str; 5] = ["authorization", "token", "secret", "identity", "x-ms-copy-source"];
 
 /// Builds clients that use these proxies.
@@ -25,7 +27,7 @@ pub(super) struct Clients(pub Proxies);
 impl HttpConnector for Clients {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let option = |key| options.get_config_value(&key).unwrap_or_default();
-        // It asks for a shorter one where it looks for the machine's own credentials.
+        // `object_store` asks for a shorter timeout when it looks for the machine's own credentials.
         let connect_s = option(ClientConfigKey::ConnectTimeout).strip_suffix('s').and_then(|it| it.parse().ok());
         let settings = Settings {
             schemes: if option(ClientConfigKey::AllowHttp) == "true" { Schemes::Both } else { Schemes::Secure },
@@ -38,7 +40,8 @@ impl HttpConnector for Clients {
     }
 }
 
-/// Some S3 gateways send their clients to a signed URL at another host. Credentials do not go there.
+/// A client that follows redirects, because some S3 gateways send their clients to a signed URL at another host.
+/// Credentials are not sent to that host.
 #[derive(Debug)]
 struct Redirecting(Client);
 
@@ -67,7 +70,8 @@ impl HttpService for Redirecting {
     }
 }
 
-/// Where the same request goes next. A `POST` goes nowhere: those for credentials have a secret in their body.
+/// Returns the URL to which the request is redirected, if it may follow. A `POST` is never redirected, because requests
+/// for credentials have a secret in their body.
 fn redirect(method: &Method, url: &Url, response: &HttpResponse) -> Option<Url> {
     let follows = match response.status().as_u16() {
         301 | 302 | 307 | 308 => method != Method::POST,

@@ -1,4 +1,4 @@
-//! A database's address and credentials.
+//! This module parses a database's address and finds its credentials.
 //!
 //! The address names the user, host and database. As with PostgreSQL's own tools, the password comes from `PGPASSWORD`
 //! or the file `PGPASSFILE` (by default `~/.pgpass`). Connections to other machines use TLS, and the server's
@@ -23,7 +23,8 @@ use waybill_types::NetworkId;
 #[debug("{self}")]
 pub struct DatabaseAddress {
     text: String,
-    /// Nodes of two networks may have the same number.
+    /// The network's id, which is part of the key of the `fence` row, because nodes of two networks may have the same
+    /// number.
     pub(super) network: Vec<u8>,
     config: Config,
     tls: MakeRustlsConnect,
@@ -42,7 +43,7 @@ impl DatabaseAddress {
         if config.get_password().is_some() {
             return Err("put the password in PGPASSWORD or ~/.pgpass, not in the address".into());
         }
-        // Of several servers only the primary is of use: a standby may lack the newest payloads.
+        // If there are several servers, connect only to the primary, because a standby may lack the newest payloads.
         if config.get_hosts().len() > 1 {
             config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         }
@@ -73,7 +74,7 @@ impl DatabaseAddress {
         Ok(DatabaseAddress { text: address.to_owned(), network: Vec::new(), config, tls })
     }
 
-    /// The same address, for a node of this network.
+    /// Returns this address for use by a node of the given network.
     pub(in crate::store) fn of_network(&self, network: &NetworkId) -> Self {
         DatabaseAddress { network: network.0.0.to_vec(), ..self.clone() }
     }

@@ -1,4 +1,4 @@
-//! One database connection, opened on demand and reopened when lost.
+//! A `Link` is one database connection, which is opened on demand and reopened when it is lost.
 
 use super::DatabaseAddress;
 use crate::store::StoreError;
@@ -14,7 +14,8 @@ use waybill_tasks::Tasks;
 /// Timeout for a statement. A group of payloads is several megabytes.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The values for `$1` and so on. With their types a statement needs no preparing, which would outlast its transaction.
+/// The values for `$1` and so on, with their types. Giving the types avoids a prepared statement, which would outlast
+/// its transaction.
 pub(super) type Parameters<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 
 /// Why a statement failed.
@@ -54,7 +55,8 @@ impl Link {
             .await
     }
 
-    /// Like `ask`, for a statement that must not arrive after its own repetition.
+    /// Like `ask`, but never retries. It is for a statement whose first attempt must not reach the server after its
+    /// retry.
     pub async fn ask_once(&self, statement: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, AskError> {
         self.attempt(ANSWER_TIMEOUT, false, |client| async move { client.query_typed(statement, parameters).await })
             .await

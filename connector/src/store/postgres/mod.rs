@@ -1,4 +1,4 @@
-//! Payloads in PostgreSQL, for organisations whose storage is a database.
+//! This store keeps payloads in PostgreSQL, for organisations whose storage is a database.
 //!
 //! All nodes and connectors of an organisation can share one database, each with its own rows in one table:
 //!
@@ -14,8 +14,9 @@
 //! Writes use group commit: payloads that arrive during one commit go into the next, as a single statement. Reads have
 //! their own connection, so they do not wait behind a large group. Labels are in a second table.
 //!
-//! A statement that we have given up may still reach the server and commit. So each write shows a token, which must match the
-//! store's `fence` row, and the token is replaced after a start and after each failed write.
+//! A statement that we have given up on may still reach the server and commit. To fence off such statements, each write
+//! presents a token that must match the store's `fence` row. The token is replaced after a start and after each failed
+//! write.
 
 mod address;
 mod link;
@@ -67,7 +68,7 @@ pub struct PostgresStore {
     room: Arc<Semaphore>,
     writes: Writes,
     committer: Tasks,
-    /// Stopped after the committer, which needs them to empty its queue.
+    /// The tasks of the connections. They are stopped after the committer, which needs them to empty its queue.
     connections: Tasks,
 }
 
@@ -79,13 +80,13 @@ struct Shared {
     committing: Link,
     asking: Link,
     vacuum: Vacuum,
-    /// Too low while the rows are being counted, after a start.
+    /// The total size of the stored payloads. It is too low while the rows are being counted after a start.
     used_bytes: AtomicU64,
-    /// Set once the table of payloads exists. False if there is none for labels that we may use.
+    /// Whether there is a table of labels that we may use. It is set once the table of payloads is known to exist.
     has_labels: OnceCell<bool>,
     /// The key of our `fence` row.
     fence: Vec<u8>,
-    /// What that row holds. `None` while an earlier write may still commit. Locked during each write.
+    /// The token in our `fence` row, or `None` while an earlier write may still commit. It is locked during each write.
     token: Mutex<Option<[u8; 16]>>,
 }
 
@@ -231,8 +232,8 @@ impl Shared {
         Ok(rows.iter().filter_map(|row| Some((key_of(row)?, row.get::<_, i32>(1).unsigned_abs().into()))).collect())
     }
 
-    /// Adds up the sizes of the rows, in steps: a grown table takes longer than any statement may. Rows that are written meanwhile
-    /// may count twice, which a metric can bear.
+    /// Adds up the sizes of the rows in steps, because one statement over a large table would time out. Rows that are
+    /// written during the count may be counted twice, which is acceptable for a metric.
     async fn measure(self: Arc<Self>) {
         let mut after = Vec::new();
         loop {
@@ -246,7 +247,8 @@ impl Shared {
         }
     }
 
-    /// The token that writes must show. If there is none, a new one shuts out all earlier writes.
+    /// Returns the token that writes must present. If there is none, it installs a new token, which shuts out all
+    /// earlier writes.
     async fn fence(&self, token: &mut Option<[u8; 16]>) -> Result<[u8; 16], StoreError> {
         if let Some(token) = token {
             return Ok(*token);
@@ -309,7 +311,7 @@ impl Shared {
         Ok(self.ask_about(sql::READ, commitments).await?.iter().filter_map(kept).collect())
     }
 
-    /// Those of the payloads that have labels.
+    /// Returns the subset of these payloads that have labels.
     async fn labelled(&self, commitments: &[Commitment]) -> Result<HashSet<Commitment>, StoreError> {
         if commitments.is_empty() || !self.ready().await? {
             return Ok(HashSet::new());

@@ -1,6 +1,7 @@
-//! Every statement of the PostgreSQL store.
+//! This module has every SQL statement of the PostgreSQL store.
 //!
-//! Each is a transaction by itself and leaves no state in its session, so a pooler may give the next one another connection.
+//! Each statement is a transaction of its own and leaves no state in its session, so a connection pooler may run the
+//! next statement on another connection.
 
 /// Creating a table concurrently would fail, so an advisory lock (with an arbitrary number) serialises it. Statements
 /// that are sent together run as one transaction.
@@ -22,7 +23,8 @@ COMMENT ON COLUMN waybill_payloads.commitment IS 'By what the ledger knows it: S
 COMMENT ON COLUMN waybill_payloads.batch IS 'The record batch, as Kafka''s clients make it';
 ";
 
-/// A table of its own, because a new column would need an index, and building that would read all payloads' rows.
+/// Creates the table of labels. They have their own table because a new column would need an index, and building that
+/// index would read every payload's row.
 pub const MAKE_LABELS: &str = "
 SELECT pg_advisory_xact_lock(8730914752);
 CREATE TABLE IF NOT EXISTS waybill_labels (
@@ -50,7 +52,8 @@ macro_rules! durably {
     };
 }
 
-/// Replaces the token that writes must show. It waits for those that are running, and later ones with an old token store nothing.
+/// Replaces the token that writes must present. It waits for running writes, and later writes with an old token store
+/// nothing.
 pub const FENCE: &str = concat!(
     "INSERT INTO waybill_payloads (node, box, commitment, salt, batch) VALUES ($1, 'fence', $2, $3, '')
      ON CONFLICT (node, box, commitment) DO UPDATE SET salt = excluded.salt RETURNING ",
@@ -109,8 +112,8 @@ pub const REMOVE: &str = concat!(
     " FROM removed"
 );
 
-/// Whether this user may vacuum the table, how often anybody has, the same for the table of its long values, and the id of the next
-/// transaction. For a user who may not, `VACUUM` only warns.
+/// Returns whether this user may vacuum the table, how often the table and its TOAST table have been vacuumed, and the
+/// id of the next transaction. The permission is checked because `VACUUM` only warns if the user lacks it.
 pub const VACUUMS: &str = "
 SELECT pg_has_role(relowner, 'USAGE')
        OR pg_has_role((SELECT datdba FROM pg_database WHERE datname = current_database()), 'USAGE')
@@ -120,8 +123,8 @@ SELECT pg_has_role(relowner, 'USAGE')
        txid_snapshot_xmax(txid_current_snapshot())
 FROM pg_class WHERE oid = 'waybill_payloads'::regclass";
 
-/// Whether anybody may still see rows that were deleted before transaction `$1`. `VACUUM` keeps those. With `$2`, vacuums that are
-/// running count too: they keep them as well.
+/// Returns whether any snapshot may still see rows that were deleted before transaction `$1`. `VACUUM` keeps such rows.
+/// If `$2` is true, running vacuums count too, because they also keep the rows.
 pub const HAS_OLDER_SNAPSHOTS: &str = "
 SELECT EXISTS (
     SELECT FROM (

@@ -1,5 +1,7 @@
-//! A deleted row stays in the table's files until a `VACUUM` that begins when no snapshot can see it any more. A destruction is
-//! complete only after one.
+//! This module completes a destruction by vacuuming the table.
+//!
+//! A deleted row stays in the table's files until a `VACUUM` runs that began after the last snapshot that could see the
+//! row had ended. A destruction is complete only after such a `VACUUM`.
 
 use super::link::Link;
 use super::sql;
@@ -10,11 +12,13 @@ use std::time::Duration;
 use tokio_postgres::types::Type;
 use waybill_types::Commitment;
 
-/// It reads the table's indexes whole.
+/// The timeout for `VACUUM`. It is long because `VACUUM` reads all of the table's indexes.
 const TIMEOUT: Duration = Duration::from_secs(3600);
-/// Deleted keys that are told apart, in about 10 MB.
+/// The most deleted keys that are tracked individually, which takes about 10 MB. Beyond that, every key counts as
+/// deleted.
 const KEYS_MAX: usize = 1 << 20;
-/// How often, and with which pause, a destruction looks whether older snapshots have ended.
+/// How many times a destruction checks whether older snapshots have ended, with a pause of `LOOK_EVERY` after each
+/// check.
 const LOOKS: usize = 20;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -26,12 +30,12 @@ const STILL_SEEN: &str = "destroyed payloads stay in the database's files while 
 #[derive(Debug)]
 pub(super) struct Vacuum {
     link: Link,
-    /// What was deleted since the wait, or else the last `VACUUM`, began.
+    /// The keys deleted since the current wait began or, if there is none, since the last `VACUUM` began.
     deleted: Mutex<Deleted>,
     wait: tokio::sync::Mutex<Option<Wait>>,
 }
 
-/// Keys whose rows may be in the files. `None` stands for any.
+/// The keys whose deleted rows may still be in the table's files. `None` means that any key's rows may be.
 #[derive(Debug)]
 struct Deleted(Option<HashSet<[u8; 8]>>);
 
@@ -39,9 +43,9 @@ struct Deleted(Option<HashSet<[u8; 8]>>);
 #[derive(Debug)]
 struct Wait {
     deleted: Deleted,
-    /// All of them were before this transaction.
+    /// The id of a transaction that came after all these deletions, or 0 if it has not been read yet.
     before: i64,
-    /// Once no snapshot sees them: how many vacuums there had been then.
+    /// The vacuum counts of the table and its TOAST table, taken once no snapshot could see the deleted rows any more.
     vacuums: Option<[i64; 2]>,
 }
 
@@ -62,7 +66,7 @@ fn short(key: &Commitment) -> [u8; 8] {
 }
 
 impl Vacuum {
-    /// An earlier process may have deleted anything.
+    /// Starts by treating every key as deleted, because an earlier process may have deleted any of them.
     pub fn new(link: Link) -> Self {
         Vacuum { link, deleted: Mutex::new(Deleted(None)), wait: Default::default() }
     }
@@ -77,7 +81,7 @@ impl Vacuum {
     pub async fn run(&self, keys: &[Commitment]) -> Result<(), StoreError> {
         let mut wait = self.wait.lock().await;
         if self.deleted.lock().has_any(keys) && wait.as_ref().is_none_or(|wait| wait.vacuums.is_none()) {
-            // Taken first, so that all of them are before the transaction.
+            // Take the keys before the transaction id is read, so that all these deletions precede that transaction.
             let deleted = std::mem::replace(&mut *self.deleted.lock(), Deleted(Some(HashSet::new())));
             let earlier = wait.take().map_or(Some(HashSet::new()), |wait| wait.deleted.0);
             let joined = deleted.0.zip(earlier).map(|(deleted, earlier)| &deleted | &earlier);
@@ -92,7 +96,7 @@ impl Vacuum {
         if is_later { Box::pin(self.run(keys)).await } else { Ok(()) }
     }
 
-    /// Fails while a destruction waits for something that an operator has to see to.
+    /// Fails while a destruction is blocked by something that an operator must fix.
     pub async fn check(&self) -> Result<(), StoreError> {
         match self.wait.try_lock() {
             Ok(mut wait) => self.is_ready(&mut wait).await.map(drop),
@@ -108,7 +112,8 @@ impl Vacuum {
         Ok(())
     }
 
-    /// Succeeds if only our own `VACUUM` is missing, and then says so, or if nothing is.
+    /// Returns true if only our own `VACUUM` remains to be run, and false if nothing remains. Fails while an older
+    /// snapshot exists, or while another user's `VACUUM` is still needed.
     async fn is_ready(&self, wait: &mut Option<Wait>) -> Result<bool, StoreError> {
         let Some(wait) = wait else { return Ok(false) };
         let mut state = self.state().await?;

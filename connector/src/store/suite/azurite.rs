@@ -1,4 +1,5 @@
-//! Azurite, Microsoft's own stand-in for Azure Blob Storage, with one account and one container. npm installs it below `target`.
+//! This module runs Azurite, Microsoft's own emulator of Azure Blob Storage, with one account and one container. npm
+//! installs it below `target`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! Tests specific to the disk store: crashes, damage and a lost index.
+//! These tests are specific to the disk store, and cover crashes, damage and a lost index.
 
 use super::*;
 use crate::store::disk::{DiskOptions, DiskStore};

@@ -1,5 +1,7 @@
-//! One suite for every implementation of [`Store`], plus tests specific to each: crashes, damage, an unavailable
-//! medium. The tests start real servers. Those that need more than Rust are ignored, and run with `--ignored`.
+//! One suite of tests runs against every implementation of [`Store`].
+//!
+//! Further tests are specific to each store, and cover crashes, damage and an unavailable medium. The tests start real
+//! servers. Tests that need more than Rust installed are ignored by default, and run with `--ignored`.
 
 mod azurite;
 pub(crate) mod disk;

@@ -1,4 +1,4 @@
-//! The object store against a real server.
+//! These tests run the object store against a real server.
 
 use super::azurite::{Azurite, CONTAINER};
 use super::disk::{index, segments, small};

@@ -1,4 +1,4 @@
-//! The PostgreSQL store against a server of its own.
+//! These tests run the PostgreSQL store against a server that they start themselves.
 
 use super::*;
 use crate::store::postgres::{DatabaseAddress, PostgresStore};

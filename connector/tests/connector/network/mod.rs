@@ -1,5 +1,7 @@
-//! A network for tests. Organisations have real CAs, certificates and sockets. The ledger is just a list, of which each
-//! node has its own view. Connectors use in-memory stores unless a test says otherwise.
+//! This module builds a network for tests.
+//!
+//! Organisations have real CAs, certificates and sockets. The ledger is just a list, of which each node has its own
+//! view. Connectors use in-memory stores unless a test says otherwise.
 
 pub mod raw;
 

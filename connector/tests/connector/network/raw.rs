@@ -1,4 +1,5 @@
-//! Hand-written HTTP: a client that sees every byte, a scripted server, and a relay that cuts connections.
+//! This module speaks HTTP without a library. It has a client that sees every byte, a scripted server, and a relay that
+//! cuts connections.
 
 use super::{LEDGER, Member, PATIENCE};
 use parking_lot::Mutex;

@@ -1,4 +1,4 @@
-//! Writes the seeds of all targets below a directory, one directory for each target: what fuzzing starts from.
+//! Writes the seeds from which fuzzing starts. Each target gets its own directory below the given one.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! Replicas that reach each other at once, with disks that take no time.
+//! Provides the benchmarks' cluster, whose links and disks take no time.
 
 use bytes::Bytes;
 use std::collections::VecDeque;

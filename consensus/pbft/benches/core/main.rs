@@ -1,4 +1,5 @@
-//! What the core costs, without disk and network: `cargo bench -p waybill-pbft --bench core [-- NAME-PART...]`.
+//! Measures what the core costs without disk and network. Run it with
+//! `cargo bench -p waybill-pbft --bench core [-- NAME-PART...]`.
 //!
 //! A round covers the whole cluster: one envelope, from its submission until every replica has executed it. A view
 //! change also covers the whole cluster, and each replica has a prepared certificate for every sequence between the

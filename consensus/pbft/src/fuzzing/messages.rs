@@ -1,4 +1,4 @@
-//! Fuzzing a message's encoding, and that of what is encoded within it.
+//! Fuzzes the encoding of a message, and of the values that are encoded inside it.
 
 use crate::message::{
     CheckpointVote, Commit, Fetch, FetchedBody, Message, NewView, NewViewContent, PrePrepare, Prepare, Prepared,

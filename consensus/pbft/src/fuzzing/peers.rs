@@ -1,5 +1,5 @@
-//! The two correct members next to the replica under test and the Byzantine one. They move in lockstep, one step per
-//! choice of the input, and follow the protocol. Without them nothing would ever be decided.
+//! Simulates the two correct members beside the replica under test and the Byzantine member. They follow the protocol
+//! in lockstep, one step per choice of the input. Without them nothing would ever be decided.
 
 use crate::config::{Config, Limits, Timing};
 use crate::io::Signatures;

@@ -1,4 +1,5 @@
-//! Garbage collection: checkpoints, their certificates, and the watermarks.
+//! Signs checkpoints, collects their votes into certificates, and moves the watermarks. This is PBFT's garbage
+//! collection.
 
 use super::Replica;
 use crate::io::{Event, Output, Signatures};
@@ -133,7 +134,8 @@ impl<S: Signatures> Replica<S> {
         if self.config.membership.size() > 1 {
             return self.journal.persist(&record, then, out);
         }
-        // The only replica's synced records already decide every block up to here, so after a power cut it signs the same again.
+        // A single replica need not sync its checkpoint. Its synced records already decide every block up to here, so
+        // after a power cut it signs the same checkpoint again.
         self.journal.record(&record, false, out);
         self.journal.when_written(then);
     }

@@ -1,15 +1,15 @@
-//! The end of an epoch.
+//! Ends an epoch, so that a ledger's replicas can change.
 //!
-//! Membership changes through entries on the ledger itself. A body with such an entry is a *closing* body:
-//! nothing after it is proposed, accepted or executed until it has executed. So the pipeline is empty when the ledger
-//! reports whether the epoch ends there. If it does, nothing more is ordered in this epoch. The replicas continue,
+//! Membership changes through entries on the ledger itself. A body with such an entry is a *closing* body: nothing
+//! after it is proposed, accepted or executed until it has executed. The pipeline is therefore empty when the ledger
+//! reports whether the epoch ends there. If it does, nothing more is sequenced in this epoch. The replicas continue,
 //! changing views if necessary, until that height has a stable checkpoint: **the old epoch certifies its own last
 //! height**, and with that state the members of the next epoch. The next epoch runs in a new `Replica`, and no vote
 //! carries over.
 //!
-//! A view change can bring back a closing body from an earlier view below a proposal from a later one. That proposal
-//! may even be committed. If the epoch ends below it, it is void: no replica has executed it, and its envelopes are
-//! submitted again.
+//! A view change can bring back a closing body from an earlier view, at a sequence below a proposal from a later view.
+//! That proposal may even be committed. If the epoch ends below it, the proposal is void: no replica has executed it,
+//! and its envelopes are submitted again.
 
 use super::Replica;
 use crate::Sequence;
@@ -19,11 +19,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use waybill_types::{Certificate, Envelope};
 
-/// The reply to a message from an epoch that has ended: `last`, the certificate of that epoch's last height. Only
-/// messages that ask for something get a reply, or two replicas would keep answering each other.
+/// Returns the reply to a message from an epoch that has ended. The reply carries `last`, the certificate of that
+/// epoch's last height. Only messages that ask for something get a reply, since two replicas would otherwise keep
+/// answering each other.
 pub fn answer_straggler(message: &Bytes, last: &Certificate) -> Option<Bytes> {
     let (epoch, message) = Message::from_wire(message).ok()?;
-    // A waiting replica keeps sending one of these. If it only waits for its own submission, it only sends complaints.
+    // A waiting replica keeps sending one of these three messages. If it only waits for its own submission, it only
+    // sends complaints.
     let asks = matches!(message, Message::Status(_) | Message::Complain(_) | Message::ViewChange(_));
     (asks && epoch == last.checkpoint.epoch).then(|| Message::Stable(last.clone()).to_wire(epoch))
 }
@@ -42,7 +44,7 @@ impl<S: Signatures> Replica<S> {
     /// Handles the ledger's report that the epoch ends at sequence `last`.
     pub(crate) fn end_epoch(&mut self, last: Sequence, out: &mut Vec<Output>) {
         if last <= self.config.base {
-            // That was the end of the previous epoch. Ours has not executed anything yet.
+            // The report is about the end of the previous epoch. This epoch has not executed anything yet.
             return;
         }
         if self.delivered.sequence != last {

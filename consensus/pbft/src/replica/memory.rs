@@ -2,8 +2,9 @@
 //!
 //! A replica that was restored from a backup, or started with an empty disk and its old key, must not vote, because it
 //! could contradict itself. It cannot detect this alone, but peers show it its own signatures: in certificates, in view
-//! changes, in the prepares that answer its proposals, and in reminders of its prepares. It halts on seeing one that it
-//! has no record of. This is the second line of defence. The first is that the shell binds each key to its journal.
+//! changes, in the prepares that answer its proposals, and in reminders of its prepares. The replica halts when it sees
+//! a signature that it has no record of. This is the second line of defence. The first is that the shell binds each key
+//! to its journal.
 
 use super::Replica;
 use crate::io::{Output, Signatures};
@@ -20,7 +21,7 @@ impl<S: Signatures> Replica<S> {
         let me = self.config.me;
         let height = certificate.checkpoint.height;
         let signed = certificate.signatures.iter().any(|(index, _)| *index == me);
-        // The only replica does not sync its checkpoints.
+        // A single replica does not sync its checkpoints, so it may lose one that it will simply sign again.
         let will_sign_again =
             self.config.membership.size() == 1 && self.log.get(height).is_some_and(|slot| slot.prepared.is_some());
         let forgotten = signed && !will_sign_again && height > self.checkpoints.signed.max(self.log.low());
@@ -53,8 +54,9 @@ impl<S: Signatures> Replica<S> {
         !signed || self.remembers_vote(*view, *sequence, out)
     }
 
-    /// Handles a peer's reminder of one of our prepares. It sends one if our status showed no proposal there, or if we
-    /// have since prepared a different one. The status may be out of date, so we may know the vote by now.
+    /// Handles a peer's reminder of one of our prepares. A peer sends a reminder if our status showed no proposal at
+    /// that sequence, or if we have since prepared a different one. The status may be out of date, so we may know the
+    /// vote by now.
     pub(crate) fn on_reminder(&mut self, from: ReplicaIndex, reminder: Reminder, out: &mut Vec<Output>) {
         let Reminder { view, sequence, digest, signature } = reminder;
         if !self.log.contains(sequence) || view < self.view {

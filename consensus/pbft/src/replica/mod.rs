@@ -1,4 +1,4 @@
-//! The replica's state, and the dispatch of its inputs.
+//! Holds the replica's state, and dispatches each input to the module for its part of the protocol.
 
 mod checkpoint;
 mod epoch;
@@ -52,8 +52,8 @@ pub struct Replica<S> {
     pub(crate) view: View,
     /// The primary of view 0, cached because computing it takes a hash.
     pub(crate) first_primary: ReplicaIndex,
-    /// True from our VIEW-CHANGE for `view` until its NEW-VIEW. Meanwhile we do not vote, but learn from others'
-    /// commits.
+    /// True from our VIEW-CHANGE for `view` until its NEW-VIEW. During that time we do not vote, but still learn from
+    /// the other replicas' commits.
     pub(crate) changing: bool,
     /// The view that we wish for: `view` or a later one.
     pub(crate) wish: View,
@@ -70,9 +70,9 @@ pub struct Replica<S> {
     /// How many views we have requested since a view last executed its whole initial backlog.
     pub(crate) failed_views: u32,
     pub(crate) log: Log,
-    /// What the shell was told to execute.
+    /// The position after the last body that the shell was told to execute.
     pub(crate) delivered: Position,
-    /// What the shell has reported as executed.
+    /// The last sequence that the shell has reported as executed.
     pub(crate) executed: Sequence,
     /// The position after everything accepted in this view has executed. New proposals start here.
     pub(crate) tip: Position,
@@ -80,7 +80,8 @@ pub struct Replica<S> {
     pub(crate) submissions: Submissions,
     pub(crate) journal: Journal,
     pub(crate) silence: Silence,
-    /// Set while one of three replicas asks its peers what it may have forgotten. It does not vote meanwhile.
+    /// Set while this replica, in a cluster of three, asks its peers which votes it may have forgotten. It does not
+    /// vote until that ends.
     pub(crate) recall: Option<Recall>,
     pub(crate) reclaims: Reclaims,
     pub(crate) timers: Timers,
@@ -121,7 +122,8 @@ impl<S: Signatures> Replica<S> {
             Input::HandedOver { from, view } => self.handle_handed_over(from, view, out),
             Input::Reclaimed { from, view } => self.handle_reclaimed(from, view, out),
             Input::SetOrigins(origins) => {
-                // What waits was verified with the old keys, and backups would refuse it.
+                // Drop the waiting envelopes of origins whose key has changed. They were verified with the old key, so
+                // backups would refuse them.
                 self.submissions.retain(|origin| origins.get(&origin) == self.origins.get(&origin));
                 self.origins = origins;
                 self.accept_offers(out);
@@ -242,7 +244,7 @@ impl<S: Signatures> Replica<S> {
         }
         let message = match Message::from_wire(bytes) {
             Ok((epoch, message)) if epoch == self.config.membership.epoch => message,
-            // The peer is already in the next epoch. Sending our status makes it tell us how ours ended.
+            // The peer is already in a later epoch. Our status prompts it to tell us how our epoch ended.
             Ok((epoch, _)) if epoch > self.config.membership.epoch => return self.ask(from, out),
             // The peer is still in an earlier epoch, which is not misbehaviour.
             Ok(_) => return,

@@ -1,4 +1,4 @@
-//! Normal-case operation: pre-prepare, prepare, commit, execute.
+//! Implements PBFT's normal case, in which a body is pre-prepared, prepared, committed and then executed.
 
 use super::Replica;
 use crate::io::{Event, Evidence, Output, Signatures, To};
@@ -132,13 +132,14 @@ impl<S: Signatures> Replica<S> {
         let current = self.view;
         let me = self.config.me;
         let limit = self.config.limits.slot_bodies;
-        // It may arrive before the opening of its view.
+        // A proposal may arrive before the opening of its view, so it can become an offer even during a view change.
         let votable = view == current && primary != me;
         let f = self.config.f();
         let Some(slot) = self.log.open(sequence) else { return };
         let committed = slot.commits.values().filter(|vote| vote.1 == digest).count() > f;
         if view < current && !committed {
-            // We do not need it, and any former primary could fill our memory with such proposals.
+            // We do not need an uncommitted proposal of an earlier view, and any former primary could fill our memory
+            // with them.
             return;
         }
         slot.keep(view, content, limit);
@@ -249,7 +250,7 @@ impl<S: Signatures> Replica<S> {
         self.check_prepared(sequence, out);
     }
 
-    /// A body is durable, so it may execute.
+    /// Records that a body is durable, which allows it to execute.
     pub(crate) fn on_stored(&mut self, sequence: Sequence, digest: Digest, out: &mut Vec<Output>) {
         self.silence.on_durable(sequence);
         if let Some(slot) = self.log.get_mut(sequence) {
@@ -276,7 +277,7 @@ impl<S: Signatures> Replica<S> {
         match known {
             Some((known_view, known_digest, _)) if known_view == view && known_digest == digest => return,
             Some((known_view, ..)) if known_view > view => return,
-            // It adds nothing, unless it contradicts the one that is known.
+            // The sequence is already prepared, so this vote only matters if it contradicts the sender's known prepare.
             _ if done && known.is_none_or(|known| known.0 < view) => return,
             _ => {}
         }
@@ -455,7 +456,7 @@ impl<S: Signatures> Replica<S> {
             return;
         }
         if evidence.kind == Kind::Prepare {
-            // If it has lost its journal rather than lied, the reminder makes it halt.
+            // If the replica has lost its journal rather than lied, the reminder makes it halt.
             let Evidence { replica, view, sequence, first: (digest, signature), .. } = evidence;
             self.send(To::One(replica), &Message::Reminder(Reminder { view, sequence, digest, signature }), out);
         }

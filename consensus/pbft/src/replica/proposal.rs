@@ -1,4 +1,4 @@
-//! The checks that a backup applies to a fresh proposal. Proposals carried over by a new view were accepted before, and
+//! Decides whether a backup accepts a fresh proposal. Proposals that a new view carries over were accepted before, and
 //! are not checked again.
 
 use super::Replica;
@@ -9,7 +9,7 @@ use crate::log::{Content, Offer};
 
 impl<S: Signatures> Replica<S> {
     /// Checks the offer for the sequence after the tip, and says why it is not acceptable now. A correct primary's
-    /// offer passes once we have executed as far as it has, since we then know the same order.
+    /// offer passes once we have executed as far as the primary, since we then have the same state.
     pub(crate) fn judge(&mut self, sequence: Sequence, offer: &Offer) -> Result<Content, &'static str> {
         let known = self.log.get(sequence).and_then(|slot| slot.body(&offer.digest));
         let content = known.map(|stored| stored.content.clone()).ok_or("its body is gone")?;

@@ -1,22 +1,22 @@
-//! Keeps one of three replicas from voting until its peers have told it what it may have forgotten.
+//! Keeps a replica in a cluster of three from voting until its peers have told it what it may have forgotten.
 //!
-//! Two quorums of three share one replica, so a decision can rest on that one's journal alone. If its machine was rolled back,
-//! it could decide the same sequence again with the third. No replica can tell a rollback from a restart, so each asks both
-//! peers whenever it starts. Before it votes again:
+//! Among three replicas, two quorums may share only one replica, so a decision can rest on that replica's journal
+//! alone. If its machine were rolled back, it could decide the same sequence again with the third replica. No replica
+//! can tell a rollback from a restart, so each asks both peers whenever it starts. Before it votes again:
 //!
 //! | it may have forgotten | so it |
 //! |---|---|
 //! | a commit below a checkpoint | catches up with the peers' stable checkpoints |
 //! | a later commit | carries the peers' prepared certificates in its view changes |
 //! | a view change | moves on to the highest view of its peers |
-//! | a proposal or an opening | halts, if a peer has one of its own that it has no record of |
+//! | a proposal or an opening | halts, if a peer knows of one that is missing from its journal |
 //!
-//! A peer that is asked drops the asker's commits that have decided nothing yet. Once both have, no forgotten commit can count
-//! any more, so the answers of a second round are complete.
+//! A peer that is asked drops those of the asker's commits that have not decided anything yet. Once both peers have
+//! done so, no forgotten commit can count any more, so the answers to a second round of questions are complete.
 //!
-//! One peer may be gone for good. So after the first answer the replica waits only for
-//! [`Timing::recall_wait_ms`](crate::Timing::recall_wait_ms). A rollback goes unnoticed only if the one peer that knows of the lost
-//! votes stays away for longer than that.
+//! One peer may be gone for good, so after the first answer the replica waits at most
+//! [`Timing::recall_wait_ms`](crate::Timing::recall_wait_ms). A rollback goes unnoticed only if the one peer that knows
+//! of the lost votes stays away for longer than that.
 
 use super::Replica;
 use crate::io::{Event, Output, Signatures, To};
@@ -30,11 +30,11 @@ use alloc::vec::Vec;
 /// What a replica has learned from its peers since it started.
 #[derive(Debug)]
 pub(crate) struct Recall {
-    /// Names the round. Even in the first, odd in the second.
+    /// The number of the current round of questions. It is even in the first round, and odd in the second.
     number: u64,
     /// Each peer's newest answer, verified.
     answers: BTreeMap<ReplicaIndex, Recollection>,
-    /// How long the first answer waits for the others.
+    /// How long we wait for the remaining answers once the first has arrived.
     wait_ms: u64,
     give_up_at: Option<u64>,
 }
@@ -50,12 +50,14 @@ impl Recall {
 }
 
 impl<S: Signatures> Replica<S> {
-    /// Whether the replica does not vote yet, because it is one of three and has not heard enough from its peers.
+    /// Whether the replica is in a cluster of three, and may not vote yet because it is still asking its peers about
+    /// its earlier votes.
     pub fn is_recalling(&self) -> bool {
         self.recall.is_some()
     }
 
-    /// Starts to ask. A replica without a past asks too, but hardly waits for a peer that is away.
+    /// Starts to ask the peers about our earlier votes. A replica that cannot have voted yet asks too, but waits only
+    /// briefly for an absent peer.
     pub(crate) fn begin_recall(&mut self, may_have_voted: bool, out: &mut Vec<Output>) {
         let timing = self.config.timing;
         let wait_ms = if may_have_voted { timing.recall_wait_ms } else { timing.status_interval_ms };
@@ -75,7 +77,8 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Answers a peer that has started. It sends the commits that it remembers again when it sees our status.
+    /// Answers a peer that has just started, and drops its commits on undecided sequences. The peer resends the commits
+    /// that it remembers when it sees our status.
     pub(crate) fn on_recall(&mut self, from: ReplicaIndex, number: u64, out: &mut Vec<Output>) {
         if !self.config.tolerates_crashes_only() {
             return;
@@ -96,7 +99,7 @@ impl<S: Signatures> Replica<S> {
             prepared: self.log.after(low).filter_map(|(_, slot)| slot.prepared.clone()).collect(),
         };
         self.send(To::One(from), &Message::Recollection(answer), out);
-        // It may not have been running when we asked.
+        // The peer may not have been running when we asked it, so ask again.
         self.ask_to_recall(from, out);
     }
 
@@ -122,7 +125,8 @@ impl<S: Signatures> Replica<S> {
         self.request_sync(out);
     }
 
-    /// Starts to vote, once the answers are in and the ledger has reached their checkpoints.
+    /// Starts to vote, once the answers are in or the wait is over, and the ledger has reached the checkpoints in those
+    /// answers.
     pub(crate) fn end_recall_if_due(&mut self, out: &mut Vec<Output>) {
         let low = self.log.low();
         let now = self.now;
@@ -152,11 +156,11 @@ impl<S: Signatures> Replica<S> {
         self.check_wishes(out);
         self.open_view(out);
         self.accept_offers(out);
-        // What arrived meanwhile may have been ignored.
+        // We may have ignored messages during the recall, so treat each link as reconnected.
         self.config.peers().for_each(|peer| self.handle_reconnected(peer, out));
     }
 
-    /// Checks that we remember our opening and our last proposal, if a peer is in a view of ours.
+    /// Checks that we remember our opening and our last proposal, if a peer is in a view whose primary we are.
     fn remembers_leading(&mut self, view: View, is_open: bool, proposed: Sequence, out: &mut Vec<Output>) -> bool {
         if self.config.primary(view) != self.config.me {
             return true;

@@ -123,7 +123,8 @@ impl<S: Signatures> Replica<S> {
         if !self.is_certified(&newest) {
             return Err(StartError::Stable);
         }
-        // Keep our votes above it even if the ledger has lost the certified blocks. Those are fetched from peers.
+        // Advance the log even if the ledger has lost the certified blocks, so that our votes above the checkpoint are
+        // kept. The blocks are fetched from peers.
         self.log.advance(height);
         self.silence.on_durable(height);
         if height > self.executed {

@@ -1,8 +1,8 @@
-//! Gets envelopes to the primary, and handles a primary that does not order them.
+//! Forwards envelopes to the primary, and deals with a primary that does not sequence them.
 //!
-//! The replica that an envelope was submitted to is responsible for it. It sends the envelope to each new primary, and
-//! complains to all replicas if it is not executed in time. They forward it and start a timer, so a primary that
-//! censors one origin loses its view even though everything else makes progress.
+//! The replica that an envelope was submitted to is responsible for it. That replica sends the envelope to each new
+//! primary, and complains to all replicas if it is not executed in time. They forward it and start a timer, so a
+//! primary that censors one origin loses its view even though everything else makes progress.
 
 use super::Replica;
 use crate::config::NEWER_THAN_THE_RULES;
@@ -28,12 +28,12 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Handles an envelope sent to us as primary. We keep it even if we are not, since we may be soon.
+    /// Handles an envelope sent to us as primary. We keep it even if we are not the primary, since we may soon be.
     pub(crate) fn on_submit(&mut self, envelope: Envelope, bytes: usize, out: &mut Vec<Output>) {
         self.take_envelope(&envelope, bytes, (false, false), out);
     }
 
-    /// Handles an envelope that the primary has not ordered in time.
+    /// Handles an envelope that the primary has not sequenced in time.
     pub(crate) fn on_complain(&mut self, envelope: Envelope, bytes: usize, out: &mut Vec<Output>) {
         if self.take_envelope(&envelope, bytes, (false, true), out) && self.is_voting() {
             self.forward(envelope, out);

@@ -44,7 +44,7 @@ pub(crate) struct Silence {
 }
 
 impl Silence {
-    /// Records that a body of this epoch is durable, or that a stable checkpoint was at startup.
+    /// Records that a body of this epoch is durable, or that a stable checkpoint was found at start-up.
     pub(crate) fn on_durable(&mut self, sequence: Sequence) {
         self.durable = self.durable.max(Some(sequence));
     }
@@ -78,7 +78,7 @@ impl<S: Signatures> Replica<S> {
         if before == Some(boot) {
             return;
         }
-        // A single replica has sent no votes, and neither has one whose view has not started.
+        // No vote can have been lost by a single replica, which sends none, or by a replica whose view has not started.
         if before != Some(CLOSED) && self.config.n() > 1 && self.is_voting() {
             self.silence.silent = (self.view, self.silence.reach(self.config.limits.window));
         }

@@ -1,4 +1,5 @@
-//! Recovers from lost messages: status exchange, fetching bodies by digest, and asking the shell to sync.
+//! Recovers from lost messages. Replicas exchange their status and resend votes, fetch missing bodies by digest, and
+//! ask the shell for certified blocks when votes cannot bring them up to date.
 
 use super::Replica;
 use crate::io::{Output, Signatures, To};

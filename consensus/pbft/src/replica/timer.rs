@@ -1,6 +1,6 @@
-//! The timers that drive view changes, retries and idle checkpoints.
+//! Runs the timers that drive view changes, retries and idle checkpoints.
 //!
-//! An idle replica has no timers: each one only runs while its condition holds. Progress resets a timer, and it
+//! An idle replica has no timers: each one only runs while its condition holds. Progress resets a timer, and the timer
 //! restarts if its condition still holds.
 
 use super::Replica;
@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 /// The interval of lazy checkpoints. A block waits for its checkpoint at most twice as long.
 const LAZY_CHECKPOINT_MS: u64 = 500;
 
-/// The same on a busy node. A block waits at most this long.
+/// The interval of lazy checkpoints on a busy node. A block waits for its checkpoint at most this long.
 const BUSY_CHECKPOINT_MS: u64 = 4_000;
 /// The interval of prompt checkpoints, unless the configured one is shorter.
 const PROMPT_CHECKPOINT_MS: u64 = 10;
@@ -28,11 +28,11 @@ pub(crate) struct Timers {
     pub busy: bool,
     /// Whether checkpoints are urgent, because consumers see a block only once it is certified.
     pub prompt_checkpoints: bool,
-    /// A proposal of this view must be executed by then.
+    /// The deadline for executing a proposal of this view.
     pub execution: Option<u64>,
-    /// What we have executed must have a stable checkpoint by then.
+    /// The deadline for the executed blocks to get a stable checkpoint.
     pub coverage: Option<u64>,
-    /// The view that we have requested must start by then.
+    /// The deadline for the view that we have requested to start.
     pub new_view: Option<u64>,
     /// When to send our status.
     pub status: Option<u64>,
@@ -54,7 +54,7 @@ pub(crate) struct Timers {
     pub uncovered_since: Option<u64>,
     /// How many status messages we have sent since the last progress.
     pub statuses: u32,
-    /// We know of a view, proposal or checkpoint beyond what we have.
+    /// Whether we know of a view, proposal or checkpoint beyond what we have.
     pub behind: bool,
 }
 
@@ -113,8 +113,8 @@ impl<S: Signatures> Replica<S> {
         self.timers.lazy_checkpoints = lazy && self.config.rules.let_checkpoints_wait();
     }
 
-    /// As primary, lets lazy checkpoints wait up to four seconds, if the rules allow it. Where many ledgers take turns, each block
-    /// would otherwise have its own, which costs as much as the block.
+    /// As primary, lets lazy checkpoints wait up to four seconds, if the rules allow it. Where many ledgers take turns,
+    /// each block would otherwise get its own checkpoint, which costs as much as the block.
     pub fn set_busy(&mut self, busy: bool) {
         self.timers.busy = busy && self.config.rules.let_checkpoints_wait_longer();
     }
@@ -150,7 +150,8 @@ impl<S: Signatures> Replica<S> {
         self.repeat_after(self.config.timing.complaint_timeout_ms)
     }
 
-    /// Never shorter than configured, because peers rate-limit their answers.
+    /// Returns the interval between status messages. It is never shorter than configured, because peers rate-limit
+    /// their answers.
     fn status_interval(&self) -> u64 {
         let configured_ms = self.config.timing.status_interval_ms;
         self.repeat_after(configured_ms).max(configured_ms) << self.timers.statuses.min(4)
@@ -165,8 +166,9 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// How long an executed block may lack its checkpoint before we miss that. Only the primary knows whether it is busy, so it
-    /// may be, unless it has asked for the checkpoint or has fallen silent.
+    /// Returns how long an executed block may lack its checkpoint before we start to expect one. Only the primary knows
+    /// whether it is busy, so we assume that it is, unless it has already asked for the checkpoint or has fallen
+    /// silent.
     fn uncovered_ms_max(&self) -> u64 {
         let may_be_busy = self.config.rules.let_checkpoints_wait_longer()
             && self.tip.checkpoint <= self.log.low()
@@ -181,7 +183,7 @@ impl<S: Signatures> Replica<S> {
         self.timers.view_timeout_ms.saturating_mul(1 << doublings)
     }
 
-    /// Something was executed or has become stable.
+    /// Resets the timers that wait for progress. Called when a block has executed or a checkpoint has become stable.
     pub(crate) fn on_progress(&mut self) {
         self.timers.execution = None;
         self.timers.status = None;
@@ -312,8 +314,9 @@ impl<S: Signatures> Replica<S> {
         f > 0 && (voted || self.checkpoints.has_votes_after(self.executed, f))
     }
 
-    /// Whether one of three replicas has voted in this view on something that we have not executed. If the primary is gone,
-    /// that replica cannot end the view without our wish. Votes of earlier views may never come to anything.
+    /// Whether, in a cluster of three, a replica has voted in this view on something that we have not executed. If the
+    /// primary is gone, that replica cannot end the view without our wish. Votes of earlier views do not count, since
+    /// they may never lead to a decision.
     fn has_missed_a_round(&self) -> bool {
         let is_current = |view: u64| view >= self.view;
         let has_votes = |slot: &Slot| {

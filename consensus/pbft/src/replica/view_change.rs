@@ -1,10 +1,10 @@
-//! View changes: wishing for a view, requesting it, and entering it.
+//! Changes the view in three steps: a replica wishes for a view, requests it, and enters it.
 //!
 //! We add one step to classic PBFT. When its timer expires, a replica first only *wishes* for the next view, in its
 //! status messages, and keeps voting. It sends its VIEW-CHANGE, which gives up the current view, once a quorum wishes
-//! for that view or a later one. Without this step, a replica that was cut off for a while would leave its view alone,
-//! and after reconnecting could not vote until the others happened to change views too. A wish promises nothing, so it
-//! is neither signed nor stored. Safety still rests on the VIEW-CHANGE alone.
+//! for that view or a later one. Without this step, a replica that was cut off for a while would be the only one to
+//! leave its view, and after reconnecting could not vote until the others happened to change views too. A wish promises
+//! nothing, so it is neither signed nor stored. Safety still rests on the VIEW-CHANGE alone.
 //!
 //! The stateless part, verifying view changes and choosing proposals, is in [`new_view`](crate::new_view).
 
@@ -33,12 +33,12 @@ pub(crate) struct ReceivedViewChange {
 #[derive(Debug)]
 pub(crate) struct Opening {
     pub message: NewView,
-    /// Whether we may send it. Backups always may. Its primary must wait until it is durable.
+    /// Whether we may send the opening. Backups always may, but the primary must wait until it is durable.
     pub shown: bool,
     /// The sequence after which its proposals start (min-s). Everything up to there is already decided, so nothing is
     /// proposed there in this view, even if we or the primary have not executed that far.
     pub min: Sequence,
-    /// What it proposes again, in the order of sequences (O).
+    /// The proposals that the opening carries over from earlier views (O), ascending by sequence.
     pub proposals: Vec<Proposal>,
 }
 
@@ -49,7 +49,8 @@ impl<S: Signatures> Replica<S> {
         self.check_wishes(out);
     }
 
-    /// A primary may end its own view, which it could also do by silence. Like any wish, this promises nothing.
+    /// Wishes for the next view when the current primary gives up its own. This gives the primary no new power, since
+    /// it could also end its view by falling silent. Like any wish, this one promises nothing.
     pub(crate) fn handle_handed_over(&mut self, from: ReplicaIndex, view: View, out: &mut Vec<Output>) {
         if view == self.view && from == self.primary() {
             self.wish_next(Reason::HandOver, out);
@@ -71,8 +72,8 @@ impl<S: Signatures> Replica<S> {
         self.check_wishes(out);
     }
 
-    /// A peer has requested this view, or is in it. Where nobody lies, that shows that a quorum has wished for it, and we may be
-    /// the only other replica that is left.
+    /// Joins a view that a peer has requested or entered, in a cluster that only tolerates crashes. There no replica
+    /// lies, so a quorum must have wished for that view, and we may be the only other replica that is left.
     pub(crate) fn on_view_reached(&mut self, view: View, out: &mut Vec<Output>) {
         if self.config.tolerates_crashes_only() {
             self.wish(view, Reason::Joined, out);
@@ -80,8 +81,8 @@ impl<S: Signatures> Replica<S> {
     }
 
     /// Joins a wish that more than f others share: at least one of them is correct, so faulty replicas alone cannot
-    /// cause a view change. Nor can one of three, which may be the one that is cut off. Requests the view once a quorum
-    /// wishes for it.
+    /// cause a view change. In a cluster of three, one peer's wish is not enough either, since that peer may be the one
+    /// that is cut off. Requests the view once a quorum wishes for it.
     pub(crate) fn check_wishes(&mut self, out: &mut Vec<Output>) {
         if self.is_recalling() {
             return;
@@ -138,7 +139,7 @@ impl<S: Signatures> Replica<S> {
             return self.blame(from, "another replica's view change", out);
         }
         if message.view < self.view || (message.view == self.view && !self.changing) {
-            // It is behind, or has missed the opening.
+            // The sender is behind, or has missed the opening.
             if self.may_answer(from) {
                 self.show_view(from, out);
             }

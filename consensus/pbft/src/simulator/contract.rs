@@ -1,4 +1,5 @@
-//! A contract that the toy ledger runs for each envelope. Its verdicts, fuel and state go into the state root that replicas certify.
+//! Provides a contract that the toy ledger runs for each envelope. Its verdicts, fuel and state go into the state root
+//! that replicas certify.
 
 use std::sync::LazyLock;
 use waybill_sandbox::{Batch, Call, Module, State};

@@ -1,4 +1,4 @@
-//! One line per transition.
+//! Describes each transition in one line, for a run's trace.
 
 use crate::io::Input;
 use crate::message::Message;

@@ -1,5 +1,5 @@
-//! A simulated journal. Queued records can be lost in a process crash, written ones in a machine crash, and synced ones
-//! never.
+//! Simulates a journal. A process crash can lose queued records, and a machine crash can also lose written records.
+//! Synced records are never lost.
 
 use super::random::Random;
 use crate::config::Config;

@@ -1,4 +1,4 @@
-//! Votes on the next membership, and nodes on their way from one epoch to the next.
+//! Simulates the votes on the next membership, and moves nodes from one epoch to the next.
 
 use super::world::{Event, World};
 use crate::io::Input;

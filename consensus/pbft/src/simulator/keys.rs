@@ -1,4 +1,4 @@
-//! Signatures for simulated nodes.
+//! Signs and verifies for simulated nodes, with either cheap signatures or Ed25519.
 
 use crate::io::Signatures;
 use ring::signature::{Ed25519KeyPair, KeyPair};

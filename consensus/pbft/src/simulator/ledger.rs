@@ -1,4 +1,4 @@
-//! A toy ledger: a chain of body digests, how far each origin has come, and who the replicas are.
+//! Implements a toy ledger, which keeps a chain of body digests, each origin's progress, and the membership.
 
 use super::contract::Contract;
 use crate::Sequence;

@@ -1,4 +1,5 @@
-//! A deterministic simulator around the production core. A single event heap and a seed determine the whole run.
+//! Simulates a cluster deterministically around the production core. A single event heap and a seed determine the whole
+//! run.
 //!
 //! A run has two phases. In the first, links drop, duplicate, reorder, delay and partition; disks are slow and lose
 //! unsynced data; nodes crash and restart; memberships change; and up to f nodes of each membership are faulty, from
@@ -10,15 +11,15 @@
 //! |---|---|
 //! | [`plan`] | the parameters that a seed generates: limits, delays, faults, reconfigurations |
 //! | [`world`] | the event heap, and a run from its start to its end |
-//! | `network` | links: what they do to messages, and what faulty nodes do to theirs |
+//! | `network` | links: what they do to messages, and how faulty nodes tamper with their own messages |
 //! | `shell` | a toy shell: performs a replica's outputs, executes, fetches blocks, submits |
-//! | `faults` | crashes, partitions, corrupt journals, and their end |
-//! | `epochs` | votes on the next membership, and from one epoch to the next |
+//! | `faults` | crashes, partitions and corrupt journals, and how they heal |
+//! | `epochs` | votes on the next membership, and the move from one epoch to the next |
 //! | `node`, `disk`, `ledger` | one node: clock, replica, journal, toy ledger |
 //! | `contract` | the real sandbox under the toy ledger, in some runs |
 //! | [`byzantine`] | what a faulty node does to its replica's messages |
 //! | [`oracle`] | safety after every event, liveness at the end |
-//! | [`keys`] | cheap signatures for bulk, Ed25519 for some |
+//! | [`keys`] | cheap signatures for most runs, and Ed25519 for some |
 //!
 //! # What a run does not show
 //! Time only passes between events, so there are no races and no computation takes time. Faults inside the journal

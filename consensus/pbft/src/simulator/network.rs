@@ -1,5 +1,5 @@
-//! Links between nodes, which drop, duplicate, reorder, delay and partition. Faulty nodes' messages are tampered with
-//! here.
+//! Simulates the links between nodes, which drop, duplicate, reorder, delay and partition. Faulty nodes' messages are
+//! tampered with here.
 
 use super::byzantine::{Attacker, Behaviour, Sent};
 use super::describe::describe_message;

@@ -1,4 +1,4 @@
-//! One simulated node: a replica, its disk and its ledger.
+//! Defines one simulated node, which has a replica, a disk and a ledger.
 
 use super::contract::Contract;
 use super::disk::{Disk, Loss};

@@ -1,4 +1,4 @@
-//! The invariants that must always hold. A violation ends the run.
+//! Checks the invariants that must always hold. A violation ends the run.
 
 use super::keys::Keys;
 use super::ledger::Ledger;

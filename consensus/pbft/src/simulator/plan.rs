@@ -1,4 +1,4 @@
-//! The parameters that a seed generates.
+//! Derives a run's parameters from its seed: limits, delays, faults and reconfigurations.
 
 use super::byzantine::Behaviour;
 use super::keys::Keys;

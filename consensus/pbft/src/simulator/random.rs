@@ -1,4 +1,4 @@
-//! The one source of randomness: SplitMix64 (Steele, Lea, Flood, 2014).
+//! Provides the simulator's only source of randomness, SplitMix64 (Steele, Lea, Flood, 2014).
 
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);

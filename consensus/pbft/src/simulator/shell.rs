@@ -1,4 +1,5 @@
-//! A toy shell around each replica: performs its outputs in order, executes, fetches blocks, submits.
+//! Implements a toy shell around each replica. The shell performs the replica's outputs in order, executes bodies,
+//! fetches blocks and submits envelopes.
 
 use super::byzantine::Behaviour;
 use super::ledger::newer_entry;

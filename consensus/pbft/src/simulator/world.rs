@@ -1,4 +1,4 @@
-//! The event heap, and a run from its start to its end.
+//! Holds the event heap, and drives a run from its start to its end.
 
 use super::Counts;
 use super::byzantine::{Behaviour, Mind};

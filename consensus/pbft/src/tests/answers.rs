@@ -1,4 +1,4 @@
-//! Answers to peers: they contain what the peer lacks and nothing that it has, and are rate-limited.
+//! Tests that answers to a peer contain what it lacks and nothing that it has, and that they are rate-limited.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare, prepare};

@@ -1,5 +1,5 @@
-//! Catching up (row 14 of the test plan in `mod.rs`): which peers the shell is asked to fetch blocks from, how often,
-//! and how the replica handles the result. The ledger crate tests the verification of the blocks.
+//! Tests catching up (row 14 of the test plan in `mod.rs`): which peers the shell is asked to fetch blocks from, how
+//! often, and how the replica handles the result. The ledger crate tests the verification of the blocks.
 
 use super::cluster::{Cluster, Step};
 use super::normal::signed;

@@ -1,4 +1,4 @@
-//! Checkpoints, catch-up and divergence.
+//! Tests that blocks get their checkpoints, that replicas catch up with them, and that a diverged replica stops.
 
 use super::cluster::{Cluster, envelope};
 use crate::message::{CheckpointVote, Message};

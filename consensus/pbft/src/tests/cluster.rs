@@ -1,5 +1,5 @@
-//! A cluster under a test's control: time only passes on request, links deliver instantly, and the test decides when
-//! disks sync.
+//! Provides a cluster under a test's control: time only passes on request, links deliver instantly, and the test
+//! decides when disks sync.
 
 use crate::answer_straggler;
 use crate::io::{Event, Evidence, Input, Output, PersistId, Restored, To};

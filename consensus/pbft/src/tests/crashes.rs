@@ -1,5 +1,5 @@
-//! Crashes (row 12 of the test plan in `mod.rs`). A replica may crash before any output, keeping either all written
-//! records or only the synced ones. It then resends identical bytes, and never contradicts them.
+//! Tests crashes (row 12 of the test plan in `mod.rs`). A replica may crash before any output, keeping either all
+//! written records or only the synced ones. It must then resend identical bytes, and never contradict them.
 
 use super::cluster::Cluster;
 use crate::io::Input;

@@ -1,4 +1,4 @@
-//! Golden vectors. Changing one changes the protocol, or the meaning of old journals.
+//! Pins the encodings with golden vectors. Changing a vector changes the protocol, or the meaning of old journals.
 
 use crate::message::{
     Commit, Fetch, FetchedBody, Message, NewView, PrePrepare, Prepare, Prepared, Reminder, Status, ViewChange,

@@ -1,4 +1,4 @@
-//! Epochs: the ledger's own entries change the replicas, and no vote crosses an epoch.
+//! Tests that the ledger's own entries change its replicas, and that no vote crosses an epoch.
 
 use super::cluster::{Cluster, NOW_MS};
 use super::normal::{prepare, signed};

@@ -1,4 +1,4 @@
-//! Adaptive timeouts: load alone never ends a view, and never protects a faulty leader.
+//! Tests adaptive timeouts: load alone never ends a view, and never protects a faulty leader.
 
 use super::cluster::Cluster;
 use super::machines::Machines;

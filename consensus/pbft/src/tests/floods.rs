@@ -1,5 +1,5 @@
-//! Floods (row 17 of the test plan in `mod.rs`). Whatever one peer sends, memory use and answers stay bounded, other
-//! peers' data is not displaced, and the cluster keeps working without that peer.
+//! Tests floods (row 17 of the test plan in `mod.rs`). Whatever one peer sends, memory use and answers stay bounded,
+//! other peers' data is not displaced, and the cluster keeps working without that peer.
 
 use super::cluster::{Cluster, NOW_MS, envelope};
 use super::normal::{pre_prepare, prepare, signed};

@@ -1,5 +1,5 @@
-//! A replica halts when shown a signature of its own that it has no record of, unless it need not remember it. Also
-//! covers messages that cross the end of an epoch.
+//! Tests that a replica halts when shown a signature of its own that it has no record of, unless it need not remember
+//! it. The file also covers messages that cross the end of an epoch.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare, prepare, signed};

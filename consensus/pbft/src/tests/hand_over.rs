@@ -1,4 +1,4 @@
-//! A primary that gives up its view.
+//! Tests that a primary can give up its view, and that no other replica can do so for it.
 
 use super::cluster::Cluster;
 use crate::ReplicaIndex;

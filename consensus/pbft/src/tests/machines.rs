@@ -1,4 +1,5 @@
-//! A simulator of load: four machines, each with one processor and one queue for the replicas of hundreds of partitions.
+//! Simulates load on four machines, each of which has one processor and one queue for the replicas of hundreds of
+//! partitions.
 
 use super::cluster::{NOW_MS, envelope};
 use crate::failure_detector::{FailureDetector, PING_INTERVAL_MS};

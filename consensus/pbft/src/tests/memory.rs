@@ -1,4 +1,4 @@
-//! Amnesia: a replica with an outdated journal is shown its own signatures, and halts.
+//! Tests that a replica with an outdated journal is shown its own signatures, and halts.
 
 use super::cluster::Cluster;
 use super::silence::propose;

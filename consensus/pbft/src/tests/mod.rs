@@ -1,34 +1,35 @@
-//! Readable test cases on a cluster whose links and disks the test controls, and a fixed set of simulator seeds.
+//! Tests the protocol on a cluster whose links and disks each test controls. The simulator's fixed seeds are in
+//! `tests/pbft/simulation.rs`.
 //!
 //! | file | what it shows |
 //! |---|---|
 //! | `normal` | what counts towards a quorum, what must be durable first, what a backup refuses, equivocation |
 //! | `checkpoints` | coverage, catch-up, lost last messages, divergence, certificates |
-//! | `catch_up` | whom blocks are asked of, how often, and what a replica does with them |
-//! | `opening` | what a view change proves and a new view must propose, as functions |
-//! | `view_changes` | replaced primaries, batches that come back, null requests, timeouts, censorship |
+//! | `catch_up` | which peers are asked for blocks, how often, and what a replica does with the blocks |
+//! | `opening` | the pure functions that decide what a view change proves and what a new view must propose |
+//! | `view_changes` | replaced primaries, batches that are carried over, null requests, timeouts, censorship |
 //! | `hand_over` | a primary that gives up its view |
-//! | `primaries` | equivocation to every split, slow primaries, holes, invalid bodies, proposals and openings |
-//! | `timers` | when time runs, and what gives a primary more of it |
+//! | `primaries` | equivocation to every split of the backups, slow primaries, holes, invalid bodies, proposals and openings |
+//! | `timers` | when timers run, and what gives a primary more time |
 //! | `recovery` | restarts: identical votes, no second vote, what the journal must hold |
-//! | `restarts` | what each record is needed for, and what must not come of it |
+//! | `restarts` | why each record is needed, and what replaying it must not cause |
 //! | `crashes` | a crash before any output of any replica |
-//! | `silence` | what is said before it is durable, and not again when the machine has stopped |
-//! | `memory` | a replica that has forgotten what it said |
-//! | `forgotten` | its own signatures that a replica has no memory of, and what is said across epochs |
+//! | `silence` | votes that are sent before they are durable, and silence on them after a machine crash |
+//! | `memory` | a replica that has forgotten its votes |
+//! | `forgotten` | a replica that is shown its own forgotten signatures, and messages that cross epochs |
 //! | `epochs` | the end of an epoch and the beginning of the next |
-//! | `requests` | each envelope once, bounds on what peers and origins make us hold |
-//! | `queues` | the submissions by themselves |
-//! | `answers` | what a peer is told, and what not |
-//! | `floods` | what one peer can make us hold and say, whatever it sends |
-//! | `replay` | signatures shown where they do not belong |
-//! | `votes` | which of two votes stands, what certificates and decisions rest on, what is asked for |
-//! | `units` | slots, watermarks and remembered signatures by themselves |
+//! | `requests` | each envelope executes once, and what peers and origins can make us hold is bounded |
+//! | `queues` | `Submissions` in isolation |
+//! | `answers` | what a peer is sent, and what it is not sent |
+//! | `floods` | the bounds on what one peer can make us hold and send |
+//! | `replay` | signatures that are reused outside their context |
+//! | `votes` | which of two votes counts, what certificates and decisions need, and what is requested from peers |
+//! | `units` | slots, watermarks and the signature cache in isolation |
 //! | `shell` | a shell that breaks its contract |
 //! | `encoding` | golden vectors |
-//! | `model` | the view change with four replicas, one of them faulty, over three views, without a gap |
-//! | `scripts` | the hard cases as stories with recorded logs, to be read |
-//! | `unsaid` | what seeds have found, each in its smallest form |
+//! | `model` | an exhaustive model of the view change with four replicas, one of them faulty, over three views |
+//! | `scripts` | the hard cases as readable scripts with recorded logs |
+//! | `unsaid` | minimal regression tests for bugs that seeds have found |
 //!
 //! # The Byzantine test plan
 //! Each numbered row is a property, with the tests that show it. Test files refer to these numbers.

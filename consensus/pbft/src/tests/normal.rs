@@ -1,4 +1,4 @@
-//! Normal-case operation: what counts towards a quorum, and what must be durable first.
+//! Tests the normal case: what counts towards a quorum, and what must be durable first.
 
 use super::cluster::{Cluster, body, envelope};
 use crate::Sequence;

@@ -1,4 +1,4 @@
-//! The pure functions that verify a view change and choose a new view's proposals.
+//! Tests the pure functions that verify a view change and choose a new view's proposals.
 
 use crate::config::Config;
 use crate::io::Signatures;

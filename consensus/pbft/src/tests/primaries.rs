@@ -1,4 +1,5 @@
-//! Faulty primaries (rows 7, 9 and 10 of the test plan in `mod.rs`): what they can try, and that it gains them nothing.
+//! Tests that a faulty primary gains nothing from the attacks that it can try (rows 7, 9 and 10 of the test plan in
+//! `mod.rs`).
 
 use super::cluster::{Cluster, NOW_MS, body};
 use super::normal::{has_sent, pre_prepare, prepare, signed};

@@ -1,4 +1,4 @@
-//! The submissions by themselves: what is held of an origin, and what goes into a body.
+//! Tests `Submissions` in isolation: which of an origin's envelopes are held, and which go into a body.
 
 use super::cluster::envelope;
 use crate::config::{Config, Limits};

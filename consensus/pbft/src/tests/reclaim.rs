@@ -1,4 +1,4 @@
-//! The primary of view 0 asks for the view back.
+//! Tests that the primary of view 0, and no other replica, can ask to become the primary again.
 
 use super::cluster::Cluster;
 use crate::io::Input;

@@ -1,4 +1,4 @@
-//! Restarts: a replica repeats its earlier votes, and never contradicts them.
+//! Tests that a restarted replica repeats its earlier votes, and never contradicts them.
 
 use super::cluster::{Cluster, body};
 use super::normal::pre_prepare;

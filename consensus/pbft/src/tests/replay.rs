@@ -1,5 +1,5 @@
-//! Replay (row 16 of the test plan in `mod.rs`): a signature for one network, cluster, epoch, view, sequence or type is
-//! not valid for any other.
+//! Tests replay (row 16 of the test plan in `mod.rs`): a signature for one network, cluster, epoch, view, sequence or
+//! type is not valid for any other.
 //!
 //! Each kind of message is built with a signature that was made for something else, and must have no effect. The
 //! genuine message must have its effect, so that a replica that ignores everything cannot pass.

@@ -1,4 +1,4 @@
-//! Submissions, and the bounds of what peers and origins can make a replica hold.
+//! Tests submissions, and the bounds on what peers and origins can make a replica hold.
 
 use super::cluster::{Cluster, body, envelope};
 use super::normal::pre_prepare;

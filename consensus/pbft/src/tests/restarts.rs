@@ -1,4 +1,4 @@
-//! Restarts, record by record: why each is needed, and what it must not cause.
+//! Tests restarts record by record: why each kind of record is needed, and what replaying it must not cause.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare, prepare};

@@ -1,4 +1,4 @@
-//! A shell that breaks its contract: the replica reports it, and still never contradicts its own votes.
+//! Tests a shell that breaks its contract. The replica must report it, and still never contradict its own votes.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare};

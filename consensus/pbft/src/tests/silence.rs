@@ -1,4 +1,4 @@
-//! Votes that are sent before they are durable, and a replica's silence after a machine crash.
+//! Tests that votes are sent before they are durable, and that a replica stays silent on them after a machine crash.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare, prepare};

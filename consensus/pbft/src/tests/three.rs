@@ -1,4 +1,4 @@
-//! Three replicas, of which one may be down and none may lie.
+//! Tests clusters of three replicas, of which one may be down and none may lie.
 
 use super::cluster::Cluster;
 use crate::Timing;

@@ -1,5 +1,5 @@
-//! Timers (row 8 of the test plan in `mod.rs`). They start when something is received, double with each failed view up
-//! to a limit, and only progress gives a primary more time.
+//! Tests the timers (row 8 of the test plan in `mod.rs`). They start when something is received and double with each
+//! failed view up to a limit, and only progress gives a primary more time.
 
 use super::cluster::{Cluster, body, envelope};
 use super::normal::{has_sent, pre_prepare, prepare};

@@ -1,4 +1,5 @@
-//! The small parts by themselves: what a slot keeps, what signatures are remembered, when a position is a checkpoint.
+//! Tests the small parts in isolation: what a slot keeps, which signatures are cached, and when a position is a
+//! checkpoint.
 
 use super::opening::sign;
 use crate::io::{PersistId, Signatures};

@@ -1,8 +1,9 @@
-//! Minimal regression tests for bugs that the simulator found. Some live in the file for their subject:
+//! Holds minimal regression tests for bugs that the simulator found. Some of the tests are in the file for their
+//! subject:
 //!
 //! | seeds | what happened | test |
 //! |---|---|---|
-//! | 1273, n = 4 | a new primary showed an opening that it could forget | here |
+//! | 1273, n = 4 | a new primary sent an opening that was not durable yet | here |
 //! | 41, n = 1 | a checkpoint that was signed before a crash was never certified | here |
 //! | 374, 643, 940, 1253, n = 1 | a checkpoint that was executed before a crash was never signed | `silence::what_was_executed_and_not_signed_before_a_restart_is_signed_after_it` |
 //! | 3344, 6061, n = 4 | a backup that the primary left out lagged, and asked nobody | `checkpoints::a_backup_that_the_primary_leaves_out_of_everything_follows_the_others_all_the_same` |

@@ -1,4 +1,4 @@
-//! View changes and their liveness.
+//! Tests view changes, and that the cluster makes progress again after them.
 
 use super::cluster::Cluster;
 use super::normal::{pre_prepare, signed};

@@ -1,4 +1,4 @@
-//! Individual votes: which of a replica's two votes counts, what a certificate and a decision need, and what is
+//! Tests individual votes: which of a replica's two votes counts, what a certificate and a decision need, and what is
 //! requested when a vote cannot be used.
 
 use super::cluster::{Cluster, body};

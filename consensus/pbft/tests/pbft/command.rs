@@ -1,4 +1,4 @@
-//! A seed determines the whole run: the binary prints the same bytes in every process.
+//! Tests that a seed determines the whole run, so that the simulator prints the same bytes in every process.
 
 use std::process::{Command, Output};
 

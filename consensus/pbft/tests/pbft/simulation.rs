@@ -1,7 +1,7 @@
-//! A fixed set of the simulator's seeds: 480 runs with four replicas, 120 with seven, 60 with one, 60 with three, and 20 with four and
-//! seven replicas whose signatures are real Ed25519. Most of them are in the ignored tests.
+//! Runs a fixed set of the simulator's seeds: 480 runs with four replicas, 120 with seven, 60 with one, 60 with three,
+//! and 20 with four and seven replicas whose signatures are real Ed25519. Most of them are in the ignored tests.
 //!
-//! More: `cargo run --release -p waybill-pbft --bin pbft-sim -- --seeds 0..1000 --n 4`.
+//! To run more seeds, use `cargo run --release -p waybill-pbft --bin pbft-sim -- --seeds 0..1000 --n 4`.
 
 use std::ops::Range;
 use std::thread;

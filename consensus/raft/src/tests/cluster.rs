@@ -1,4 +1,4 @@
-//! Leader failures, returning members, partitions, message loss and snapshots.
+//! Tests a group under leader failures, returning members, network partitions, message loss and snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! A machine that counts, links with faults, members that can be stopped and started.
+//! The harness for Raft's tests provides a machine that counts, links with faults, and members that can be stopped and
+//! started.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, Read, Write};

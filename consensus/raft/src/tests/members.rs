@@ -1,4 +1,4 @@
-//! Membership changes: the group follows its generations, whichever member leads and whichever is down.
+//! Tests membership changes: the group follows its generations, whichever member leads and whichever is down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

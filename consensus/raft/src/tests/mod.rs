@@ -1,13 +1,13 @@
-//! Groups of several members in one process, on real journals, over links that break when a test says so.
+//! Tests Raft groups of several members in one process, on real journals, over links that a test can break.
 //!
-//! | file | tells |
+//! | file | contains |
 //! |---|---|
 //! | `harness` | a machine that counts, links with faults, members that can be stopped and started |
 //! | `suite` | openraft's own suite over our log and state machine |
 //! | `storage` | what survives a crash: votes, torn tails, half-applied entries, lost files |
-//! | `cluster` | leaders that go, members that come back, partitions, losses, snapshots |
+//! | `cluster` | leaders that fail, members that come back, network partitions, message loss, snapshots |
 //! | `writes` | a write returns once the member that asked has applied it |
-//! | `members` | members that come and go |
+//! | `members` | members that join and leave |
 //! | `hostile` | a member that lies |
 
 mod cluster;

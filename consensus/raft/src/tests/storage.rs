@@ -1,4 +1,5 @@
-//! What survives a crash: votes, torn tails, half-applied entries, lost files.
+//! Tests what a member's storage keeps across a crash, including votes, torn tails, half-applied entries and lost
+//! files.
 
 use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};

@@ -1,4 +1,4 @@
-//! openraft's own suite over our log and state machine.
+//! Runs openraft's own test suite over our log and state machine.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A write returns once the member that asked has applied it, whichever release leads.
+//! Tests that a write returns only once the member that asked has applied it, whichever release the leader runs.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;

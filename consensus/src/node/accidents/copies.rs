@@ -1,6 +1,6 @@
-//! Copies of certified ledgers for a backup, and putting them into the archive of a node that has not started yet.
+//! Copies certified ledgers for a backup, and seeds the archive of a node that has not started yet.
 //!
-//! That node has promised nothing about them. It starts as a learner that has fetched these blocks.
+//! The seeded node has made no promises about these blocks, so it starts like a learner that has fetched them.
 
 use crate::node::ledgers::feed::next_range;
 use crate::node::ledgers::starter::CHECKPOINT_INTERVAL;
@@ -17,7 +17,7 @@ use waybill_types::{ClusterId, Codec, Height, LedgerId, Membership, NetworkId, c
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// What brings a copy of a ledger forward.
+/// One step that advances a copy of a ledger.
 #[derive(Clone, Debug)]
 pub enum Stretch {
     /// An encoded [`Cut`], in place of the blocks up to it.
@@ -40,7 +40,7 @@ impl Stretch {
         Ok((range.certificate.checkpoint.height, Stretch::Blocks(Box::new(range))))
     }
 
-    /// Its approximate size.
+    /// The approximate size of the stretch.
     pub fn size_bytes(&self) -> usize {
         match self {
             Stretch::Cut(cut) => cut.len(),
@@ -55,7 +55,7 @@ pub struct Seeding {
     network: NetworkId,
 }
 
-/// One ledger in it.
+/// One ledger in the archive that is being seeded.
 pub struct Seeded {
     partition: Partition,
     reader: Reader,
@@ -81,7 +81,7 @@ impl Seeding {
         Ok(GlobalLedger::import_extract(&self.archive, exported)?)
     }
 
-    /// The global ledger in the archive, if it goes by an extract.
+    /// Opens the archive's global ledger if it is based on a hidden member's extract.
     pub fn extract(&self, genesis: &Genesis) -> Result<Option<GlobalLedger>, Failure> {
         if !GlobalLedger::has_stored_extract(&self.archive)? {
             return Ok(None);
@@ -89,12 +89,12 @@ impl Seeding {
         Ok(Some(GlobalLedger::open(self.archive.clone(), Arc::new(genesis.clone()))?).filter(GlobalLedger::has_extract))
     }
 
-    /// Takes a ledger back to this block. It must not be open.
+    /// Rewinds a ledger so that `last` is its last block. The ledger must not be open.
     pub fn rewind(&self, ledger: LedgerId, last: Height) -> Result<(), Failure> {
         Ok(rebuild::reset(&self.archive, ledger, last)?)
     }
 
-    /// Makes another node's archive fit for its successor.
+    /// Prepares another node's archive for use by that node's successor.
     pub fn inherit(&self) -> Result<(), Failure> {
         Ok(GlobalLedger::unshare(&self.archive)?)
     }
@@ -117,12 +117,13 @@ impl Seeded {
         self.partition.system().is_some_and(|system| system.hides_members())
     }
 
-    /// The ledger as far as it has come.
+    /// A reader of the ledger, as far as it has been seeded.
     pub fn reader(&self) -> &Reader {
         &self.reader
     }
 
-    /// Executes what the ledger lacks of these stretches, and writes it to the archive. The result must be what was certified.
+    /// Executes the parts of these stretches that the ledger lacks, and writes them to the archive. Fails if the result
+    /// differs from what was certified.
     pub fn extend(&mut self, stretches: Vec<Stretch>) -> Result<(), Failure> {
         let Seeded { partition, reader } = self;
         for stretch in stretches {

@@ -1,4 +1,4 @@
-//! Why a running node must stop: for good, or to start again.
+//! Stops a running node, either for good or for a restart, and records the reason.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ const FILE: &str = "superseded";
 /// What the node's process is to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Exit.
+    /// The process must exit and never run this node again.
     Superseded(Superseded),
     /// Shut down, and start again.
     Restart,
@@ -24,13 +24,13 @@ pub enum Stop {
 /// Why a node must never run again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Superseded {
-    /// A statement by its key is outside its chain.
+    /// A statement signed with this node's key is not part of the history on its disk.
     #[error(
         "this node was reset to an older copy of its disk, or runs twice: {0} knows of a history that it lacks. It has stopped, so \
              that it undoes nothing. Run `waybill recover`"
     )]
     Reset(ShownBy),
-    /// Its root has dismissed it in its absence.
+    /// The organisation's root has dismissed this node in its absence.
     #[error(
         "this node was dismissed by its organisation's root, so nothing that it acknowledged would reach anybody. Point its clients \
              at the node that has replaced it. `waybill recover` says more"
@@ -39,12 +39,12 @@ pub enum Superseded {
 }
 codec_enum!(Superseded { 1 => Reset(it), 2 => Dismissed });
 
-/// Who has shown a node the statement of another instance.
+/// The source of the statement that revealed another instance of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShownBy {
     /// The node of this name.
     Peer(String),
-    /// Its backup.
+    /// The node's own backup.
     Backup,
 }
 
@@ -60,7 +60,7 @@ impl fmt::Display for ShownBy {
 }
 
 impl Superseded {
-    /// What the node in this directory has found out earlier.
+    /// Reads the reason that an earlier run of the node has stored in this directory, if any.
     pub fn noted_in(dir: &Path) -> Option<Self> {
         SmallFile::new(dir.join(FILE)).load()
     }
@@ -69,7 +69,7 @@ impl Superseded {
 #[derive(Clone)]
 pub(crate) struct Ending {
     dir: PathBuf,
-    /// The replicas, and all else that signs.
+    /// The replicas and all other tasks that sign.
     work: Tasks,
     stop: watch::Sender<Option<Stop>>,
 }
@@ -83,7 +83,7 @@ impl Ending {
         self.work.stop();
         if self.superseded().is_none() {
             tracing::error!("{reason}");
-            // Whoever has shown the proof may be off at the next start.
+            // Store the reason, because the peer that showed the proof may be offline at the next start.
             if let Err(error) = files::store(&self.dir.join(FILE), &reason.to_bytes()) {
                 tracing::error!(%error, "cannot note that this node must not start again");
             }
@@ -110,7 +110,7 @@ impl Ending {
             if let Some(stop) = changes.borrow_and_update().clone() {
                 return stop;
             }
-            // We hold the sender.
+            // This cannot fail, because we hold the sender.
             let _ = changes.changed().await;
         }
     }

@@ -1,4 +1,4 @@
-//! What a [`Node`] offers for noticing accidents, and for the way back from them.
+//! The methods of [`Node`] that detect accidents and recover from them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -20,13 +20,13 @@ const SETTLED_AFTER: Duration = Duration::from_secs(6);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Node {
-    /// Like [`start`](Self::start), without any link. Nothing that it signs leaves its directory.
+    /// Like [`start`](Self::start), but without any link, so nothing that the node signs leaves its directory.
     pub fn start_alone(parts: NodeParts) -> BoxFuture<'static, Result<Self, NodeError>> {
         Box::pin(start::start(parts, Mode::Alone, None))
     }
 
-    /// Waits until such a node has certified what it can by itself, and has all certified blocks in its archive. Returns
-    /// how far the ledgers have come that it sequences alone. It may add to those later.
+    /// Waits until a node without links has certified all that it can alone, and has all certified blocks in its
+    /// archive. Returns the heights of the ledgers that it sequences alone. It may still add blocks to them afterwards.
     pub fn settle(&self) -> BoxFuture<'_, Result<BTreeMap<LedgerId, Height>, TableError>> {
         Box::pin(async {
             let mut before = None;
@@ -48,7 +48,7 @@ impl Node {
                         .min(self.global().whole_height(replica.ledger));
                     if kept < wanted && !progress.halted {
                         blocks_left += wanted - kept;
-                        // No segment is that old, so this only flushes.
+                        // No segment comes before 0, so this only flushes the replica's blocks to the archive.
                         replica.inbox.leave_segments_before(0);
                     }
                 }
@@ -61,7 +61,7 @@ impl Node {
         })
     }
 
-    /// How far a ledger that has lost blocks is known to have used offsets.
+    /// The end of the offsets that a ledger with lost blocks is known to have used.
     pub fn known_end(&self, ledger: LedgerId) -> Result<Offset, TableError> {
         rebuild::known_end(&self.0.storage.archive, ledger)
     }
@@ -76,17 +76,17 @@ impl Node {
         &self.0.history
     }
 
-    /// Whether the clock is in doubt.
+    /// The node's record of whether its clock is in doubt.
     pub fn time(&self) -> &Time {
         &self.0.time
     }
 
-    /// Where every part of this node notes the work that waits.
+    /// The registry in which every part of this node notes work that is waiting.
     pub fn waits(&self) -> &Waits {
         &self.0.waits
     }
 
-    /// How long the start has waited for peers.
+    /// How long the node waited for its peers at startup.
     pub fn waited_for_peers(&self) -> Duration {
         self.0.waited
     }
@@ -116,17 +116,19 @@ impl Node {
         self.0.oversight.diverged()
     }
 
-    /// The ledgers that our organisation orders alone, and whose time is ahead of the clock.
+    /// The ledgers that our organisation sequences alone, and whose time is ahead of the clock.
     pub fn ledgers_ahead(&self) -> Vec<LedgerId> {
         self.0.oversight.ahead().into_iter().map(|replica| replica.ledger).collect()
     }
 
-    /// For each of those, the step that sets it back, for [`take_over`](Self::take_over) once the root has signed it.
+    /// Plans the step that sets back each ledger whose time is ahead. Pass it to [`take_over`](Self::take_over) once
+    /// the root has signed it.
     pub fn plan_time_steps(&self) -> Vec<Plan> {
         self.0.oversight.plan_time_steps()
     }
 
-    /// Runs during a shutdown, when the replicas have written their last.
+    /// Announces the node's last history statement, and stores its peers' statements and its time. This runs during a
+    /// shutdown, after the replicas' last writes.
     pub(crate) async fn leave_last_notes(&self) {
         let Parts { announcer, peer_statements, time, peers, .. } = &*self.0;
         if self.superseded().is_none() {

@@ -1,4 +1,4 @@
-//! Keeps the archive whole while the node runs: scrubs its files, and fetches the blocks that it has lost.
+//! Keeps the archive whole while the node runs, by scrubbing its files and fetching the blocks that it has lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use waybill_links::Peers;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 const SCRUB_EVERY: Duration = Duration::from_secs(24 * 3600);
-/// After each file the scrub rests this many times as long, so it takes at most 2 % of the disk's time.
+/// After each file, the scrub rests this many times as long as the check took, so it uses at most 2 % of the disk's
+/// time.
 const REST: u32 = 49;
 const FETCH_EVERY: Duration = Duration::from_secs(1);
 
@@ -44,7 +45,8 @@ impl Repairer {
                 let archive = self.archive.clone();
                 let repaired = blocking(move || archive.repair()).await;
                 is_beyond_repair = self.archive.is_damaged();
-                // On a disk that goes on failing, each restart would leave another copy of the archive.
+                // Restart only once. On a disk that keeps failing, each restart would leave another copy of the
+                // archive.
                 if is_beyond_repair && !self.was_salvaged {
                     self.ending.restart("the archive is damaged, and is rebuilt at the start");
                 }
@@ -84,7 +86,8 @@ impl Repairer {
             .raise(Finding::failed(Check::DamagedArchive, Subject::Node(self.peers.me())).with("outcome", outcome));
     }
 
-    /// A replica asks only other replicas by itself. Those that merely follow a ledger have its blocks too, and are asked in turn.
+    /// Points each replica that has lost blocks at the other nodes that keep its ledger, one after the other. Left
+    /// alone, a replica asks only other replicas, although nodes that merely follow the ledger have its blocks too.
     pub async fn fetch_lost_blocks(self) {
         for turn in 0.. {
             let mut lacking = Vec::new();

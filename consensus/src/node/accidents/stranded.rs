@@ -1,8 +1,8 @@
-//! Gets blocks of the partitions whose replicas give us none: they are down, have left the network, or no longer share their topic
-//! with us. Such a ledger is *stranded*.
+//! Fetches the blocks of *stranded* ledgers, whose replicas give us none.
 //!
-//! A new or restored node needs it to serve what its organisation has received. Our other nodes may have the blocks, and so may the
-//! core. Each range comes with its certificate, so it does not matter who supplies it.
+//! Those replicas are down, have left the network, or no longer share their topic with us. A new or restored node needs
+//! such a ledger to serve what its organisation has received. Our other nodes may have the blocks, and so may the core.
+//! Each range comes with its certificate, so it does not matter who supplies it.
 
 use crate::node::Node;
 use crate::node::ledgers::placement::Placer;
@@ -23,7 +23,7 @@ use waybill_types::{Codec, Height, LedgerId, NodeId};
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// A node that supplies no blocks for this long is not asked again until the next look.
+/// A node that supplies no blocks for this long is not asked again until the next round.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
@@ -56,7 +56,7 @@ impl Stranded {
             let is_core = |node: &NodeId| roster.owner(*node).is_some_and(|org| roster.is_core(org));
             let core: Vec<_> = connected.into_iter().filter(is_core).collect();
             let Some(source) = core.get(turn % core.len().max(1)) else { continue };
-            // Raft has told us of these blocks. A learner goes on fetching by itself.
+            // Raft has told us that these blocks exist. Once prompted, a learner keeps fetching on its own.
             for replica in self.all() {
                 let progress = *replica.progress.borrow();
                 if progress.learner && progress.executed < self.network.global().whole_height(replica.ledger) {
@@ -66,8 +66,8 @@ impl Stranded {
         }
     }
 
-    /// Our replicas of stranded ledgers. Of topics that are no longer shared with us, only those with batches that we have sent or
-    /// signed for.
+    /// Our replicas of stranded ledgers. If a topic is no longer shared with us, only its ledgers with batches that we
+    /// have sent or signed for are included.
     fn all(&self) -> Vec<ReplicaHandle> {
         let system = self.network.system();
         let connected = self.peers.connected();
@@ -91,7 +91,7 @@ impl Stranded {
         replicas.into_iter().map(|(replica, _)| replica).collect()
     }
 
-    /// `None` unless the ledger is of a partner's topic.
+    /// Whether we are a party to the ledger's topic. `None` unless that topic belongs to a partner.
     fn is_party(&self, system: &SystemState, ledger: LedgerId) -> Option<bool> {
         let org = self.network.org();
         let topic = system.topic(ledger.topic).filter(|topic| topic.owner != *org)?;
@@ -123,8 +123,8 @@ impl Node {
         reported.is_some_and(|height| height > self.global().whole_height(ledger))
     }
 
-    /// Takes the blocks of a deleted topic's ledger that another of our nodes has, and this one has missed. No replica
-    /// supplies them any more. False if that node may have more than it has supplied.
+    /// Copies the blocks of a deleted topic's ledger that another of our nodes has and this node has missed. No replica
+    /// supplies them any more. Returns false if the other node may have more than it has supplied.
     pub fn copy_deleted_ledger(&self, sibling: NodeId, ledger: LedgerId) -> BoxFuture<'_, Result<bool, CutError>> {
         Box::pin(async move {
             let comes_by_raft = !self.is_member() && self.global().visibility(ledger) == Visibility::Network;

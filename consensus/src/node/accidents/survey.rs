@@ -1,4 +1,6 @@
-//! Asks other nodes what they know of this one, over links on which it neither signs nor answers anything.
+//! Asks other nodes what they know of this node, during a recovery.
+//!
+//! It uses links on which this node neither signs nor answers anything.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,22 +19,23 @@ use waybill_links::{BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, S
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Links for a node that was [started alone](Node::start_alone). They close with it.
+/// The links of a node that was [started alone](Node::start_alone). They close when that node shuts down.
 pub struct Survey(Peers);
 
 /// Another node's copy of a ledger.
 #[derive(Clone, Debug)]
 pub struct TheirCopy {
-    /// Its last block, by its own word.
+    /// The header of the copy's last block, as the other node reports it.
     pub last: Header,
-    /// The last block that we share, if it has proved that our next one was also signed in another form.
+    /// The last block that we share, if the other node has proved that a different version of our next block was signed
+    /// too.
     pub diverges_after: Option<Height>,
-    /// Whether it has proved that the replicas have certified more than we have.
+    /// Whether the other node has proved that the replicas have certified more blocks than we have.
     pub is_longer: bool,
 }
 
 impl Survey {
-    /// Begins to connect.
+    /// Starts connecting to the other nodes.
     pub fn start(node: &Node, identity: Arc<Identity>, port: Port) -> Result<Self, NodeError> {
         let directory = node.0.directory.clone();
         Ok(Survey(Peers::start(identity, directory, port, Limits::default(), Arc::new(Silent), node.tasks())?))
@@ -49,7 +52,7 @@ impl Survey {
         }
     }
 
-    /// `None` if the peer shows no copy.
+    /// Compares a peer's copy of a ledger with ours. Returns `None` if the peer shows no copy.
     pub fn copy_at<'a>(&'a self, peer: NodeId, replica: &'a ReplicaHandle) -> BoxFuture<'a, Option<TheirCopy>> {
         Box::pin(async move {
             let peers = &self.0;
@@ -60,7 +63,8 @@ impl Survey {
             let last = comparing::header_at(peers, peer, replica.ledger, height).await.ok()??;
             let both_have = height.min(reader.executed_height());
             let shared = comparing::last_shared(peers, peer, reader, both_have).await.ok()?;
-            // A branch of a predecessor was left out by a takeover, and must not bring the ledger back there.
+            // Only a block that this node sequenced counts. A predecessor's branch was left out by a takeover, and must
+            // not rewind the ledger to that point.
             let is_ours = reader.membership_at(shared + 1).index_of(peers.me()).is_some();
             let is_longer = height > both_have && comparing::proves_later_block(peers, peer, reader).await;
             let parts =

@@ -1,4 +1,6 @@
-//! Work that waits, from any layer of the node. Whatever stays at one position for long counts as stalled, whatever the cause.
+//! Tracks waiting work from every layer of the node, to report stalls.
+//!
+//! Work that stays at one position for long counts as stalled, whatever the cause.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -12,13 +14,13 @@ use waybill_types::LedgerId;
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// A client that has not asked again for this long has stopped waiting.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
-/// Clients choose positions, so their number needs a bound.
+/// The most waits that are tracked. Clients choose the positions, so their number needs a bound.
 const WAITS_MAX: usize = 10_000;
 
-/// What waits.
+/// The kind of work that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Waiter {
-    /// A replica, with an entry to order or blocks to fetch.
+    /// A replica, with an entry to sequence or blocks to fetch.
     Ledger,
     /// A consumer, at an offset.
     Consumer,
@@ -28,11 +30,11 @@ pub enum Waiter {
     Sink(u64),
 }
 
-/// All that waits on a node.
+/// All the work that is waiting on a node.
 #[derive(Debug, Default)]
 pub struct Waits {
     all: Mutex<BTreeMap<(LedgerId, Waiter, u64), Wait>>,
-    /// Spares each fetch the lock.
+    /// Lets each fetch skip the lock while nothing waits.
     has_any: AtomicBool,
 }
 
@@ -44,7 +46,7 @@ struct Wait {
 }
 
 impl Waits {
-    /// Notes that work waits at a position. `reason` says for what, and what to do.
+    /// Notes that work waits at a position. `reason` says what it waits for, and what to do about it.
     pub fn note(&self, ledger: LedgerId, waiter: Waiter, position: u64, reason: String) {
         let mut all = self.all.lock();
         let now = Instant::now();
@@ -55,7 +57,7 @@ impl Waits {
         self.has_any.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that it has passed these positions.
+    /// Notes that the work has moved past these positions.
     pub fn pass(&self, ledger: LedgerId, waiter: Waiter, positions: impl RangeBounds<u64>) {
         if self.has_any.load(Ordering::Relaxed) {
             let of_waiter = (ledger, waiter, 0)..=(ledger, waiter, u64::MAX);
@@ -63,7 +65,7 @@ impl Waits {
         }
     }
 
-    /// For work that is at one position at a time, or has nothing to do.
+    /// Replaces the wait of work that is at one position at a time. `None` means that it has nothing to do.
     pub fn set(&self, ledger: LedgerId, waiter: Waiter, wait: Option<(u64, String)>) {
         let Some((position, reason)) = wait else { return self.pass(ledger, waiter, ..) };
         self.pass(ledger, waiter, ..position);
@@ -78,7 +80,8 @@ impl Waits {
             is_kept(*ledger) && (*waiter == Waiter::Erasure || wait.noted_at.elapsed() < GIVEN_UP_AFTER)
         });
         self.has_any.store(!all.is_empty(), Ordering::Relaxed);
-        // An erasure's step may hang, and is then not noted again. All else is.
+        // An erasure's step may hang, and is then not noted again, so its wait counts until now. All other work is
+        // noted repeatedly.
         let until = |waiter, wait: &Wait| if waiter == Waiter::Erasure { Instant::now() } else { wait.noted_at };
         let stalled = all.iter().filter(|((_, waiter, _), wait)| until(*waiter, wait) - wait.since >= STALLED_AFTER);
         stalled.map(|((ledger, ..), wait)| (*ledger, wait.reason.clone())).collect()

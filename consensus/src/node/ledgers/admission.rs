@@ -1,6 +1,7 @@
-//! Who should be able to submit to a ledger: on the system ledger every node, and on a partition's those of its parties.
+//! Works out which nodes may submit entries to a ledger.
 //!
-//! Whoever could once stays until it leaves the network, since it may still have deliveries to report.
+//! Every node may submit to the system ledger, and the nodes of a topic's parties may submit to its partitions. A node
+//! that has been admitted stays admitted until it leaves the network, since it may still have deliveries to report.
 
 use crate::replica::ReplicaHandle;
 use std::collections::BTreeSet;
@@ -30,7 +31,8 @@ pub(crate) fn wanted(system: &SystemState, replica: &ReplicaHandle) -> Option<Ad
     nodes.retain(|node| replicas.index_of(*node).is_none());
     let there = nodes.iter().filter_map(|node| roster.member(*node));
     let origins: Vec<_> = there.filter(|member| now.present().get(&member.node) != Some(member)).cloned().collect();
-    // Our copy of the system ledger may not have a node yet that the other replicas have admitted.
+    // The other replicas may have admitted a node that our copy of the system ledger does not know yet. Such a node has
+    // not left.
     let has_left = |node: &NodeId| roster.member(*node).is_none() && roster.owner(*node).is_some();
     let left: Vec<NodeId> = nodes.into_iter().filter(has_left).collect();
     (!origins.is_empty() || !left.is_empty()).then(|| Admission { number: now.next_admission(), origins, left })

@@ -1,11 +1,15 @@
-//! The *anchor* task: shares with the core what the [feed](super::feed) has put into our copy of the global ledger.
+//! The *anchor* task shares with the core the blocks that the [feed](super::feed) has put into our copy of the global
+//! ledger.
 //!
-//! It sends whole certified ranges through Raft, and our copy says how far that has come. Normally the primary's node does it, and other
-//! replicas' nodes step in if nothing has been shared for a while. Sharing twice is harmless: the global ledger skips what it already has.
+//! It sends whole certified ranges through Raft, and our copy records how far each ledger has been shared. Normally the
+//! primary's node shares a ledger, and other replicas' nodes step in if nothing has been shared for a while. Sharing
+//! twice is harmless, because the global ledger skips the blocks that it already has.
 //!
-//! A member is not in the Raft group. It shares only what it orders without the core, and takes the core's word for how far that has come.
+//! A member is not in the Raft group. It shares only the ledgers that it sequences without the core, and trusts the
+//! core's answer on how far they have been shared.
 //!
-//! Of a parties-only topic, only headers and the votes that ended epochs are shared. Of a private one, nothing is until it is published.
+//! For a parties-only topic, only headers and the votes that ended epochs are shared. For a private topic, nothing is
+//! shared until it is published.
 
 use super::feed::next_range;
 use super::replicas::Replicas;
@@ -28,7 +32,7 @@ use waybill_types::{Height, LedgerId};
 
 /// If nothing has been shared for this long, nodes other than the primary's step in.
 const STEP_IN_AFTER: Duration = Duration::from_secs(2);
-/// How often ledgers are looked at that wait for something.
+/// How often the task checks the ledgers that are not fully shared yet.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How long we keep trying to share the last blocks of a deleted topic.
 const AFTER_DELETION: Duration = Duration::from_secs(30);
@@ -39,13 +43,13 @@ const TURN: Duration = Duration::from_millis(500);
 
 /// A ledger with certified blocks that other nodes may lack.
 struct Lagging {
-    /// It may outlive its topic.
+    /// The ledger's replica, which may outlive its topic.
     replica: ReplicaHandle,
     /// The shared height when we last checked.
     shared: Height,
     /// When that height last advanced.
     since: Instant,
-    /// How far we have shared it, according to the Raft leader. That may be false.
+    /// The height up to which the Raft leader says that we have shared the ledger. The leader may be lying.
     told: Height,
 }
 
@@ -54,7 +58,7 @@ struct Lagging {
 enum Next {
     AtOnce,
     Later,
-    /// All nodes get all of it.
+    /// The ledger needs no further check.
     Nothing,
 }
 
@@ -81,7 +85,7 @@ impl Anchoring {
         let mut fed = self.fed.lock().await;
         let mut changes = self.network.changes();
         let mut lagging: BTreeMap<LedgerId, Lagging> = BTreeMap::new();
-        // After a panic, nothing else says which ledgers were lagging.
+        // Start with all ledgers, because a restart after a panic has lost the record of which ones were lagging.
         self.replicas.all().iter().for_each(|replica| self.note(&mut lagging, replica.ledger));
         let mut system = self.global.system();
         let mut next_look = LOOK_EVERY;
@@ -102,7 +106,7 @@ impl Anchoring {
             while let Ok(ledger) = fed.try_recv() {
                 self.note(&mut lagging, ledger);
             }
-            // The others may be away for days.
+            // Skip the pass while sharing is impossible, since the other nodes may be away for days.
             if !self.sharing.is_open() && !self.network.is_member() {
                 next_look = LOOK_EVERY;
                 continue;
@@ -187,8 +191,9 @@ impl Anchoring {
         }
     }
 
-    /// A replica that was restored from a cut waits for Raft to bring the earlier blocks. If no other organisation orders the ledger, and
-    /// Raft does not have them, nobody will.
+    /// Feeds a restored replica's cut into the global ledger if the blocks before it will never arrive. Such a replica
+    /// normally waits for Raft to bring the earlier blocks. If no other organisation sequences the ledger and Raft does
+    /// not have them, nobody can supply them.
     async fn adopt_unshared_cut(&self, replica: &ReplicaHandle) -> Result<(), Box<dyn Error + Send + Sync>> {
         let global = self.global.clone();
         let ledger = replica.ledger;
@@ -243,7 +248,8 @@ impl Anchoring {
     }
 }
 
-/// The command that shares what follows a height. Blocks that the feed has not copied, as under rules before 0.3, come from the replica.
+/// Builds the command that shares the blocks after `shared`. Blocks that the feed has not copied, as under rules before
+/// 0.3, come from the replica.
 fn next_command(
     global: &GlobalLedger,
     reader: &Reader,

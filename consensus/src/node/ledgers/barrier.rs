@@ -1,10 +1,13 @@
-//! The one way to wait for evidence: before somebody reads it, and before a party loses the means to submit it.
+//! The barrier is the only way to wait for evidence.
+//!
+//! It is used before evidence is read, and before a party loses the means to submit its own.
 //!
 //! ```text
 //! flush our evidence, and that of the nodes that respond -> wait for our global ledger -> who else may have some?
 //! ```
-//! The wait has a deadline, because a partner may be slow, or lie. So its result says what may still be missing.
-//! Nothing waits for a node that does not respond, nor for a ledger that too few nodes are left to sequence.
+//! The wait has a deadline, because a partner may be slow or may lie. The result therefore says what may still be
+//! missing. The barrier never waits for a node that does not respond, nor for a ledger that has too few nodes left to
+//! sequence it.
 
 use super::hurrying::{Flushed, flush};
 use crate::node::Node;
@@ -18,7 +21,7 @@ use waybill_ledger::state_machine::Visibility;
 use waybill_links::BoxFuture;
 use waybill_types::{Height, LedgerId, NodeId, OrgId};
 
-/// How often the global ledger is looked at while it lacks blocks or a countersignature. It announces neither.
+/// How often the global ledger is polled for missing blocks or a countersignature. It sends no notice when they arrive.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What the barrier waits for.
@@ -26,9 +29,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub enum Awaited {
     /// Our copy of the global ledger has this node's evidence, and the blocks that our replicas know to be certified.
     OwnEvidence,
-    /// It has the evidence of all other nodes too.
+    /// Our copy of the global ledger also has the evidence of all other nodes.
     Evidence,
-    /// It has a countersignature of the evidence that was outstanding too, if the ledger gets any.
+    /// Our copy also has a countersignature that covers the outstanding evidence, if the ledger is countersigned at
+    /// all.
     Countersignature,
 }
 
@@ -51,15 +55,15 @@ pub enum Lack {
     NoQuorum(OrgId),
     /// No other organisation has countersigned the newest evidence in time.
     Countersignature,
-    /// Anybody's evidence: this node has not got, certified or stored the newest blocks in time, or its replica has
-    /// halted.
+    /// Any party's evidence may be missing, because this node has not received, certified or stored the newest blocks
+    /// in time, or its replica has halted.
     Behind,
-    /// Anybody's evidence: our copy of the global ledger cannot be read, for this reason.
+    /// Any party's evidence may be missing, because our copy of the global ledger cannot be read. The text says why.
     Unreadable(String),
 }
 
 impl Lack {
-    /// The party whose evidence it concerns, unless it concerns all.
+    /// The party whose evidence may be missing. `None` if this applies to all parties.
     pub fn party(&self) -> Option<&OrgId> {
         match self {
             Lack::Silent(party) | Lack::Unsequenced(party) | Lack::NoQuorum(party) => Some(party),
@@ -90,10 +94,10 @@ impl Outstanding {
     }
 }
 
-/// What the nodes have said of their evidence on one ledger.
+/// The nodes' answers to a request to flush their evidence on one ledger.
 #[derive(Default)]
 struct Answers {
-    /// The block that has all the evidence that was outstanding, if any was.
+    /// The height by which all outstanding evidence was sequenced. `None` if there was no such evidence.
     height: Option<Height>,
     unsequenced: BTreeSet<NodeId>,
     unanswered: BTreeSet<NodeId>,
@@ -144,8 +148,8 @@ impl Node {
         })
     }
 
-    /// Whether a replica can count on getting new blocks. A former writer takes itself for a learner until it sees the
-    /// configuration without it, which it may never get.
+    /// Whether a replica can count on getting new blocks. Its role is not enough to tell: a former writer regards
+    /// itself as a learner until it sees the configuration that excludes it, which it may never receive.
     pub fn follows(&self, replica: &ReplicaHandle) -> bool {
         let progress = *replica.progress.borrow();
         let is_wanted = || {
@@ -179,7 +183,7 @@ impl Node {
         answers
     }
 
-    /// The deadline of a wait that needs the ledger's sequencers.
+    /// The deadline for a wait that needs the ledger's replicas. It expires at once if too few of them respond.
     fn deadline_for(&self, replica: &ReplicaHandle, deadline: Instant) -> Instant {
         if self.reaches_sequencers(replica) { deadline } else { Instant::now() }
     }
@@ -197,7 +201,8 @@ impl Node {
         let mut progress = replica.progress();
         let mut is_behind = progress.borrow().behind && self.follows(replica);
         if is_behind {
-            // A learner of a busy ledger is behind for a moment at each block, so a look now and then would not do.
+            // A learner of a busy ledger is briefly behind at every block, so polling could miss the moments when it
+            // has caught up.
             let caught_up = progress.wait_for(|progress| !progress.behind || progress.halted);
             is_behind = !matches!(timeout_at(self.deadline_for(replica, deadline), caught_up).await, Ok(Ok(_)));
         }
@@ -238,7 +243,7 @@ impl Node {
         if awaited == Awaited::OwnEvidence {
             return Ok(lacks);
         }
-        // Only connectors have evidence of deliveries. This says for each of a party's whether it is silent.
+        // Only connectors have evidence of deliveries. This says, for each connector of a party, whether it is silent.
         let silences = |party: &OrgId| -> Vec<bool> {
             let connectors = roster.nodes_of(party).iter().filter(|node| node.connector_address.is_some());
             connectors.map(|node| !self.responds(node.id) || answers.unanswered.contains(&node.id)).collect()
@@ -268,8 +273,9 @@ impl Node {
         Ok(lacks)
     }
 
-    /// Each organisation that may send on a ledger, with each other one that may have pulled from it. Empty unless this
-    /// node gets the ledger's new blocks, without which it cannot tell what has been reported since.
+    /// Lists the pairs of an organisation that may send on a ledger and another that may have pulled from it. The list
+    /// is empty unless this node gets the ledger's new blocks, because without them it cannot tell what has been
+    /// reported since.
     fn deliveries_on(&self, ledger: LedgerId) -> Vec<(OrgId, OrgId)> {
         let system = self.global().system();
         let replica = self.replica(ledger).filter(|replica| self.follows(replica));

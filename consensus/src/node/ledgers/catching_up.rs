@@ -1,6 +1,6 @@
-//! Brings a replica up to date before a command acts on all that a ledger has, as an erasure by name or by key does.
+//! Brings a replica up to date before a command acts on a whole ledger, as an erasure by name or by key does.
 //!
-//! A node that has been cut off does not know that it is behind, so it has to ask.
+//! A node that has been cut off does not know that it is behind, so it has to ask the other replicas.
 
 use crate::node::Node;
 use crate::replica::ReplicaHandle;

@@ -1,6 +1,7 @@
-//! The *feed* task: copies the certified blocks of this node's replicas into its own copy of the global ledger.
+//! The *feed* task copies the certified blocks of this node's replicas into the node's own copy of the global ledger.
 //!
-//! Topics, permissions, audits, receipts and deletion are read from there, so none of them waits for other organisations.
+//! Topics, permissions, audits, receipts and deletion all read from that copy, so none of them has to wait for other
+//! organisations.
 
 use super::replicas::Replicas;
 use crate::node::network::roster::Network;
@@ -24,14 +25,15 @@ const PASS_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The approximate size of the blocks that one pass takes from one ledger.
 const STEP_BYTES: usize = 1 << 20;
-/// Their number. The rest is room for the way to the next certificate.
+/// The maximum number of blocks that one pass takes from one ledger. It is half of an anchor's limit, to leave room for
+/// the blocks up to the next certificate.
 const STEP_BLOCKS: Height = BLOCKS_PER_ANCHOR_MAX as Height / 2;
 /// How long one pass may keep the system ledger waiting.
 const TURN: Duration = Duration::from_millis(200);
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-/// The replicas with blocks to copy, and from when on. They may outlive their topics.
+/// The replicas with blocks to copy, each with the time at which it is due. They may outlive their topics.
 type Due = BTreeMap<LedgerId, (Instant, ReplicaHandle)>;
 
 pub(crate) struct Feed {
@@ -39,7 +41,7 @@ pub(crate) struct Feed {
     replicas: Arc<Replicas>,
     /// The ledgers that have a new certificate, or whose replica has started.
     stable: Mutex<mpsc::UnboundedReceiver<LedgerId>>,
-    /// To the anchor.
+    /// Tells the anchor task which ledgers the feed has looked at.
     fed: mpsc::UnboundedSender<LedgerId>,
 }
 
@@ -55,7 +57,7 @@ impl Feed {
 
     pub(crate) async fn drive(self: Arc<Self>) {
         let mut stable = self.stable.lock().await;
-        // After a panic, nothing else says which ledgers were due.
+        // Start with all ledgers, because a restart after a panic has lost the record of which ones were due.
         let mut due: Due = self.replicas.all().into_iter().map(|it| (it.ledger, (Instant::now(), it))).collect();
         loop {
             let this = self.clone();
@@ -79,8 +81,8 @@ impl Feed {
         }
     }
 
-    /// Takes a step on the ledgers that are due, the system ledger first and then those that have waited longest. Returns what is left,
-    /// and false if some of that is due already.
+    /// Takes one step on each ledger that is due: the system ledger first, then those that have waited longest. Returns
+    /// the ledgers that still have work, and false if any of them is due already.
     fn pass(&self, due: Due) -> (Due, bool) {
         let started = Instant::now();
         let mut left = Due::new();
@@ -119,7 +121,8 @@ impl Feed {
         if ledger == LedgerId::SYSTEM && self.network.is_hidden() {
             return Ok(false);
         }
-        // Until the rules change, release 0.2 may open our copy again. It would take these blocks for ones that all nodes have.
+        // Until the rules change, a downgrade to release 0.2 may open our copy. That release would assume that all
+        // nodes have these blocks.
         if !global.system().rules().know_owner_ordering() && global.visibility(ledger) == Visibility::Network {
             return Ok(false);
         }

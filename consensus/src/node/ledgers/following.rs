@@ -1,14 +1,15 @@
-//! Which partitions of partners' topics fit into their owners' budgets. The others are *dormant*: they have no replica here.
+//! Decides which partitions of partners' topics fit into their owners' budgets.
 //!
-//! This depends only on the system ledger and the organisation's, so all its nodes agree. A partition does not count if a client has
-//! used its topic, if the organisation votes on it, or if it began before budgets came into force.
+//! The other partitions are *dormant*: they have no replica here. The decision depends only on the system ledger and
+//! the organisation ledger, so all of the organisation's nodes agree. A partition does not count against the budget if
+//! a client has used its topic, if the organisation votes on it, or if it began before budgets came into force.
 
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_ledger::organisation::partners::Partners;
 use waybill_ledger::state_machine::{SystemState, Topic, described_by};
 use waybill_types::{LedgerId, OrgId, TopicId};
 
-/// How the budgets of partitions are spent.
+/// How much of each partner's budget of partitions is used, and which partitions exceed it.
 #[derive(Debug, Default)]
 pub struct Following {
     /// For each owner that was looked at, the partitions that count and are followed.
@@ -19,7 +20,8 @@ pub struct Following {
 }
 
 impl Following {
-    /// Looks only at the topics of owners that have more partitions in all than their budget. Most networks have none.
+    /// Finds the dormant partitions. It looks only at owners whose total number of partitions exceeds their budget, and
+    /// most networks have no such owner.
     pub(crate) fn of(system: &SystemState, partners: &Partners, org: &OrgId) -> Self {
         let large = system.partition_counts().filter(|(owner, count)| *count > partners.partitions_max(owner) as usize);
         let large: BTreeSet<&OrgId> = large.map(|(owner, _)| owner).filter(|owner| *owner != org).collect();
@@ -34,7 +36,8 @@ impl Following {
         Following::among(system, partners, org, |owner| owner != org).counted
     }
 
-    /// Older topics come first. One that does not fit whole leaves the room to later ones.
+    /// Fills the budgets of the owners that `is_meant` selects, oldest topic first. A topic that does not fit whole
+    /// leaves the room to later topics.
     fn among(system: &SystemState, partners: &Partners, org: &OrgId, is_meant: impl Fn(&OrgId) -> bool) -> Self {
         let is_used = |topic: &Topic| partners.used.contains(&described_by(&topic.name).unwrap_or(topic.id));
         let shared =

@@ -1,4 +1,4 @@
-//! The node's members of the two Raft groups, on its journal and links.
+//! Starts this node's members of the global and the organisation's Raft group, on top of its journal and links.
 
 use crate::node::NodeError;
 use crate::node::network::roster::Network;
@@ -62,7 +62,8 @@ impl Groups {
         let group = GroupId::organisation(org);
         let options = Options::new(format!("organisation/{org}"));
         let organisation = start("organisation", group, organisation_log, ours, machine, options).await?;
-        // After a crash the newest entries count only once there is a leader again. They may be a revocation or a private topic.
+        // After a crash, the newest entries are applied only once there is a leader again. Wait for them, because they
+        // may include a revocation or a private topic.
         let status = organisation.watch().current();
         if status.applied_index < status.last_index && network.organisation_size() == 1 {
             let _ = organisation.barrier(RECOVERY_TIMEOUT).await;
@@ -70,7 +71,7 @@ impl Groups {
         Ok(Groups { global, organisation })
     }
 
-    /// Has the groups answer the other members.
+    /// Registers the services through which the two groups answer their other members.
     pub(crate) fn register(&self, services: &Services) {
         let Groups { global, organisation } = self.clone();
         for (service, group) in [(Service::GlobalRaft, global), (Service::OrganisationRaft, organisation)] {
@@ -82,7 +83,7 @@ impl Groups {
     }
 }
 
-/// Raft's requests over the node's links.
+/// Carries Raft's requests over the node's links.
 #[derive(Clone)]
 struct Links(Peers);
 

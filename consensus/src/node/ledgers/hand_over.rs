@@ -1,7 +1,7 @@
-//! An overloaded or distant primary gives up its views.
+//! Makes an overloaded or distant primary give up its views.
 //!
-//! It asks the backups to wish for the next view, and the usual view change follows. So it chooses only the moment, not its successor,
-//! and gains nothing that it could not get by falling silent.
+//! The primary asks the backups to request the next view, and the usual view change follows. It therefore chooses only
+//! the moment, not its successor, and gains nothing that it could not get by falling silent.
 
 use super::replicas::Replicas;
 use crate::load::{LASTING, Load};
@@ -16,11 +16,13 @@ use waybill_pbft::{View, primary_of};
 use waybill_tasks::Tasks;
 use waybill_types::{Codec, Epoch, Height, LedgerId, NodeId};
 
-/// Views that are given up at one look. Each costs all replicas signatures and syncs, and the first ones may be relief enough.
+/// The most views that are given up in one check. Each view change costs all replicas signatures and syncs, and the
+/// first few may bring enough relief.
 const AT_ONCE_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The ledgers that this node leads while it is busier or farther away than their next primary: since when, and their height then.
+/// The ledgers of which this node is the primary although it is busier or farther away than their next primary. Each
+/// has the time at which that began, and its height at that time.
 #[derive(Default)]
 pub(crate) struct HandOver(HashMap<LedgerId, (Instant, Height)>);
 
@@ -41,7 +43,8 @@ impl HandOver {
             let members = replica.membership();
             let next = members.members.get(usize::from(primary_of(ledger, members.size(), progress.view + 1)));
             let nodes: Vec<_> = members.members.iter().map(|member| member.node).collect();
-            // In a cluster of several organisations, the owner would ask for the view again.
+            // Distance counts only within one organisation. In a cluster of several, the owner would ask for the view
+            // back.
             let is_farther =
                 |next| members.is_of_one_organisation() && load.is_farther_than((peers.me(), next), &nodes);
             let Some(next) = next.map(|next| next.node).filter(|next| load.is_busier_than(*next) || is_farther(*next))
@@ -61,20 +64,20 @@ impl HandOver {
             for backup in members.members.iter().map(|member| member.node).filter(|node| *node != peers.me()) {
                 let peers = peers.clone();
                 let request = request.clone();
-                // If too few hear it, the view goes on and is given up again.
+                // If too few backups get this call, the view continues and is given up again later.
                 tasks.job("hand-over", async move { peers.call(backup, Service::HandOver, request, TIMEOUT).await });
             }
         }
     }
 }
 
-/// Hears of the views that other nodes give up.
+/// Registers the service through which other nodes announce that they give up a view.
 pub(crate) fn register(services: &Services, replicas: &Arc<Replicas>) {
     let replicas = replicas.clone();
     services.register(Service::HandOver, move |from, request| ready(on_handed_over(&replicas, from.node, &request)));
 }
 
-/// A node says that it gives up a view. The core checks that the view is that node's.
+/// Handles a node's notice that it gives up a view. The core checks that the node is the primary of that view.
 fn on_handed_over(replicas: &Replicas, from: NodeId, request: &Bytes) -> Option<Bytes> {
     let (ledger, (epoch, view)) = <(LedgerId, (Epoch, View))>::from_bytes(request).ok()?;
     let replica = replicas.get(ledger).filter(|replica| replica.primary() == Some(from))?;

@@ -1,8 +1,7 @@
-//! Asks for [deferred](crate::replica::Upkeep) upkeep to be done at once, here and at other nodes, for the
-//! [barrier](super::barrier).
+//! Flushes [deferred](crate::replica::Upkeep) evidence, here and at other nodes, for the [barrier](super::barrier).
 //!
-//! A call lists ledgers. The answer has for each the height that includes the called node's evidence, if it had any
-//! outstanding, or else [`UNSEQUENCED`].
+//! A call lists ledgers. For each ledger on which the called node had outstanding evidence, the answer has the height
+//! that includes this evidence, or [`UNSEQUENCED`] if it was not sequenced in time.
 
 use super::replicas::Replicas;
 use crate::node::{Node, Services};
@@ -16,22 +15,22 @@ use tokio::time::{Instant, sleep, timeout_at};
 use waybill_links::Service;
 use waybill_types::{Codec, Height, LedgerId, NodeId, Rules};
 
-/// How long a called node waits for its evidence to be ordered.
+/// How long a called node waits for its evidence to be sequenced.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
 /// The pause before a node is asked again. Without it, one that answers at once could keep us busy.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 const LEDGERS_PER_CALL_MAX: usize = 4096;
-/// Stands in an answer for evidence that was not sequenced in time.
+/// The height with which an answer reports evidence that was not sequenced in time.
 const UNSEQUENCED: Height = Height::MAX;
 
 /// What has become of one node's evidence on one ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flushed {
-    /// The node had none outstanding.
+    /// The node had no outstanding evidence.
     Nothing,
-    /// It is in the blocks up to this height.
+    /// The evidence is in the blocks up to this height.
     Through(Height),
-    /// It was not sequenced in time.
+    /// The evidence was not sequenced in time.
     Unsequenced,
     /// The node has not answered.
     Unknown,
@@ -40,7 +39,8 @@ pub(crate) enum Flushed {
 /// Waits until the evidence that this node has deferred or submitted is sequenced, but not beyond the deadline.
 pub(crate) async fn flush(replica: &ReplicaHandle, deadline: Instant) -> Flushed {
     let end = replica.reader.log_end_offset();
-    // A hurry wakes the replica's task, and a node can have thousands that are idle.
+    // Hurry only recently active ledgers: hurrying wakes the replica's task, and a node can have thousands of idle
+    // replicas.
     let had_deferred = replica.upkeep.is_recent() && replica.upkeep.hurry();
     if replica.upkeep.has_open_evidence(end) {
         if timeout_at(deadline, replica.upkeep.await_evidence(end)).await.is_err() {
@@ -73,7 +73,8 @@ impl Node {
         join_all(calls).await.concat()
     }
 
-    /// Asks one node, and asks again about the evidence that it could not get sequenced, while there is time and hope.
+    /// Asks one node to flush. It asks again about evidence that was not sequenced, until the deadline passes or too
+    /// few of the ledger's replicas respond.
     async fn flush_at(
         &self,
         node: NodeId,
@@ -131,13 +132,14 @@ impl Flushed {
     }
 }
 
-/// A partner that keeps hurrying makes a ledger cost what it does without a steady flow, and no more.
+/// Registers the service through which other nodes ask for a flush. A partner that keeps calling it only raises a
+/// ledger's cost to what it would be without a steady flow of batches.
 pub(crate) fn register(services: &Services, replicas: &Arc<Replicas>) {
     let replicas = replicas.clone();
     services.register(Service::Hurry, move |from, request| answer(replicas.clone(), from.node, request));
 }
 
-/// A ledger that the caller does not keep gets the same answer as an unknown one.
+/// Answers a request to flush. A ledger that the caller does not keep gets the same answer as an unknown ledger.
 async fn answer(replicas: Arc<Replicas>, from: NodeId, request: Bytes) -> Option<Bytes> {
     let ledgers = Vec::<LedgerId>::from_bytes(&request).ok().filter(|all| all.len() <= LEDGERS_PER_CALL_MAX)?;
     let deadline = Instant::now() + ANSWERED_WITHIN;

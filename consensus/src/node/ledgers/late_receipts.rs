@@ -1,8 +1,8 @@
 //! Puts a former reader's signatures on a ledger that it no longer follows.
 //!
-//! The ledger takes them for the offsets that the reader could read. But replicas accept envelopes only from their
-//! learners, and only blocks tell a learner of the outcome. So a former reader makes a call for each entry, and the
-//! answer says whether it is recorded.
+//! The ledger accepts them for the offsets that the reader was allowed to read. However, replicas accept envelopes only
+//! from their learners, and a learner sees the outcome only in blocks. A former reader therefore makes a call for each
+//! entry, and the answer says whether the entry is recorded.
 //!
 //! ```text
 //! former reader -> a replica                  the replica orders the envelope, and answers once it is certified
@@ -35,7 +35,7 @@ use waybill_types::{Codec, Envelope, Height, LedgerEntry, LedgerId, NodeId, Offs
 
 /// How long a replica waits for an envelope to be certified. A busy node delays a certificate by up to four seconds.
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(5);
-/// What each node on the way adds to that.
+/// The time that each node on the way adds to a call's timeout.
 const HOP_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -46,14 +46,15 @@ pub enum LateReceipt {
     Recorded,
     /// The ledger would reject it.
     Refused,
-    /// No replica has ordered it in time.
+    /// No replica has sequenced it in time.
     Pending,
 }
 
 /// A replica's answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
-    /// The caller may fetch the blocks up to this height, which is 0 if it may fetch none.
+    /// The signature is on the ledger. The caller may fetch the blocks up to this height, which is 0 if it may fetch
+    /// none.
     Recorded(Height),
     Refused,
     /// The ledger has executed an envelope of the caller with this incarnation, so the next attempt needs a later one.
@@ -61,7 +62,7 @@ enum Answer {
 }
 codec_enum!(Answer { 1 => Recorded(height), 2 => Refused, 3 => Pending(incarnation) });
 
-/// The former reader's side.
+/// The state that a former reader needs to submit late receipts.
 pub(crate) struct Sender {
     identity: Arc<Identity>,
     /// For each ledger with a pending signature, the highest incarnation that is known to be used.
@@ -102,7 +103,8 @@ impl Node {
         })
     }
 
-    /// Asks one node, and fetches the blocks that show the signature if that offers them.
+    /// Offers the entry to one node. If the node records it, this also fetches the blocks that show the signature, as
+    /// far as the node allows.
     async fn offer_late_receipt(&self, to: NodeId, ledger: LedgerId, entry: LedgerEntry) -> LateReceipt {
         let Some(envelope) = self.late_envelope(ledger, entry) else { return LateReceipt::Pending };
         let request = (ledger, envelope).to_bytes();
@@ -123,8 +125,8 @@ impl Node {
         }
     }
 
-    /// An envelope of a new incarnation, which needs no number from the ledger. `None` if the topic or this node is
-    /// gone.
+    /// Wraps the entry in an envelope with a new incarnation, which needs no envelope number from the ledger. Returns
+    /// `None` if the topic or this node is gone.
     fn late_envelope(&self, ledger: LedgerId, entry: LedgerEntry) -> Option<Envelope> {
         let Sender { identity, used } = &self.0.late_receipts;
         let system = self.global().system();
@@ -133,7 +135,7 @@ impl Node {
         let incarnation = {
             let mut used = used.lock();
             let last = used.entry(ledger).or_default();
-            // Half of the range is left, so that a replica's false answer cannot make the numbers overflow.
+            // Cap the incarnation at half of its range, so that a replica's false answer cannot make it overflow.
             *last = self.clock().now_ms().max((*last).min(u64::MAX / 2) + 1);
             *last
         };
@@ -190,7 +192,7 @@ pub(crate) fn register(services: &Services, network: &Arc<Network>, replicas: &A
     services.register(Service::LateReceipt, move |from, request| taker.clone().answer(from, request));
 }
 
-/// The side of the replicas, and of the core.
+/// Accepts late receipts at a replica, or forwards them at a node of the core.
 #[derive(Clone)]
 struct Taker {
     network: Arc<Network>,
@@ -223,8 +225,8 @@ impl Taker {
         self.peers.call(replica.node, Service::LateReceipt, request, CERTIFIED_WITHIN + HOP_TIMEOUT).await.ok()
     }
 
-    /// Orders only what the ledger accepts and does not have yet, so that a revocation still limits what a former
-    /// reader can add.
+    /// Sequences a late receipt only if the ledger would accept it and does not have it yet, so that a revocation still
+    /// limits what a former reader can add.
     async fn order(
         &self,
         replica: &ReplicaHandle,
@@ -276,7 +278,7 @@ pub fn received_offsets(entry: &LedgerEntry) -> Option<(Offset, Offset)> {
     }
 }
 
-/// Whether an entry would count once it is ordered. One that never does could be submitted without end.
+/// Whether an entry would count once it is sequenced. An entry that never counts could be submitted again and again.
 fn is_of_a_batch(reader: &Reader, entry: &LedgerEntry) -> Result<bool, ReadError> {
     Ok(match entry {
         LedgerEntry::Receive(receive) => {

@@ -1,12 +1,13 @@
 //! Starts and stops this node's replicas as topics are created and deleted.
 //!
 //! A topic may add thousands of partitions at once, and each needs a round of votes for its first block. If all started
-//! together, they would miss their view timers, and the resulting view changes would keep them overloaded. So only a
-//! limited number wait for their first block at a time. Every node starts them in the same order, so the same ones are
-//! in progress everywhere.
+//! together, they would miss their view timers, and the resulting view changes would keep them overloaded. Only a
+//! limited number therefore wait for their first block at a time. Every node starts them in the same order, so the same
+//! partitions are in progress everywhere.
 //!
-//! A replica that has never voted is *retired* when its partition is [dormant](super::following) or dropped, and so is a
-//! hidden member's replica of the system ledger: it stops learning, moves its blocks to the archive, and ends. It can start again from there.
+//! A replica that has never voted is *retired* when its partition is [dormant](super::following) or dropped. A hidden
+//! member's replica of the system ledger is retired too. A retiring replica stops learning, moves its blocks to the
+//! archive, and ends. It can later start again from the archive.
 
 use super::following::Following;
 use super::replicas::Replicas;
@@ -44,7 +45,7 @@ const LAST_BLOCKS_WITHIN: Duration = Duration::from_secs(1);
 /// How long the replicas of a deleted topic may take to certify its last blocks. Only certified blocks reach the global
 /// ledger, where nodes look up the payloads to delete.
 const LAST_CERTIFICATE_WITHIN: Duration = Duration::from_secs(10);
-/// How often to check whether they have.
+/// How often to check whether the replicas of deleted topics have certified their last blocks.
 const LOOK_AT_ENDING_EVERY: Duration = Duration::from_millis(250);
 
 /// How often to check whether organisations that lost access to a topic have ended their transactions.
@@ -59,20 +60,22 @@ pub(crate) struct Placer {
     network: Arc<Network>,
     replicas: Arc<Replicas>,
     starter: Starter,
-    /// Each replica gets a group of these.
+    /// The parent of each replica's group of tasks.
     tasks: Tasks,
     /// Whether some nodes are learners only so that they can end their transactions.
     has_former_writers: AtomicBool,
     /// The ledgers whose replicas are retiring.
     retiring: Mutex<Vec<LedgerId>>,
-    /// The ledgers that get a replica although we may be no party to them: only a replica says which of our batches to copy and
-    /// to back up. Each is true until it has started once, which it does whatever its owner's budget: we may have sent through it.
+    /// The ledgers that get a replica even if we are no party to them, because only a replica says which of our batches
+    /// to copy and back up. The value is true until the replica has started once. That first start ignores the owner's
+    /// budget, since we may have sent batches on the ledger.
     kept: Mutex<HashMap<LedgerId, bool>>,
-    /// `None` unless the last look at the topics has started all that it should.
+    /// The last pass over the topics, if it started every replica that it should have.
     last_look: Mutex<Option<Look>>,
 }
 
-/// What a look at the topics has gone by. Where that differs at the next, it concerns more than the topics that have changed.
+/// The inputs of one pass over the topics. If they differ at the next pass, that pass must visit all topics, and not
+/// only the changed ones.
 struct Look {
     following: Arc<Following>,
     budgets: Arc<Partners>,
@@ -81,11 +84,11 @@ struct Look {
     foreign: BTreeSet<TopicId>,
 }
 
-/// A partition whose replica is to start, or to hear of its placement.
+/// A partition whose replica is to be started, or told of its placement.
 struct Placed {
     ledger: LedgerId,
     learners: BTreeSet<NodeId>,
-    /// Whether it is dormant or dropped.
+    /// Whether the partition is dormant or dropped.
     is_unwanted: bool,
 }
 
@@ -111,7 +114,8 @@ impl Placer {
         }
     }
 
-    /// Has a replica started for a ledger on which our organisation has sent or received batches, unless that was done before.
+    /// Requests a replica for a ledger on which our organisation has sent or received batches, unless one was requested
+    /// before.
     pub(crate) fn keep(&self, ledger: LedgerId) {
         if let Entry::Vacant(new) = self.kept.lock().entry(ledger) {
             new.insert(true);
@@ -156,8 +160,8 @@ impl Placer {
         }
     }
 
-    /// Starts every replica of a changed topic that is placed here and does not run yet. After a panic, which is reported,
-    /// those that are left show in [`has_unstarted`].
+    /// Starts every replica of a changed topic that is placed here and does not run yet. A panic is reported, and
+    /// [`has_unstarted`] then shows that replicas are left.
     pub(crate) async fn start_placed(self: Arc<Self>, changed: Changed) -> Result<(), NodeError> {
         let started = spawn_blocking("placement", move || {
             let system = self.network.system();
@@ -203,17 +207,19 @@ impl Placer {
         let erase_own = || replica.reader.erase_own(self.network.global().own_erasures().ranges(ledger));
         erase_own();
         self.replicas.add(replica.clone(), tasks);
-        // One that was made in between has not found the replica.
+        // Apply the erasures again, because one that was made just before the replica was added has not reached it.
         erase_own();
-        // Nor has an announcement, and a learner may have asked for blocks just before there were any.
+        // An announcement of new blocks may have missed the replica too, and a learner may have asked for blocks just
+        // before there were any.
         replica.inbox.anchored(0);
         // Blocks that were stable before the restart may not be in the global ledger yet.
         let _ = self.starter.stable.send(ledger);
         Ok(Some(replica))
     }
 
-    /// Stops the replicas of deleted topics once their last blocks are certified. `ending` keeps those that wait for
-    /// that, and since when. Returns whether one has begun to wait, or was stopped.
+    /// Stops the replicas of deleted topics once their last blocks are certified. `ending` holds the replicas that are
+    /// still waiting for that, with the time at which each began. Returns whether any replica has begun to wait, or was
+    /// stopped.
     fn stop_deleted(&self, changed: &Changed, ending: &mut HashMap<LedgerId, Instant>) -> bool {
         let system = self.network.system();
         let mut ended = Vec::new();
@@ -237,8 +243,8 @@ impl Placer {
         !ended.is_empty() || ending.keys().any(|ledger| !before.contains_key(ledger))
     }
 
-    /// Makes the global ledger durable. After a crash only a replica would fill in its newest blocks again, and a deleted topic
-    /// gets none.
+    /// Makes the global ledger durable. After a crash, only a replica could fill in its newest blocks again, and a
+    /// deleted topic gets no replica.
     async fn keep_evidence(&self) {
         let global = self.network.global().clone();
         if let Ok(Err(error)) = spawn_blocking("placement", move || global.flush()).await {
@@ -271,7 +277,7 @@ impl Placer {
         }
     }
 
-    /// Takes the last look's place. Returns the new one, and what it must go over.
+    /// Begins a new pass over the topics. Returns its inputs, and the changes that it must cover.
     fn next_look(&self, system: &SystemState, changed: Changed) -> (Look, Changed) {
         let mut last = self.last_look.lock().take().filter(|_| changed != Changed::Anything);
         let changed = if last.is_some() { changed } else { Changed::Anything };
@@ -366,7 +372,7 @@ impl Placer {
     }
 
     fn tell(&self, replica: &ReplicaHandle, Placed { ledger, learners, is_unwanted }: Placed) {
-        // Other readers pull our batches, and only a replica says who may.
+        // Never retire a ledger on which we have sent: other readers pull our batches, and only a replica says who may.
         if is_unwanted && !replica.reader.involved().senders.contains(self.network.org()) {
             self.retiring.lock().push(ledger);
             self.tell_learners(replica, learners);
@@ -375,7 +381,8 @@ impl Placer {
         }
     }
 
-    /// Whether a replica is due for the sake of our own batches. A short ledger may be in the journal alone, even after a clean stop.
+    /// Whether a ledger needs a replica because it has our own batches. A short ledger may exist only in the journal,
+    /// even after a clean stop.
     fn is_kept(&self, ledger: LedgerId) -> bool {
         let is_listed = self.kept.lock().contains_key(&ledger);
         is_listed || self.starter.recovered.certified_height(ledger) > 0 && may_have_evidence(&self.network, ledger)
@@ -385,8 +392,9 @@ impl Placer {
         topic.parties().any(|party| party == self.network.org())
     }
 
-    /// The ledgers of revoked or declined topics that get no replica, since their owner has left more of them here than its budget.
-    /// Otherwise granting and revoking in turn would fill the memory. Those with our batches stay, as far as the budget goes.
+    /// The ledgers of revoked or declined topics that get no replica, because their owner has left more of them here
+    /// than its budget allows. Without this limit, granting and revoking in turn would fill the memory. Ledgers with
+    /// our batches keep their replicas, as far as the budget goes.
     fn overstaying(&self, system: &SystemState, foreign: &BTreeSet<TopicId>) -> BTreeSet<LedgerId> {
         let is_idle = |ledger: &LedgerId| match self.replicas.get(*ledger) {
             Some(replica) => !replica.progress.borrow().member,
@@ -445,7 +453,7 @@ impl Placer {
                 if *ledger == LedgerId::SYSTEM { executed } else { self.network.global().whole_height(*ledger) };
             let kept = archived.get(ledger).copied().unwrap_or(0).min(copied);
             if learner || kept < executed {
-                // No segment is that old, so this only flushes.
+                // No segment comes before 0, so this only flushes the replica's blocks to the archive.
                 replica.inbox.leave_segments_before(0);
                 return true;
             }
@@ -468,7 +476,8 @@ impl Placer {
     }
 }
 
-/// Whether our organisation has sent or signed for batches of a partner's ledger, or that cannot be read.
+/// Whether our organisation has sent or signed for batches of a partner's ledger. This is also true if the evidence
+/// cannot be read.
 fn may_have_evidence(network: &Network, ledger: LedgerId) -> bool {
     let is_ours = network.system().topic(ledger.topic).is_some_and(|topic| topic.owner == *network.org());
     !is_ours && network.global().has_evidence_of(ledger, network.org()).or_log("the replica is kept") != Some(false)

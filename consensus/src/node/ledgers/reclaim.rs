@@ -1,7 +1,8 @@
-//! The owner's node asks for the views of its partitions back, once it has returned and is healthy.
+//! Makes the owner's node the primary of its partitions again, once it has returned and is healthy.
 //!
-//! Its producers wait least when it is the primary. The other replicas agree after a pause that doubles with each view that it gets, so
-//! a faulty owner gains little. It does not ask while it would [hand the view over](super::hand_over) again.
+//! The owner's producers wait least when its node is the primary. The other replicas agree after a pause that doubles
+//! with each view that the owner gets, so a faulty owner gains little. The node does not ask while it would [hand the
+//! view over](super::hand_over) again.
 
 use super::replicas::Replicas;
 use crate::load::{Load, milliseconds};
@@ -21,11 +22,11 @@ use waybill_types::{Codec, Epoch, LedgerId, NodeId, Rules};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A node whose work waits longer than this is not fit to lead: a quarter of the view time-out.
 const WAIT_MS_MAX: f64 = 250.0;
-/// Views that are asked for at one look. Each costs all replicas signatures and syncs.
+/// The most views that are requested in one check. Each view change costs all replicas signatures and syncs.
 const AT_ONCE_MAX: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A ledger, and the epoch and view that the asker is in.
+/// The ledgers whose views are requested, each with the epoch and view that the caller is in.
 type Request = Vec<(LedgerId, (Epoch, View))>;
 
 #[derive(Clone)]
@@ -33,7 +34,7 @@ pub(crate) struct Reclaimer {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) peers: Peers,
     pub(crate) load: Arc<Load>,
-    /// For the calls.
+    /// The group in which the calls run.
     pub(crate) tasks: Tasks,
 }
 
@@ -58,14 +59,15 @@ impl Reclaimer {
         }
     }
 
-    /// The replica with its view, if that is another node's and could be ours.
+    /// Returns the replica with its view, if another node is the primary and we may reclaim that role.
     fn if_led_by_another(&self, replica: ReplicaHandle) -> Option<(ReplicaHandle, View)> {
         let Progress { view, member, primary, behind, halted, .. } = *replica.progress.borrow();
         let is_wanted = view > 0 && member && !(primary || behind || halted) && may_reclaim(&replica, self.peers.me());
         is_wanted.then_some((replica, view))
     }
 
-    /// A ledger stays in `due` only while we are fit to lead it, so the first pause is also the time for which we have been.
+    /// Requests the views that are due. A ledger stays in `due` only while we are fit to be its primary, so the first
+    /// pause also shows that we have been fit for that long.
     fn look(&self, led_by_others: &[(ReplicaHandle, View)], due: &mut HashMap<LedgerId, Due>) {
         let mut before = std::mem::take(due);
         if self.load.waits().is_none_or(|waits| milliseconds(waits.total_us()) > WAIT_MS_MAX) {
@@ -103,13 +105,14 @@ impl Reclaimer {
     }
 }
 
-/// Hears of the views that owners ask for.
+/// Registers the service through which owners ask for their views back.
 pub(crate) fn register(services: &Services, replicas: &Arc<Replicas>) {
     let replicas = replicas.clone();
     services.register(Service::Reclaim, move |from, request| ready(on_reclaimed(&replicas, from.node, &request)));
 }
 
-/// The core checks whether the present primary has had its time.
+/// Handles an owner's request for its views. The core checks whether the present primary has held the role for long
+/// enough.
 fn on_reclaimed(replicas: &Replicas, from: NodeId, request: &Bytes) -> Option<Bytes> {
     let request = Request::from_bytes(request).ok().filter(|request| request.len() <= AT_ONCE_MAX)?;
     for (ledger, (epoch, view)) in request {
@@ -120,7 +123,8 @@ fn on_reclaimed(replicas: &Replicas, from: NodeId, request: &Bytes) -> Option<By
     Some(true.to_bytes())
 }
 
-/// Whether a node is the primary of view 0 of a partition that its organisation owns, and orders with others.
+/// Whether a node may reclaim a partition: it is the primary of view 0, and its organisation owns the partition and
+/// sequences it together with others.
 fn may_reclaim(replica: &ReplicaHandle, node: NodeId) -> bool {
     let members = replica.membership();
     let org = members.members.iter().find(|member| member.node == node).map(|member| &member.org);

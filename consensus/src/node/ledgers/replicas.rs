@@ -1,4 +1,4 @@
-//! The replicas that run on this node.
+//! The registry of the replicas that run on this node, by ledger and by cluster.
 
 use crate::events::EventSender;
 use crate::replica::ReplicaHandle;
@@ -61,7 +61,7 @@ impl Replicas {
         self.events.replica_changed(ledger);
     }
 
-    /// Has the readers of the running replicas count these batches as erased.
+    /// Tells the readers of the running replicas to treat these batches as erased.
     pub(crate) fn erase_own(&self, erasures: &OwnErasures) {
         for ledger in erasures.ledgers() {
             if let Some(running) = self.by_ledger.get(&ledger) {
@@ -89,14 +89,14 @@ impl Replicas {
         }
     }
 
-    /// Whether none has halted, and each has caught up since it started.
+    /// Whether no replica has halted, and each has caught up at least once since it started.
     pub(crate) fn are_ready(&self) -> bool {
         let is_ready = |running: &Running| {
             let progress = *running.handle.progress.borrow();
             // Only the first catch-up counts, since a learner is always slightly behind.
             let has_been_level =
                 running.has_been_level.fetch_or(!progress.behind, Ordering::Relaxed) || !progress.behind;
-            // A fork is the orderer's doing, and must not let it take our nodes out of service.
+            // A fork is the sequencer's fault, and must not give it a way to take our nodes out of service.
             progress.forked || has_been_level && !progress.halted
         };
         // Do not short-circuit: each replica must be checked, because each catches up at a different moment.

@@ -1,13 +1,13 @@
-//! Decides when ledgers switch to newer rules, and reports the nodes that hold that back.
+//! Decides when ledgers switch to newer rules, and reports the nodes that hold the switch back.
 //!
 //! ```text
 //! every node of the network runs a release that supports them -> the system ledger's replicas vote for them
 //!     -> they are in force there -> every other ledger's replicas vote for the same
 //! ```
-//! All nodes must support the rules, whether or not they vote, because each executes the system ledger. Members are waited for
-//! only for [`MEMBERS_AWAITED_DAYS`].
+//! All nodes must support the rules, whether or not they vote, because each executes the system ledger. The switch
+//! waits for members for at most [`MEMBERS_AWAITED_DAYS`].
 //!
-//! An operator can make a node vote without waiting for one that is away. A quorum must vote that way, and the node
+//! An operator can make a node vote without waiting for a node that is away. A quorum must vote that way, and the node
 //! that was left out cannot take part again until it is upgraded.
 
 use super::replicas::Replicas;
@@ -37,18 +37,19 @@ pub struct RulesStatus {
     pub newest: Rules,
     /// This node, and those that it links to.
     pub nodes: Vec<NodeStatus>,
-    /// When newer rules stop waiting for members, in milliseconds since 1970. Only the core knows, once all of it has such rules.
+    /// When newer rules stop waiting for members, in milliseconds since 1970. It is known only in the core, and only
+    /// once all of the core supports newer rules.
     pub members_awaited_until_ms: Option<u64>,
 }
 
 /// What is known about a node's release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// The node.
+    /// The id of the node that this status describes.
     pub node: NodeId,
-    /// Its organisation.
+    /// The organisation that runs the node.
     pub org: OrgId,
-    /// Whether that is in the core.
+    /// Whether the node's organisation is in the core.
     pub is_core: bool,
     /// Whether it is a replica of the system ledger, and so votes on the rules.
     pub orders_system_ledger: bool,
@@ -88,7 +89,8 @@ pub enum LeaveOutError {
 }
 
 impl RulesStatus {
-    /// The newest rules that all nodes support, not counting those that were left out, nor members once their time is over.
+    /// The newest rules that all nodes support. Nodes that were left out do not count, and neither do members once the
+    /// wait for them has expired.
     fn known_to_all(&self, now_ms: u64) -> Rules {
         self.known(self.members_awaited_until_ms.is_none_or(|until_ms| now_ms < until_ms))
     }
@@ -120,7 +122,8 @@ pub(crate) struct Upgrades {
     waiting: Waiting,
 }
 
-/// Since when all of the core has known some rules. It is kept in a file, or restarts would make the wait endless.
+/// The time since which all of the core has supported certain rules. It is kept in a file, because restarts would
+/// otherwise make the wait endless.
 struct Waiting {
     path: PathBuf,
     since_ms: Mutex<Option<(Rules, u64)>>,
@@ -134,7 +137,7 @@ impl Waiting {
         Waiting { path, since_ms: Mutex::new(since_ms) }
     }
 
-    /// When members are passed over, if the core knows newer rules than those in force.
+    /// When the wait for members expires, if the core supports newer rules than those in force.
     fn until_ms(&self, status: &RulesStatus, now_ms: u64) -> Option<u64> {
         let rules = status.known(false);
         let mut since_ms = self.since_ms.lock();

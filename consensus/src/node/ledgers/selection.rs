@@ -1,4 +1,4 @@
-//! Finds the replicas that periodic work concerns, without looking at the unchanged ones.
+//! Finds the replicas that periodic work must visit, without looking at the unchanged ones.
 
 use super::replicas::Replicas;
 use crate::node::{Changed, Node, TopicEvents};
@@ -64,9 +64,9 @@ impl Selection {
 pub struct Movements {
     replicas: Arc<Replicas>,
     events: TopicEvents,
-    /// Each is ready when its replica has moved or stopped.
+    /// One future for each replica, which completes when the replica has made progress or stopped.
     waits: FuturesUnordered<BoxFuture<'static, LedgerId>>,
-    /// The ledgers of those.
+    /// The ledgers that have a future in `waits`.
     awaited: BTreeSet<LedgerId>,
     progress_of: fn(&ReplicaHandle) -> watch::Receiver<Progress>,
 }

@@ -28,7 +28,7 @@ pub(crate) fn register(services: &Services, network: &Arc<Network>, replicas: &A
 
 #[derive(Clone)]
 struct Serving {
-    /// Its nodes may have all that this one has, whatever a topic's owner allows now.
+    /// Our organisation. Its nodes may fetch all that this node has, whatever a topic's owner allows now.
     org: OrgId,
     replicas: Arc<Replicas>,
     global: Arc<GlobalLedger>,
@@ -44,7 +44,8 @@ impl Serving {
         let Some(replica) = self.replicas.get(request.ledger) else {
             return catch_up::serve_shared(&request, &self.global);
         };
-        // A former reader's replica stands still, while the global ledger goes on. A restored owner needs those blocks.
+        // A former reader's replica gets no more blocks, but its global ledger does. A restored owner needs those
+        // blocks.
         let Progress { executed, member, learner, .. } = *replica.progress.borrow();
         if request.ledger != LedgerId::SYSTEM
             && !member

@@ -1,4 +1,7 @@
-//! Sends commands to the global ledger: through our own member of its Raft group, or at a member through a node of the core.
+//! Sends commands to the global ledger.
+//!
+//! A node of the core writes through its own member of the Raft group. A member's node calls a node of the core
+//! instead.
 
 use crate::node::network::roster::Network;
 use crate::node::network::services::Services;
@@ -19,12 +22,13 @@ pub(crate) struct Sharing {
     network: Arc<Network>,
     group: Group,
     peers: Peers,
-    /// Nodes of the core take turns, so that none can keep a ledger from the others.
+    /// Rotates through the nodes of the core, so that no single node can withhold a ledger from the others.
     turn: AtomicUsize,
 }
 
 impl Sharing {
-    /// Also has this node write the commands of members, for the topics to which they are parties.
+    /// Also registers the service by which this node writes members' commands, for the topics to which they are
+    /// parties.
     pub(crate) fn new(network: Arc<Network>, group: Group, peers: Peers, services: &Services) -> Self {
         let ours = (network.clone(), group.clone());
         services.register(Service::Share, move |from, command| {
@@ -53,12 +57,12 @@ impl Sharing {
         if self.network.is_member() { !self.connected_core().is_empty() } else { self.group.leader().is_some() }
     }
 
-    /// In the core: waits until our copy has all that commands have shared so far.
+    /// Waits until our copy has applied all commands that were written so far. Only for nodes of the core.
     pub(crate) async fn catch_up(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
         Ok(self.group.barrier(WRITE_TIMEOUT).await?)
     }
 
-    /// Any answer but that of our own copy may be false.
+    /// Sends a command to the global ledger. The answer may be false unless it comes from our own copy.
     pub(crate) async fn write(&self, command: &Command) -> Result<Answer, Box<dyn Error + Send + Sync>> {
         let answer = if self.network.is_member() {
             let core = self.connected_core();

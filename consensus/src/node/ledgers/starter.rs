@@ -1,4 +1,4 @@
-//! Starts one replica with what all replicas of the node share.
+//! Starts a single replica, and gives it the resources that all replicas of the node share.
 
 use crate::events::EventSender;
 use crate::load::Load;
@@ -25,7 +25,8 @@ use waybill_types::{Body, ClusterId, Codec, Height, LedgerId, Membership, NodeId
 pub const CHECKPOINT_INTERVAL: u64 = 128;
 /// How many proposals can be in flight. Fewer proposals are larger, and each costs every replica signatures and syncs.
 const WINDOW: u64 = 8;
-/// What each core remembers by itself. The [cache of the process](waybill_ledger::signatures) is behind it.
+/// How many verified signatures each core remembers locally. The [cache of the process](waybill_ledger::signatures)
+/// backs it up.
 const VERIFIED_SIGNATURES: usize = 32;
 /// Short, because clients wait for each change of the system ledger, which only becomes visible once it is certified.
 const SYSTEM_CHECKPOINT_IDLE_MS: u64 = 5;
@@ -46,12 +47,13 @@ pub(crate) struct Starter {
     pub(crate) turns: Turns,
     pub(crate) busy_partitions: Arc<BusyPartitions>,
     pub(crate) pacer: Arc<Pacer>,
-    /// To the feed.
+    /// Tells the feed which ledgers have a new certificate.
     pub(crate) stable: mpsc::UnboundedSender<LedgerId>,
 }
 
 impl Starter {
-    /// Blocks while the ledger is replayed. `None` after a panic, and if an earlier start has used up its records.
+    /// Starts a replica, and blocks while its ledger is replayed. Returns `None` after a panic, and if an earlier start
+    /// has already taken the ledger's journal records.
     pub(crate) fn start(
         &self,
         ledger: LedgerId,
@@ -96,7 +98,8 @@ impl Starter {
             events: self.events.clone(),
             findings: self.findings.clone(),
             scrutiny: match ledger {
-                // Its own blocks certify the keys, and only the global ledger takes those in.
+                // The system ledger's own blocks certify the keys, and only the global ledger reads them from there.
+                // This replica therefore checks only the roots of a takeover.
                 LedgerId::SYSTEM => self.network.global().scrutiny().of_roots(),
                 _ => self.network.global().scrutiny().clone(),
             },
@@ -121,7 +124,7 @@ impl Unstarted {
         Unstarted(Mutex::new(recovered.into_iter().map(|(stream, records)| (stream, Some(records))).collect()))
     }
 
-    /// How far the journal has certificates of a ledger, or 0 once its replica has started.
+    /// The height up to which the journal has certificates of a ledger, or 0 once its replica has started.
     pub(crate) fn certified_height(&self, ledger: LedgerId) -> Height {
         self.0.lock().get(&stream_of(ledger)).and_then(Option::as_ref).map_or(0, Recovered::certified_height)
     }
@@ -136,7 +139,8 @@ impl Unstarted {
         self.0.lock().remove(&stream_of(ledger));
     }
 
-    /// `None` if its records were taken before: a replica that started without them could vote twice.
+    /// Takes a ledger's recovered records. Returns `None` if they were taken before, because a replica that started
+    /// without them could vote twice.
     fn take(&self, stream: StreamId) -> Option<Recovered> {
         self.0.lock().get_mut(&stream).map_or_else(|| Some(Recovered::default()), Option::take)
     }

@@ -5,8 +5,8 @@
 //!     -> the nodes that are to order the ledger learn it -> a quorum of them has it
 //!     -> each replica votes for them on the ledger itself -> a quorum's votes end the epoch
 //! ```
-//! So a ledger never moves to nodes that are down, and keeps running while they copy it. From rules 0.3 on, other origins are
-//! [admitted](super::admission) without an epoch.
+//! A ledger therefore never moves to nodes that are down, and keeps running while the new nodes copy it. From rules 0.3
+//! on, a change of origins is [admitted](super::admission) without a new epoch.
 
 use super::admission;
 use super::replicas::Replicas;
@@ -31,7 +31,8 @@ use waybill_types::{
 
 /// How often to check whether the wanted nodes are ready.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The first look after a change. It is soon, since producers wait while a topic moves to the network's ordering.
+/// The delay of the first check after a change. It is short, since producers wait while a topic moves to the network's
+/// ordering.
 const FIRST_LOOK_AFTER: Duration = Duration::from_millis(60);
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How often to check whether newer rules have waited long enough for members.
@@ -48,9 +49,10 @@ pub(crate) struct Succession {
     peers: Peers,
     /// Our last vote for each ledger's next epoch since this node started.
     voted: Mutex<BTreeMap<LedgerId, Reconfiguration>>,
-    /// The same for admissions, each with its epoch: a new one forgets the votes.
+    /// Our last vote for each ledger's admission, with the epoch in which we cast it. A new epoch discards such votes.
     admitted: Mutex<BTreeMap<LedgerId, (Epoch, Admission)>>,
-    /// The roster and the epoch in which the system ledger last needed no admission. Finding that out goes over all nodes.
+    /// The roster and the epoch in which the system ledger last needed no admission. The result is cached because the
+    /// check visits all nodes.
     has_all_origins: Mutex<Option<(Arc<Roster>, Epoch)>>,
 }
 
@@ -158,7 +160,7 @@ impl Succession {
         let Some(mut members) = system.successors(replica.ledger, &current) else { return false };
         let Some(rules) = replica.reader.rules() else { return true };
         let wanted = self.upgrades.wanted_rules(&self.peers, system, replica.ledger);
-        // A placement that only newer rules allow waits for those.
+        // If only newer rules allow the wanted placement, keep the current members until those rules apply.
         if rules < wanted
             && !may_follow_under(rules, &current, &Membership { epoch: current.epoch + 1, members: members.clone() })
         {

@@ -1,23 +1,27 @@
-//! What pings tell about peers: whether they still respond, and how their clocks differ from ours.
+//! Tracks what pings reveal about peers: whether they still respond, and how their clocks differ from ours.
 //!
-//! A ping carries the sender's time. Any delay on the way makes that clock look slower than it is, never faster, so the best
-//! estimate is the highest offset seen. A busy link or a stall of this node therefore does not look like a wrong clock.
+//! A ping carries the sender's time. Any delay on the way makes the sender's clock look slower than it is, never
+//! faster, so the best estimate is the highest offset seen. A busy link or a stall of this node therefore does not look
+//! like a wrong clock.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use waybill_types::NodeId;
 
-/// A peer that has sent no ping for this long hangs, even if its link is up. Kafka's `broker.session.timeout.ms` is 9 s.
+/// A peer that has sent no ping for this long counts as hung, even if its link is up. Kafka's
+/// `broker.session.timeout.ms` is 9 s.
 const SILENT_MS_MAX: u64 = 10_000;
-/// The highest offset counts 1 ms less after each such time, which follows clocks that drift apart by up to 1,000 ppm.
+/// The highest offset is reduced by 1 ms each time that this long passes, so the estimate follows clocks that drift
+/// apart by up to 1,000 ppm.
 const MS_PER_DRIFT_MS: u64 = 1_000;
 
 /// A peer whose link is up and that responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contact {
-    /// The peer.
+    /// The peer's node id.
     pub node: NodeId,
-    /// Its clock minus ours, too low by the latency of the link. `None` before its first ping; release 0.1 sends none.
+    /// The peer's clock minus ours, underestimated by the latency of the link. `None` before its first ping; release
+    /// 0.1 sends no pings.
     pub clock_offset_ms: Option<i64>,
 }
 
@@ -25,7 +29,7 @@ pub struct Contact {
 #[derive(Debug, Default)]
 pub(crate) struct Contacts(Mutex<BTreeMap<NodeId, Pings>>);
 
-/// Times are by our clock.
+/// What one peer's pings have shown. Times are by our clock.
 #[derive(Clone, Copy, Debug)]
 struct Pings {
     last_ms: u64,
@@ -52,7 +56,7 @@ impl Contacts {
         }
     }
 
-    /// The link is new: the peer may have restarted with another clock or release.
+    /// Forgets a peer's pings when its link is new, since it may have restarted with another clock or release.
     pub(crate) fn forget(&self, peer: NodeId) {
         self.0.lock().remove(&peer);
     }

@@ -1,6 +1,7 @@
-//! Which calls may pass between two nodes of a network that hides its members. A refusal looks like that of an unknown ledger.
+//! Decides which calls may pass between two nodes of a network that hides its members.
 //!
-//! It applies in both directions, since a question names a ledger just as an answer describes one.
+//! A refusal looks like the answer for an unknown ledger. The check applies in both directions, since a request names a
+//! ledger just as an answer describes one.
 
 use super::roster::Network;
 use bytes::Bytes;
@@ -30,7 +31,8 @@ pub(crate) fn allows(network: &Network, peer: Peer, service: Service, request: &
     let sees_all = org == network.org() || roster.is_core(org);
     match disclosed {
         Disclosed::Nothing => true,
-        // A node that leaves the core must hear of that through Raft. One that enters it must know so before it judges commands.
+        // A node that leaves the core must learn of that through Raft. A node that enters the core must know that it
+        // has before it judges commands.
         Disclosed::GlobalLedger => {
             roster.was_in_core(node) && (!network.is_hidden() || system.roster().was_in_core(network.me()))
         }
@@ -44,7 +46,8 @@ pub(crate) fn allows(network: &Network, peer: Peer, service: Service, request: &
     }
 }
 
-/// Such a node gets the blocks of its own epochs, to see how they ended.
+/// Whether the node has been a replica of the system ledger in any epoch. Such a node gets the blocks of its own
+/// epochs, so that it can see how they ended.
 fn has_ordered_system_ledger(network: &Network, node: NodeId) -> bool {
     let terms = network.global().terms_of(LedgerId::SYSTEM);
     terms.is_some_and(|terms| terms.iter().any(|term| term.membership.index_of(node).is_some()))

@@ -1,7 +1,7 @@
-//! Which nodes of our organisation serve a ledger to clients, and which nodes follow it.
+//! Decides which nodes of our organisation serve a ledger to clients, and which nodes follow it.
 //!
 //! Faults are counted per organisation, so an organisation normally runs at most one replica of a partition. Its
-//! clients must keep working when that node is down. So all its nodes follow the ledgers that it may see, as
+//! clients must keep working when that node is down. All its nodes therefore follow the ledgers that it may see as
 //! *learners*, which get blocks but do not vote. An organisation without a replica has only learners.
 
 use super::roster::Network;
@@ -41,7 +41,8 @@ pub(crate) fn learners(network: &Network, system: &SystemState, ledger: LedgerId
     keep_it.chain(system.wanted(ledger).into_iter().flatten().copied()).collect()
 }
 
-/// The nodes that may have a ledger's blocks, whoever orders it now. Only a member needs them: Raft tells the core of every epoch.
+/// The nodes that may have a ledger's blocks, regardless of who sequences it now. Only a member needs this list,
+/// because Raft tells the core of every epoch.
 pub(crate) fn sources(network: &Network, ledger: LedgerId) -> BTreeSet<NodeId> {
     if !network.is_member() {
         return BTreeSet::new();

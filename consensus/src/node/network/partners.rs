@@ -1,7 +1,7 @@
-//! Whom a member links to besides the core: the organisations that it exchanges blocks or payloads with.
+//! Works out which organisations a member links to besides the core: those that it exchanges blocks or payloads with.
 //!
-//! Both ends of a link work this out for themselves, so each rule here has its mirror image. Two readers of one topic are no partners,
-//! and neither are two writers.
+//! Both ends of a link work this out independently, so each rule here has its mirror image. Two readers of one topic
+//! are not partners, and neither are two writers.
 
 use crate::node::ledgers::replicas::Replicas;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::state_machine::{SystemState, Topic, Visibility};
 use waybill_types::{OrgId, TopicId};
 
-/// What organisations do in one topic.
+/// The organisations in each role of one topic.
 #[derive(Default)]
 struct Parts {
     /// The owner, and those that run replicas or are about to.

@@ -1,4 +1,4 @@
-//! Keeps the node's [`Patience`] up to date: pings its peers, and probes its own delay.
+//! Keeps the node's [`Patience`] up to date, by pinging its peers and probing its own delay.
 
 use super::contacts::{Contact, Contacts};
 use super::roster::Network;
@@ -19,15 +19,16 @@ use waybill_storage::journal::Journal;
 use waybill_tasks::{Tasks, next_tick, tick};
 use waybill_types::{ClusterId, Digest, NodeId};
 
-/// A ping is a message for this cluster, which does not exist. It begins with the sender's time, in milliseconds since 1970.
-/// [`RoundTrips`] has the rest. Release 0.1 ignores it, and sends none.
+/// The cluster id that marks a message as a ping. No such cluster exists. A ping begins with the sender's time, in
+/// milliseconds since 1970, and [`RoundTrips`] defines the rest. Release 0.1 ignores pings, and sends none.
 const PING: ClusterId = ClusterId(Digest::ZERO);
-/// The same on a link that is not [watched](Network::watches). Silence after it means nothing, until the contact expires.
+/// Marks a ping on a link that is not [watched](Network::watches). Silence after such a ping means nothing until the
+/// contact expires.
 const RARE_PING: ClusterId = ClusterId(Digest([1; 32]));
 const INTERVAL: Duration = Duration::from_millis(PING_INTERVAL_MS);
-/// The time between those. Two may be late before the contact expires.
+/// The time between two rare pings. Two of them may be late before the contact expires.
 const RARE_INTERVAL_MS: u64 = 3_000;
-/// The first ones on a new link follow each other at once, to measure the round trip.
+/// How many pings on a new link follow each other quickly, to measure the round trip.
 const QUICK_PINGS: u32 = 3;
 /// How often a node that watches nobody looks at its links.
 const UNWATCHED_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,7 +94,8 @@ impl Liveness {
         self.contacts.forget(peer);
     }
 
-    /// Every message is a sign of life, so a ping may wait behind others.
+    /// Notes a message from a peer. Every message counts as a sign of life, so it does not matter if a ping queues
+    /// behind other messages.
     pub(crate) fn on_heard(&self, peer: NodeId, cluster: ClusterId, message: &[u8]) {
         let now = self.clock.now_ms();
         let mut failure_detector = self.failure_detector.lock();
@@ -166,7 +168,8 @@ impl Liveness {
         }
     }
 
-    /// A probe takes the same path as a vote: through the journal's sync, and back into the task queue.
+    /// Measures this node's own delay. A probe takes the same path as a vote: through the journal's sync, and back into
+    /// the task queue.
     async fn probe(self: Arc<Self>, journal: Arc<Journal>, load: Arc<Load>) {
         loop {
             let now = Instant::now();

@@ -1,4 +1,4 @@
-//! Which nodes of our organisation are running, and which of them serve clients.
+//! Tracks which nodes of our organisation are running, and which of them serve clients.
 
 use super::roster::Network;
 use super::services::Services;
@@ -32,11 +32,11 @@ const MISSED_MAX: u32 = 1;
 /// The status of our organisation's nodes, including this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Siblings {
-    /// Those that answer.
+    /// The nodes that answer polls.
     pub there: BTreeSet<NodeId>,
-    /// Those to which Kafka clients can be sent.
+    /// The nodes to which Kafka clients can be sent.
     pub serving: BTreeSet<NodeId>,
-    /// Those that have not answered for longer than a restart takes.
+    /// The nodes that have not answered for longer than a restart takes.
     pub gone: BTreeSet<NodeId>,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the node's [`Load`] up to date: probes the nodes that it watches, and answers their probes.
+//! Keeps the node's [`Load`] up to date, by probing the nodes that it watches and answering their probes.
 
 use super::roster::Network;
 use super::services::Services;
@@ -42,7 +42,7 @@ pub(crate) struct Probes {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) peers: Peers,
     pub(crate) load: Arc<Load>,
-    /// For the calls.
+    /// The group in which the calls run.
     pub(crate) tasks: Tasks,
 }
 
@@ -63,7 +63,8 @@ impl Probes {
         self.network.organisation_size() > 1 && self.network.system().rules().balance_load()
     }
 
-    /// Each peer has at most one probe under way, so one that hangs delays no other's.
+    /// Probes the watched peers for as long as this node measures. Each peer has at most one probe under way, so a peer
+    /// that hangs delays no other peer's probes.
     async fn measure(&self) {
         let Probes { network, replicas, peers, load, tasks } = self;
         let mut ticks = tokio::time::interval(INTERVAL);

@@ -1,4 +1,6 @@
-//! What this node knows of the network and of its own place in it. Keeps links and Raft groups in step with the network's roster.
+//! Tracks what this node knows of the network and of its own place in it.
+//!
+//! It keeps the links and the Raft groups in step with the network's roster.
 
 use super::partners::partners;
 use crate::events::{Changed, EventSender, TopicEvents};
@@ -36,7 +38,7 @@ const LOOK_FOR_PARTNERS_EVERY: Duration = Duration::from_secs(5);
 /// A Raft group's initial members, followed by its members after each change.
 type GroupMembers = Arc<Vec<BTreeSet<u64>>>;
 
-/// With the states that it was derived from.
+/// A cached `Following`, with the states that it was derived from.
 type KnownFollowing = (Arc<SystemState>, Arc<Partners>, Arc<Following>);
 
 pub(crate) struct Network {
@@ -118,7 +120,7 @@ impl Network {
         self.roster().nodes_of(self.org()).len()
     }
 
-    /// A node in words.
+    /// Describes a node for messages, such as "node 3 of acme".
     pub(crate) fn name_of(&self, node: NodeId) -> String {
         self.roster().owner(node).map_or_else(|| format!("node {node}"), |org| format!("node {node} of {org}"))
     }
@@ -173,7 +175,8 @@ impl Network {
         }
     }
 
-    /// Whether we keep a close watch on a node: it is our own, or both are in the core. Other links must cost next to nothing when idle.
+    /// Whether this node monitors another closely, which it does if that node is in our organisation or both are in the
+    /// core. Other links must cost next to nothing when idle.
     pub(crate) fn watches(&self, roster: &Roster, other: &Member) -> bool {
         other.org == *self.org() || roster.is_core(&other.org) && !roster.is_member(self.org())
     }
@@ -183,7 +186,8 @@ impl Network {
         &self.global
     }
 
-    /// A partition's span within its node's. Log lines call this, so it has no preemption point: hiding one would change a seed's run.
+    /// Creates a partition's span within its node's span. Log lines call this, so it has no preemption point: otherwise
+    /// the log level would change a simulation's run for a given seed.
     pub(crate) fn span_of(&self, node: &Span, ledger: LedgerId) -> Span {
         let topic = match self.global.system().topic(ledger.topic) {
             Some(topic) => format!("{}.{}", topic.owner, topic.name),
@@ -236,18 +240,19 @@ impl Network {
         self.events.subscribe()
     }
 
-    /// Wakes those who wait for [`changes`](Self::changes), and has them look at this ledger.
+    /// Wakes the tasks that wait for [`changes`](Self::changes), and tells them that this ledger has changed.
     pub(crate) fn note_change(&self, ledger: LedgerId) {
         self.events.replica_changed(ledger);
         self.changed.send_modify(|version| *version += 1);
     }
 
-    /// From now on, each change of the system ledger is an event and one of [`changes`](Self::changes).
+    /// Subscribes to the system ledger, so that each later change publishes an event and fires
+    /// [`changes`](Self::changes).
     pub(crate) fn announce_changes(&self) {
         let changed = self.changed.clone();
         let events = self.events.clone();
         let org = self.org().clone();
-        // The global ledger owns the watcher.
+        // The references are weak, because the global ledger owns the watcher.
         let global = Arc::downgrade(&self.global);
         let replicas = Arc::downgrade(&self.replicas);
         let announced = Mutex::new(self.global.system());
@@ -277,7 +282,7 @@ impl Network {
         let mut is_passing = false;
         loop {
             let seen = self.is_member().then(|| self.ledgers_revision());
-            // First, so that a member never dials all the nodes of a new roster.
+            // Update the partners first, so that a member never dials all the nodes of a new roster.
             self.follow_partners();
             is_passing =
                 self.follow_roster(&if is_passing { Changed::Anything } else { events.take().unwrap_or_default() });
@@ -336,7 +341,7 @@ impl Network {
         self.global.stand_for(self.org().clone(), self.me(), told);
         self.follow_partners();
         self.follow_roster(&Changed::Anything);
-        // New nodes may learn the ledgers.
+        // New nodes may now be learners of the ledgers.
         self.events.anything_changed();
         self.note_change(LedgerId::SYSTEM);
     }
@@ -352,8 +357,9 @@ impl Network {
         self.directory.link_only(linked);
     }
 
-    /// Applies the current roster to links and groups. Returns true while replaced keys are still accepted. Only
-    /// the changed replicas are searched for such keys, so pass all while it does.
+    /// Applies the current roster to links and groups. Returns true while replaced keys are still accepted. Only the
+    /// replicas in `changed` are searched for such keys, so the caller must pass all replicas as long as this returns
+    /// true.
     fn follow_roster(&self, changed: &Changed) -> bool {
         let Followed { roster: followed, replaced } = &mut *self.followed.lock();
         let roster = self.roster();
@@ -457,8 +463,9 @@ fn raft_ids<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> BTreeSet<u64> {
     nodes.map(|node| u64::from(node.0)).collect()
 }
 
-/// Whether the one change that a file has beyond the ledger dismisses other nodes of our organisation, and leaves this one alone. It
-/// may have been refused because they have the only copy of some batches, and we can learn from the ledger if it is in force.
+/// Whether the operator's file is one change ahead of the ledger, and that change dismisses other nodes of our
+/// organisation but leaves this node as it is. The change may have been refused because those nodes have the only copy
+/// of some batches, and the ledger will tell us if it is in force.
 fn only_dismisses_siblings(ledgered: &Roster, told: &Roster, identity: &Identity) -> bool {
     let (Some(before), Some(after)) = (ledgered.part(&identity.org), told.part(&identity.org)) else { return false };
     told.revision() == ledgered.revision() + 1

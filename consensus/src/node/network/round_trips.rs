@@ -1,15 +1,17 @@
 //! Measures the round trip to each peer with the pings that nodes send anyway.
 //!
-//! A ping is `sent_ms u64 | echoed_ms u64 | held_ms u32`: the sender's time, the time in the last ping that it got from us, and how
-//! long ago that arrived. So no two clocks are compared. Releases up to 0.2 send and read only the first field, and are not measured.
+//! A ping is `sent_ms u64 | echoed_ms u64 | held_ms u32`: the sender's time, the time in the last ping that it got from
+//! us, and how long ago that ping arrived. The calculation therefore never compares two clocks. Releases up to 0.2 send
+//! and read only the first field, and are not measured.
 
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::{BTreeMap, VecDeque};
 use waybill_types::NodeId;
 
-/// The shortest of so many counts, about four seconds' worth. Queues and stalls make some longer, and none shorter.
+/// The round trip is the shortest of this many samples, which cover about four seconds. Queues and stalls can lengthen
+/// a sample, but never shorten it.
 const SAMPLES_MAX: usize = 16;
-/// A peer can claim any distance, so it counts as no more than this.
+/// The cap on a measured round trip, because a peer can claim any distance.
 const ROUND_TRIP_MS_MAX: u64 = 1_000;
 
 /// One entry for each peer that has pinged us. Times are in milliseconds.
@@ -18,7 +20,7 @@ pub(crate) struct RoundTrips(BTreeMap<NodeId, Peer>);
 
 #[derive(Debug, Default)]
 struct Peer {
-    /// The time in its last ping, and ours when that arrived.
+    /// The time in the peer's last ping, and our time when that ping arrived.
     last: (u64, u64),
     samples: VecDeque<u64>,
 }
@@ -34,7 +36,7 @@ impl RoundTrips {
         ping.into()
     }
 
-    /// Handles a peer's ping, and returns the round trip if the ping tells of it.
+    /// Handles a peer's ping, and returns the round trip if the ping has the fields to measure it.
     pub(crate) fn on_ping(&mut self, from: NodeId, mut ping: &[u8], now_ms: u64) -> Option<u64> {
         let sent_ms = ping.try_get_u64().ok()?;
         let peer = self.0.entry(from).or_default();

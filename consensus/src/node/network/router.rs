@@ -1,4 +1,4 @@
-//! Passes on what the links receive.
+//! Routes the messages and calls that the links receive to the replicas and services of this node.
 
 use super::disclosure;
 use super::pings::Liveness;

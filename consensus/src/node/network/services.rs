@@ -1,4 +1,4 @@
-//! The handlers of other nodes' calls, whichever layer they belong to.
+//! The registry of handlers for other nodes' calls, whichever layer of the node they belong to.
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -60,7 +60,8 @@ impl Services {
     }
 }
 
-/// Drops the handlers with itself. They may hold the node, which would otherwise outlive a runtime that ends without a shutdown.
+/// Drops all handlers when it is dropped. They may hold the node, which would otherwise outlive a runtime that ends
+/// without a shutdown.
 pub(crate) struct Clearing(pub Arc<Services>);
 
 impl Drop for Clearing {

@@ -1,8 +1,8 @@
-//! Tracks what the node still needs from its journal, so that a restart reads only that, and unneeded segments can be
-//! removed.
+//! Tracks which parts of its journal the node still needs.
 //!
-//! Opening the journal passes each record to its owner: a Raft log or a ledger's replica. Whenever a segment fills up,
-//! what the owners retain is saved in a file called a *note*. The next start resumes from there.
+//! A restart then reads only those parts, and unneeded segments can be removed. Opening the journal passes each record
+//! to its owner: a Raft log or a ledger's replica. Whenever a segment fills up, the state that the owners retain is
+//! saved in a file called a *note*. The next start resumes from that note.
 //!
 //! ```text
 //! segments   | 7 | 8 | 9 | 10 | 11 (being written)
@@ -14,9 +14,9 @@
 //! above all the node's votes about views. Replicas and logs that still need something from an old segment, as idle
 //! ones do, write it to the journal again.
 //!
-//! While no segment has been removed, a missing, damaged or foreign note is harmless: the whole journal is read
-//! instead. After that, one of the two notes must be valid. Without either, the node could vote twice, so it refuses to
-//! start. Blocks that the archive has lost are then fetched from other nodes.
+//! While no segment has been removed, a missing, damaged or foreign note is harmless, because the whole journal is read
+//! instead. After a removal, one of the two notes must be valid. Without either, the node could vote twice, so it
+//! refuses to start. Blocks that the archive has lost after their segments were removed are fetched from other nodes.
 
 use super::Storage;
 use crate::node::NodeError;
@@ -49,8 +49,8 @@ const FIRST_SEGMENT: u64 = 1;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How many of the newest full segments are exempt from rewriting. Recent records soon become obsolete anyway.
 const RECENT_SEGMENTS: u64 = 2;
-/// A Raft log is not rewritten if it has more than this fraction of a segment in old segments. Its next snapshot frees
-/// them more cheaply.
+/// A Raft log is not rewritten if its records in old segments exceed the segment size divided by this number. Its next
+/// snapshot frees them more cheaply.
 const WRITTEN_AGAIN_FRACTION: u64 = 4;
 
 /// The archived height of each ledger, by the ledger's stream.
@@ -63,7 +63,7 @@ pub(crate) struct Recovery {
     pub(crate) global: LogRecovery,
     pub(crate) organisation: LogRecovery,
     pub(crate) ledgers: HashMap<StreamId, Recovered>,
-    /// The last record.
+    /// The position of the last record that was applied.
     last: Option<Position>,
 }
 
@@ -107,7 +107,8 @@ impl Recovery {
         Ok(())
     }
 
-    /// Drops what the archive now has. Returns false if the archive has less than when the note was written.
+    /// Drops the recovered blocks that the archive now has. Returns false if the archive has fewer blocks than when the
+    /// note was written.
     fn advance(&mut self, applied: &Applied) -> bool {
         let mut has_all = true;
         for (stream, recovered) in &mut self.ledgers {
@@ -218,7 +219,7 @@ fn digest_of(note: &[u8]) -> Digest {
     Hasher::digest(b"waybill-recovery-v1", note)
 }
 
-/// Opens the journal, and reads the records that no note covers yet. Those of `deleted` streams are skipped.
+/// Opens the journal, and reads the records that no note covers yet. Records of `deleted` streams are skipped.
 pub(crate) fn open_journal(
     dir: &Path,
     identity: &Identity,
@@ -273,7 +274,7 @@ pub(crate) struct Shortener {
 }
 
 impl Shortener {
-    /// Runs until `tasks` stop, and finishes the note that it is writing then.
+    /// Runs until `tasks` stop. A note that is being written at that moment is finished first.
     pub(crate) async fn drive(self, tasks: Tasks) {
         let mut noted = 0;
         while tokio::time::timeout_at(waybill_tasks::next_tick(LOOK_EVERY), tasks.stopping()).await.is_err() {
@@ -298,7 +299,8 @@ impl Shortener {
     fn shorten_journal(&self, newest: u64) -> Result<(), VisitError> {
         let notes = &self.notes;
         let Storage { journal, archive, .. } = &self.storage;
-        // Flush first. Otherwise a crash could leave the archive behind the note, making it unusable.
+        // Flush first. Otherwise a crash could leave the archive with fewer blocks than the note assumes, which would
+        // make the note unusable.
         archive.flush()?;
         let applied = applied_by_stream(applied_heights(archive)?);
         let org = self.network.org();

@@ -1,4 +1,4 @@
-//! Small files in a node's directory that hold one value, and survive damage in one place.
+//! Stores single values in small files in a node's directory. Each file survives damage in one place.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,17 +13,17 @@ use waybill_types::Codec;
 #[derive(Clone, Debug)]
 pub struct SmallFile {
     path: PathBuf,
-    /// A write goes on when its caller is cancelled, and must not overtake a later one.
+    /// Keeps writes in order. A write continues when its caller is cancelled, and must not overwrite a later one.
     writing: Arc<Mutex<()>>,
 }
 
 impl SmallFile {
-    /// It need not exist yet.
+    /// Names the file, which need not exist yet.
     pub fn new(path: PathBuf) -> Self {
         SmallFile { path, writing: Arc::default() }
     }
 
-    /// `None` if there is no such file, or if it cannot be read, which is logged.
+    /// Reads the value. Returns `None` if there is no such file, or if it cannot be read, which is logged.
     pub fn load<T: Codec>(&self) -> Option<T> {
         self.try_load().ok()?
     }

@@ -1,4 +1,4 @@
-//! Finds where our copy of a ledger and another node's part.
+//! Finds where our copy of a ledger diverges from another node's copy.
 
 use waybill_ledger::partition::Reader;
 use waybill_storage::hint::Hint;
@@ -7,7 +7,8 @@ use waybill_types::{Codec, Header, Height, LedgerId, NodeId};
 use super::{ANSWER_TIMEOUT, Answer, Request};
 use waybill_links::{CallError, Peers, Service};
 
-/// The last block up to `last` that both have, by the other node's word. Blocks that either has cut off count as shared.
+/// Finds the last block up to `last` that both copies share, trusting the other node's headers. Blocks that either node
+/// has cut off count as shared.
 pub(crate) async fn last_shared(
     peers: &Peers,
     node: NodeId,
@@ -16,7 +17,7 @@ pub(crate) async fn last_shared(
 ) -> Result<Height, CallError> {
     let mut shared = 0;
     let mut differing = last + 1;
-    // The last is nearly always shared.
+    // Try the last block first, because it is nearly always shared.
     let mut next = last;
     while shared + 1 < differing {
         let theirs = header_at(peers, node, reader.ledger(), next).await?;
@@ -31,7 +32,7 @@ pub(crate) async fn last_shared(
     Ok(shared)
 }
 
-/// Whether the node shows another block than ours at this height, which leads to a valid certificate.
+/// Whether the node shows a block at this height that differs from ours and leads to a valid certificate.
 pub(crate) async fn proves_other_block(peers: &Peers, node: NodeId, reader: &Reader, height: Height) -> bool {
     let ledger = reader.ledger();
     let Some(Some(ours)) = reader.header(height).or_log("nothing is proved against our block") else { return false };
@@ -79,7 +80,7 @@ pub(crate) async fn proves_later_block(peers: &Peers, node: NodeId, reader: &Rea
     })
 }
 
-/// `None` if the node has cut that block off.
+/// Asks a node for the header at a height. Returns `None` if the node has cut that block off.
 pub(crate) async fn header_at(
     peers: &Peers,
     node: NodeId,

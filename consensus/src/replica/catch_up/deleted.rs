@@ -1,5 +1,6 @@
-//! Passes the blocks of a deleted topic between the nodes of one organisation. No replica supplies them any more, so
-//! they come from the global ledger.
+//! Passes the blocks of a deleted topic between the nodes of one organisation.
+//!
+//! No replica supplies these blocks any more, so they come from the global ledger.
 
 use super::{ANSWER_TIMEOUT, Answer, Request, cut_off};
 use bytes::Bytes;
@@ -17,9 +18,9 @@ const NO_MORE: Bytes = Bytes::from_static(b"end");
 pub(crate) enum Rest {
     /// The next blocks, up to a certificate. Nothing has verified them yet.
     Blocks(Box<Anchor>),
-    /// It has cut off or skipped the next blocks, and may have later ones.
+    /// The node has cut off or skipped the next blocks, and may have later ones.
     CutOff,
-    /// It has no more.
+    /// The node has no further blocks.
     Nothing,
 }
 
@@ -49,7 +50,7 @@ pub(crate) async fn ask(peers: &Peers, sibling: NodeId, ledger: LedgerId, from: 
     Some(Rest::Blocks(Box::new(Anchor { ledger, blocks, certificate: certificate? })))
 }
 
-/// Asks that node for the cut after which its blocks go on. Nothing has verified it yet.
+/// Asks one of our nodes for the cut after which it has the blocks. The cut is returned unverified.
 pub(crate) async fn ask_for_cut(peers: &Peers, sibling: NodeId, ledger: LedgerId) -> Option<Cut> {
     let answer = peers.call(sibling, Service::Cut, ledger.to_bytes(), ANSWER_TIMEOUT).await.ok()?;
     Cut::from_bytes(&answer).ok()

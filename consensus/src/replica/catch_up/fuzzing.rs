@@ -1,4 +1,4 @@
-//! Fuzzing the questions and answers of catching up.
+//! Fuzzes the requests, answers and pushes with which a replica catches up.
 
 use super::{ANSWER_BYTES, Answer, RANGE_BYTES_MAX, Range, Request};
 use crate::replica::pushes::Push;

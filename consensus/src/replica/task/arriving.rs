@@ -1,11 +1,11 @@
-//! Messages between replicas, and between replicas and learners.
+//! Handles the messages between replicas, and between replicas and learners.
 //!
 //! ```text
 //!   replica -> replica: PBFT
 //!   replica -> learner: each new certificate with its blocks (`learning`), or alone: then the learner fetches them
 //!   learner -> replica: the learner's envelopes, which the replica submits to its core
 //! ```
-//! Messages may be lost with a link. When it is up again, certificates and envelopes are sent again.
+//! Messages may be lost when a link breaks. Once the link is up again, certificates and envelopes are resent.
 
 use super::{INPUTS_PER_TURN, Task};
 use crate::replica::Placement;
@@ -46,7 +46,7 @@ impl Task {
         }
     }
 
-    /// A node's message, of any epoch.
+    /// Handles a node's message, which may be of any epoch.
     fn on_message(&mut self, from: NodeId, bytes: Bytes) {
         #[cfg(feature = "misbehave")]
         if crate::misbehave::ignores(self.voting.config(), self.progress.borrow().view, &bytes) {
@@ -77,7 +77,7 @@ impl Task {
         }
     }
 
-    /// Without a vote: a replica announces a certificate.
+    /// Handles a certificate that a replica announces to us while we have no vote.
     fn on_announcement(&mut self, from: NodeId, bytes: &Bytes) {
         if !self.participants.is_member_or_placed(from) {
             return;
@@ -96,7 +96,8 @@ impl Task {
         }
     }
 
-    /// As a replica: a learner submits an envelope, which must be its own. On the system ledger, so may a hidden member.
+    /// Handles an envelope that a learner submits to this replica. The envelope must be the learner's own. On the
+    /// system ledger, a hidden member may submit too.
     fn on_learners_message(&mut self, from: NodeId, bytes: &Bytes) {
         if !self.participants.is_learner(from) && self.execution.ledger().system().is_none() {
             return;
@@ -108,8 +109,9 @@ impl Task {
         }
     }
 
-    /// Replicas ignore envelopes of an earlier incarnation, so those that are under way would wait for ever, and block
-    /// later ones once our access is back.
+    /// Abandons our envelopes in flight, after this node has used a later incarnation elsewhere. Replicas ignore
+    /// envelopes of an earlier incarnation, so these would wait for ever, and would block later ones once our access is
+    /// restored.
     fn on_overtaken(&mut self, incarnation: u64) {
         self.submitting.continue_after(incarnation);
         self.relaying.take_underway();
@@ -142,14 +144,15 @@ impl Task {
         self.catch_up();
     }
 
-    /// As a replica: sends a certificate to all learners.
+    /// Sends a certificate to all learners, if this node is a replica.
     fn tell_learners(&self, certificate: &Certificate) {
         if self.voting.is_member() {
             self.announcing.tell_learners(self.entitled_learners(), certificate);
         }
     }
 
-    /// The same with the blocks after the height of the certificate before, where the rules allow that.
+    /// Like `tell_learners`, but includes the blocks after the previous certificate's height where the rules allow
+    /// that.
     pub(super) fn push_to_learners(&self, after: Height, certificate: &Certificate) {
         if self.voting.is_member() && self.voting.config().rules.deliver_at_once() {
             self.announcing.push_to_learners(self.entitled_learners(), after, certificate);
@@ -158,7 +161,8 @@ impl Task {
         }
     }
 
-    /// The learners that are not replicas. The decision to hide members counts from its own block on, before the placement follows it.
+    /// The learners that are not replicas and may get blocks. A decision to hide members applies from its own block on,
+    /// before the placement reflects it.
     fn entitled_learners(&self) -> Vec<NodeId> {
         let mut learners = self.participants.learners_only();
         if let Some(system) = self.execution.ledger().system().filter(|system| system.hides_members()) {
@@ -167,7 +171,7 @@ impl Task {
         learners
     }
 
-    /// As a learner: sends one of our envelopes to replicas for ordering.
+    /// Sends one of this learner's envelopes to replicas to be sequenced.
     pub(super) fn relay(&mut self, envelope: Envelope) {
         self.relaying.submit(envelope, &self.participants.current(), self.voting.round_trip());
         self.complain_in_time();

@@ -52,7 +52,7 @@ impl Task {
         }
     }
 
-    /// Fetches what a node has that is not one of the replicas.
+    /// Fetches blocks from a node that is not one of the replicas.
     pub(super) fn fetch_from(&mut self, node: NodeId) {
         self.participants.add_source(node);
         self.fetch(Height::MAX, vec![node]);
@@ -182,7 +182,7 @@ impl Task {
             return self.on_stable(fetched.certificate);
         }
         if fetched.blocks.first().is_none_or(|(first, _)| first.header.height > next) {
-            // They were requested for a head that was dropped when its epoch ended.
+            // These blocks were requested for a head that was dropped when its epoch ended.
             return;
         }
         if self.apply_blocks(fetched.blocks.into_iter().map(|(block, _)| block)) {
@@ -232,7 +232,8 @@ impl Task {
         true
     }
 
-    /// Without a vote: a fetch has ended, or pushed blocks are executed. Asks again only if there is a reason to.
+    /// Continues after a node without a vote has finished a fetch, or executed pushed blocks. It fetches again only if
+    /// there is a reason to.
     pub(super) fn on_copied(&mut self, progress: bool) {
         let term = Term::of(self.execution.ledger());
         if term.membership.epoch > self.voting.epoch() {

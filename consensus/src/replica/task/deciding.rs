@@ -67,7 +67,8 @@ impl Task {
             return self.halt("a decided body is missing from the journal");
         }
         if let Some(applied) = self.apply(height, body) {
-            // Not done for fetched blocks: those are old, and the other replicas have already throttled their origins.
+            // Throttle origins that waste space. Fetched blocks skip this step: they are old, and the other replicas
+            // have already throttled their origins.
             let mut wasted = applied.wasted();
             for envelope in applied.envelopes.iter().filter(|envelope| envelope.overhead_bytes > 0) {
                 let charged = self.overhead.spend(envelope.header.origin, envelope.overhead_bytes);
@@ -146,7 +147,8 @@ impl Task {
         self.or_halt(certified).is_some()
     }
 
-    /// The journal's segments before this one are to be removed. A ledger that is far behind keeps them until it has caught up.
+    /// Moves what the replica needs out of the journal's segments before this one, so that they can be removed. A
+    /// ledger that is far behind keeps them until it has caught up.
     pub(super) fn leave_segments_before(&mut self, segment: u64) {
         if self.ahead.is_some() || self.or_halt(self.recorder.leave_segments_before(segment)).is_none() {
             return;

@@ -1,4 +1,4 @@
-//! From one epoch of the ledger to the next.
+//! Moves a replica from one epoch of its ledger to the next.
 //!
 //! | this node is | what it does |
 //! |---|---|
@@ -26,7 +26,8 @@ impl Task {
         self.enter(&term);
     }
 
-    /// Ends the epoch without its replicas, unless the ledger has moved on since the root signed.
+    /// Carries out a takeover, which ends the epoch without its replicas. It does nothing if the ledger has advanced
+    /// since the root signed the takeover.
     pub(super) fn succeed_lost_replicas(&mut self, takeover: Box<Takeover>, changes: Vec<NetworkChange>) {
         let ledger = self.execution.ledger();
         let is_current = (ledger.tip().head, ledger.stable_height()) == (takeover.last.hash(), takeover.certified);
@@ -47,7 +48,8 @@ impl Task {
             return self.halt("the ledger has rejected its takeover");
         }
         tracing::warn!(ledger = %self.voting.config().ledger, epoch, height, "this node takes the ledger over from its lost replicas");
-        // Signing a block that a crash could still undo would be the beginning of two histories.
+        // Vote only once the block is durable. Signing a block that a crash could still undo could lead to two
+        // histories.
         self.or_halt(self.recorder.end_fetch_when_durable());
     }
 

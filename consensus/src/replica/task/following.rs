@@ -1,4 +1,6 @@
-//! A ledger that catches up while we vote ahead of it: from our own journal where that has the blocks, else from other replicas.
+//! Brings the ledger up to date while the replica votes ahead of it.
+//!
+//! The blocks come from our own journal if it has them, and otherwise from other replicas.
 
 use super::Task;
 use crate::replica::catch_up::{Fetched, Wanted};

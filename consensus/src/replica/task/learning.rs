@@ -1,11 +1,11 @@
-//! A learner executes the certified blocks that replicas push to it.
+//! Executes, on a learner, the certified blocks that replicas push to it.
 
 use super::Task;
 use crate::replica::pushes::Push;
 use waybill_types::NodeId;
 
 impl Task {
-    /// A push that cannot be used counts as the announcement of its certificate.
+    /// Handles a push. One that cannot be used still counts as an announcement of its certificate.
     pub(super) fn on_push(&mut self, from: NodeId, push: Push) {
         if self.voting.is_member() || !self.participants.is_member_or_placed(from) {
             return;
@@ -25,8 +25,9 @@ impl Task {
         self.fetching.take_early().filter(|push| self.apply_push(push)).count() > 0
     }
 
-    /// Unlike fetched blocks, these are executed before they are durable here. If the machine stops they are fetched again: a learner
-    /// has promised nothing, and the archive gets only what a durable certificate covers.
+    /// Verifies and executes pushed blocks. Unlike fetched blocks, they are executed before they are durable here. If
+    /// the machine stops, they are simply fetched again: a learner has promised nothing, and the archive gets only what
+    /// a durable certificate covers.
     fn apply_push(&mut self, push: &Push) -> bool {
         let ledger = self.execution.ledger();
         let certificate = &push.certificate;

@@ -29,15 +29,16 @@ use waybill_protocol::wire::frame::{Place, Share};
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::OrgId;
 
-/// The largest command in JSON, which is a contract in Base64.
+/// The size limit of a command in JSON. The largest command is a contract in Base64.
 const COMMAND_BYTES_MAX: usize = 512 << 10;
-/// The most JSON in a request. As with Kafka's requests, so much needs no share of the node's memory.
+/// The size limit of a JSON request. As with Kafka's requests, a body up to this size needs no reservation from the
+/// node's memory budget.
 const JSON_BYTES_MAX: usize = 64 << 10;
 
 /// A request, with the session of whoever sent it.
 pub(crate) struct Call {
     pub broker: Arc<Broker>,
-    /// A user's, or the HTTP port's own.
+    /// The session of a logged-in user, or the HTTP port's anonymous operator session.
     pub session: Session,
     pub connection: Connection,
     pub head: Parts,
@@ -45,7 +46,7 @@ pub(crate) struct Call {
     /// The values of the parameters in the route's path.
     parameters: Vec<String>,
     body: Body,
-    /// The memory of a large body.
+    /// The memory reserved for a large body.
     place: Option<Place>,
 }
 
@@ -66,7 +67,7 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    /// Operators and scrapers are few.
+    /// A low limit suffices, since only operators and metrics scrapers connect.
     pub const CONNECTIONS_MAX: usize = 64;
 }
 
@@ -123,7 +124,8 @@ impl Call {
         }
     }
 
-    /// Whether it may see what is private to the organisation: it is a user's, or comes from the node's own machine.
+    /// Whether the caller may see what is private to the organisation. That holds for a user's session, and for a
+    /// request from the node's own machine.
     pub fn is_insider(&self) -> bool {
         !self.session.is_operator() || self.connection.is_local()
     }
@@ -147,14 +149,15 @@ impl Call {
         self.parameters.get(index).map(String::as_str)
     }
 
-    /// What the global ledger calls the topic in the path: its id, since names there are not our clients'.
+    /// Returns the id of the topic in the path, or the name unchanged if it is unknown. The global ledger needs the id,
+    /// because it does not know our clients' names for topics.
     pub fn topic(&self) -> Option<String> {
         let name = self.parameter(0)?;
         let known = lookup::ever(&self.broker.naming, name);
         Some(known.map_or_else(|| name.to_owned(), |known| known.topic.id.to_string()))
     }
 
-    /// A topic of files, as the user may use it.
+    /// Opens a topic of files with the user's permissions.
     pub fn files<'a>(&self, topic: &'a str) -> BoxFuture<'a, Result<FileTopic, FileError>> {
         let files = self.broker.files.clone();
         let session = self.session.clone();
@@ -164,7 +167,7 @@ impl Call {
     /// Waits for the evidence that the request is about.
     pub(super) async fn await_evidence(&mut self, about: About, awaited: Awaited) -> MissingEvidence {
         let node = self.ledgers().consensus.clone();
-        // The handler refuses a name that means nothing.
+        // If the name is unknown there is nothing to wait for, and the handler will refuse it.
         let Some(scope) = self.scope(about) else { return MissingEvidence::default() };
         let mut outstanding = hurrying::before_reading(&node, &scope, awaited).await;
         if scope == Scope::All && !self.is_insider() {
@@ -197,7 +200,7 @@ impl Call {
         compact(&handler(self, question).await.map_err(Into::into)?)
     }
 
-    /// The response is the command's result, or the reason for its refusal.
+    /// Executes a command, and responds with its result or the reason for its refusal.
     pub async fn execute(self, command: impl AdminCommand) -> Reply {
         match execute(&self.broker, &self.session, command).await {
             Ok(done) => text(done),
@@ -217,7 +220,7 @@ impl Call {
         serde_json::from_slice(&self.read_from_user(JSON_BYTES_MAX).await?).map_err(Refused::bad_request)
     }
 
-    /// Takes the body. One that is too long, or cut off, is refused with `too_long`.
+    /// Reads the body. A body that is too long or truncated is refused with the message `too_long`.
     pub async fn read(&mut self, bytes_max: usize, too_long: &str) -> Result<Bytes, Refused> {
         let body = match self.way {
             Way::Port(..) => read_body(std::mem::take(&mut self.body), bytes_max).await,

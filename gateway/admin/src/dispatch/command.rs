@@ -13,8 +13,8 @@ use waybill_tasks::BoxFuture;
 
 /// A change that an operator asks a node to make. [`execute`] runs it.
 pub trait AdminCommand: Operation {
-    /// Why it can fail once it is authorised. The text is for the operator. A [source](Error::source) is a cause within
-    /// the node, which goes to the log.
+    /// Why the command can fail once it is authorised. The error's text is for the operator. Its
+    /// [source](Error::source), if any, is a cause within the node, and goes to the log.
     type Error: Error + Send + 'static;
 
     /// Checks a permission that depends on the command's fields. A command whose row in the table says
@@ -33,23 +33,24 @@ pub trait AdminCommand: Operation {
     fn apply(self, authorised: Authorised) -> Applying<Self::Error>;
 }
 
-/// A command under way. It ends with what has come of it, in words for the operator.
+/// A command in progress. It resolves to its result, in words for the operator.
 pub type Applying<E> = BoxFuture<'static, Result<String, E>>;
 
-/// What a command is applied with. Only [`execute`] makes one, so no command gets round the gate or the audit log.
+/// The proof that a command is authorised, which is needed to apply it. Only [`execute`] creates one, so no command can
+/// bypass the gate or the audit log.
 pub struct Authorised {
     pub(crate) broker: Arc<Broker>,
     pub(crate) session: Session,
     _private: (),
 }
 
-/// Why a command had no success.
+/// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError<E> {
-    /// The session may not give it. Nothing was changed.
+    /// The session may not give this command. Nothing was changed.
     #[error("{}", .0.explain())]
     Denied(Failure),
-    /// It was authorised, and has failed.
+    /// The command was authorised, but failed.
     #[error(transparent)]
     Failed(E),
 }
@@ -82,10 +83,11 @@ pub fn execute<C: AdminCommand>(
     })
 }
 
-/// Adds these fields of a command to its line, as far as it has them. A field that is not named here stays out of the log.
+/// Adds the named fields of a command, where it has them, to its line in the audit log. All other fields stay out of
+/// the log.
 pub(crate) fn with_fields(change: Change, command: &impl Serialize, fields: &[&'static str]) -> Change {
     let command = serde_json::to_value(command).unwrap_or_default();
-    // An enum without a tag is an object around its variant's fields.
+    // Serde writes an enum without a `tag` attribute as an object that wraps the variant's fields.
     let variant = command.as_object().filter(|it| it.len() == 1).and_then(|it| it.values().find(|it| it.is_object()));
     let field = |name: &str| variant.unwrap_or(&command).get(name).cloned().unwrap_or(Value::Null);
     fields.iter().fold(change, |change, name| change.with(name, field(name)))

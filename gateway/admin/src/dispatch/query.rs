@@ -1,4 +1,6 @@
-//! The parameters of queries. Unlike in a form, `+` is not a space.
+//! Parses the query strings of the HTTP port's routes.
+//!
+//! Unlike in a form, `+` does not stand for a space.
 
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
@@ -17,7 +19,7 @@ pub(crate) fn time(name: &str, value: &str) -> Result<u64, String> {
     parse_utc(value).ok_or_else(|| format!("{name}={value}: not a time like 2023-11-14T22:13:20Z"))
 }
 
-/// Whether a query that can only choose the format asks for JSON.
+/// Whether a query asks for JSON. Any parameter other than `format` is an error.
 pub(crate) fn only_format(query: &str) -> Result<bool, String> {
     pairs(query).try_fold(false, |_, (name, value)| match name {
         "format" => is_json(&value),
@@ -25,7 +27,7 @@ pub(crate) fn only_format(query: &str) -> Result<bool, String> {
     })
 }
 
-/// The same for a route that has always ignored other parameters.
+/// Whether a query asks for JSON, for the routes that have always ignored other parameters.
 pub(crate) fn asks_for_json(query: &str) -> bool {
     pairs(query).any(|(name, value)| name == "format" && value == "json")
 }

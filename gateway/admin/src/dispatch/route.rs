@@ -28,7 +28,7 @@ pub struct Route {
     pub needs: Needs,
     /// Whether the HTTP port takes the request only from the node's own machine.
     pub trusts_loopback: bool,
-    /// Whether the HTTP port serves it without its token.
+    /// Whether the HTTP port serves the route without demanding its token.
     pub is_public: bool,
     /// The evidence that the dispatcher waits for before it runs the handler.
     pub(super) awaits: Option<(About, Awaited)>,
@@ -56,7 +56,7 @@ pub enum Needs {
     Topics,
     /// `Describe` on the cluster.
     Cluster,
-    /// Being a super user. The text follows "may not".
+    /// The user must be a super user. The text follows "may not" in the refusal.
     SuperUser(&'static str),
     /// The permission to change what partners may do.
     Grants,
@@ -71,9 +71,9 @@ pub enum Needs {
 /// How a request names the evidence that it reads.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum About {
-    /// By the topic in its path. Without one, it reads that of all topics.
+    /// The topic in the path. A request without a topic reads the evidence of all topics.
     Topics,
-    /// By the organisation in its path, or else in the parameter `partner`.
+    /// The organisation in the path or, failing that, in the parameter `partner`.
     Partner,
 }
 

@@ -34,12 +34,12 @@ pub const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The body of a 404.
 const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/declaration, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/feeds, /v1/hidden-members, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/partners/ORG, /v1/network, /v1/proposals, /v1/rules, /v1/statement, /v1/status, /v1/takeovers, /v1/unpulled/ORG";
 
-/// Who may ask at the HTTP port.
+/// The restrictions on who may use the HTTP port.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// The names under which browsers may ask, in lower case, besides IP addresses and localhost.
+    /// The host names, in lower case, by which browsers may address the port, besides IP addresses and localhost.
     pub hosts: Vec<String>,
-    /// What all requests must show, except probes and scrapes.
+    /// The token that every request must present, except health probes and metrics scrapes.
     pub token: Option<Token>,
 }
 
@@ -99,7 +99,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 impl Listener {
-    /// Every request passes here, with or without a route.
+    /// Admits and answers a request. Every request passes through here, whether or not it matches a route.
     async fn answer(self: Arc<Self>, connection: Connection, request: Request<Incoming>) -> Reply {
         let (head, body) = request.map(Body::new).into_parts();
         let found = table::find(head.method.as_str(), head.uri.path()).filter(|(entry, _)| entry.route.is_at_port());
@@ -122,7 +122,8 @@ impl Listener {
         }
     }
 
-    /// Decides about a request to the HTTP port, which knows no users, and may be exposed to metrics collectors.
+    /// Decides whether to admit a request to the HTTP port. The port has no logins, and may be exposed to metrics
+    /// collectors.
     fn admit(&self, route: Option<&Route>, connection: &Connection, head: &Parts) -> Result<(), Refused> {
         let is_post = head.method == Method::POST;
         if may_be_rebound(&head.headers, &self.hosts) {

@@ -70,17 +70,19 @@ impl AdminCommand for Expecting {
     }
 }
 
-/// An alert outlives its topic, and our access to it. Then ACLs apply to the name that it had last.
+/// Whether the session may see an alert. An alert can outlive its topic, or our access to the topic. ACLs then apply to
+/// the topic's last known name.
 pub fn is_visible(session: &Session, alert: &Alert) -> bool {
     session.may_see(ResourceKind::Cluster, CLUSTER) && alert.finding.topic.is_none_or(|id| session.may_see_known(id))
 }
 
-/// The detector learns from a mark, so a stolen password must not be enough to silence the alerts about its use.
+/// Whether an alert is about the session's own user, who then may not mark it unless they are a super user. The
+/// detector learns from marks, so a stolen password must not be enough to silence the alerts about its use.
 pub fn is_about(session: &Session, alert: &Alert) -> bool {
     matches!(&alert.finding.subject, Subject::User(name) if name == session.context.principal.user())
 }
 
-/// Lists the alerts, oldest first, so that a terminal ends with the newest.
+/// Lists the alerts, oldest first, so that the newest is at the bottom of the terminal.
 pub(super) async fn list(call: Call) -> Reply {
     let broker = &call.broker;
     let mut alerts = broker.alerts.list();

@@ -1,7 +1,8 @@
-//! The audit routes:
+//! The routes behind `waybill audit`.
+//!
 //! - `/v1/audit/TOPIC?partition=P&from=O&to=O&since=T&until=T&organisation=O&group=G&format=json` lists a topic's
-//!   deliveries;
-//! - `/v1/audit?since=T&until=T&organisation=O&group=G&format=json` lists those of all topics on this node;
+//!   deliveries.
+//! - `/v1/audit?since=T&until=T&organisation=O&group=G&format=json` lists the deliveries of all topics on this node.
 //! - `/v1/evidence` and `/v1/evidence/TOPIC?partition=P&format=json` list replicas caught signing conflicting messages.
 
 use crate::dispatch::query::{is_json, number, pairs, time};
@@ -20,7 +21,7 @@ use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::LedgerId;
 
 const CHUNK_BYTES: usize = 32 << 10;
-/// Chunks that wait for a slow reader.
+/// The number of chunks that may queue up for a slow reader.
 const CHUNKS_WAITING: usize = 8;
 
 /// Lists who has sent each batch, and who has received it or was refused.
@@ -83,7 +84,8 @@ impl Request for ListEvidence {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Asked {
     what: What,
-    /// Only batches that this consumer group of ours has committed past. Its name is on no shared ledger.
+    /// Restricts the audit to batches that this consumer group of ours has committed past. No shared ledger has the
+    /// group's name, so it is looked up on the organisation's ledger.
     group: Option<String>,
     json: bool,
 }

@@ -35,9 +35,9 @@ impl Request for TakeBackup<'_> {
 /// What `waybill backup` tells the node once a run is complete.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackedUp {
-    /// The moment that it shows, in milliseconds since 1970.
+    /// The point in time that the backup captures, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Its folder or bucket.
+    /// The folder or bucket that holds the backup.
     pub destination: String,
 }
 
@@ -51,17 +51,18 @@ impl BackedUp {
     const BYTES_MAX: usize = 8 << 10;
 }
 
-/// The operator's word that a restored node may serve partners, and what it has received, although it has not caught up.
+/// The operator's confirmation that a restored node may serve partners, and serve the batches that it has received,
+/// although it has not caught up.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Confirming {}
 
 /// Why a restore was not confirmed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfirmingError {
-    /// The operator has asked the wrong node.
+    /// This node was not restored from a backup.
     #[error("this node was not restored from a backup: there is nothing to confirm")]
     NotRestored,
-    /// Our disk has failed.
+    /// The confirmation could not be written to disk.
     #[error("the confirmation cannot be stored: {0}")]
     NotStored(#[source] io::Error),
 }
@@ -83,7 +84,7 @@ pub(super) async fn send(mut call: Call) -> Reply {
     let connection = call.connection.clone();
     call.tasks().job("backup", async move {
         run.send().await;
-        // Ending the body is not enough while the socket is blocked.
+        // Close the connection too, since ending the body has no effect while the socket is blocked.
         connection.close();
     });
     let body = stream::poll_fn(move |context| body.poll_recv(context)).map(Ok::<_, Infallible>);

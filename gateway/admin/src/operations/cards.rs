@@ -1,4 +1,6 @@
-//! Who the organisations are, for `waybill org card`: `GET /v1/cards` lists them, and `POST` publishes our own card.
+//! The routes behind `waybill org card`, which shows who the organisations are.
+//!
+//! `GET /v1/cards` lists their cards, and `POST` publishes our own.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request};
 use crate::profile::Stated;
@@ -33,13 +35,14 @@ impl Question for ListCards {
 /// An organisation of the network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Identified {
-    /// Its name in the network.
+    /// The organisation's name in the network.
     pub organisation: String,
-    /// That of its current root, in hexadecimal.
+    /// The fingerprint of the organisation's current root, in hexadecimal.
     pub root_fingerprint: String,
-    /// Those of the roots that it has replaced, oldest first. Receipts show them for the nodes that they have certified.
+    /// The fingerprints of the organisation's earlier roots, oldest first. A receipt shows an earlier root for the
+    /// nodes that this root certified.
     pub earlier_fingerprints: Vec<String>,
-    /// Its newest card, if it has one.
+    /// The organisation's newest card, if it has published one.
     pub card: Option<Stated>,
 }
 
@@ -47,14 +50,14 @@ pub struct Identified {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Publishing {
-    /// The card.
+    /// The card, with our root's signature.
     pub card: Hex<SignedCard>,
 }
 
 /// Why a card was not published.
 #[derive(Debug, thiserror::Error)]
 pub enum PublishingError {
-    /// The operator's mistake.
+    /// The card's content is invalid.
     #[error(transparent)]
     Invalid(#[from] CardError),
     /// Some nodes have yet to be upgraded.
@@ -63,16 +66,16 @@ pub enum PublishingError {
     /// The signature is not that of our current root, for this network.
     #[error("the card is not signed by the root that the network knows for this organisation")]
     OtherRoot,
-    /// The system ledger has no room for another.
+    /// Our organisation has published as many cards as the system ledger allows.
     #[error("an organisation can publish {CARDS_PER_ORGANISATION_MAX} cards, and this one has")]
     TooMany,
-    /// The system ledger has rejected it.
+    /// The system ledger has rejected the card, because another card was published at the same time.
     #[error("another card was published at the same time: try again")]
     Overtaken,
     /// The system ledger did not take it, or did not answer. After a timeout it may still take effect.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
-    /// This node is behind.
+    /// The card is sequenced, but this node has not caught up with it.
     #[error("the card is sequenced, but not yet visible on this node")]
     NotVisibleYet,
 }

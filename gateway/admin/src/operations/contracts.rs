@@ -41,7 +41,7 @@ impl Request for ListContracts {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Installing {
-    /// Its name.
+    /// The contract's name.
     pub name: String,
     /// The WebAssembly, in Base64.
     pub module: String,
@@ -61,13 +61,13 @@ pub struct Unbinding {
 /// Why a contract was not installed or taken off a topic.
 #[derive(Debug, thiserror::Error)]
 pub enum ContractError {
-    /// The operator's mistake.
+    /// The operator has named a topic that this node does not know.
     #[error(transparent)]
     UnknownTopic(#[from] UnknownTopic),
     /// The command's module cannot be decoded.
     #[error("the module is not Base64: {0}")]
     NotBase64(base64::DecodeError),
-    /// The module or a topic is not valid for it, or a ledger has not taken the change. The refusal says which.
+    /// The module or one of the topics is unsuitable, or a ledger has not taken the change. The refusal says which.
     #[error("{}", .0.reason.as_deref().unwrap_or("the system ledger does not answer: try again"))]
     NotChanged(Failure),
 }
@@ -98,7 +98,7 @@ impl AdminCommand for Installing {
     }
 }
 
-/// Answers with the topic setting that names the contract.
+/// Installs a contract, and returns the topic setting that names it.
 async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<String, ContractError> {
     let module = STANDARD.decode(&wanted.module).map_err(ContractError::NotBase64)?;
     let installed =
@@ -109,7 +109,7 @@ async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<String, Cont
 impl AdminCommand for Unbinding {
     type Error = ContractError;
 
-    /// The same as for deleting the setting through Kafka's protocol.
+    /// Requires the same permission as deleting the setting through Kafka's protocol.
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.known_topic(&self.topic, AclOperation::AlterConfigs)
     }
@@ -135,7 +135,7 @@ impl AdminCommand for Unbinding {
     }
 }
 
-/// Our own contracts, and those of the partners' topics that our clients see.
+/// Lists our own contracts, and the contracts of those partners' topics that our clients see.
 pub(super) async fn list(call: Call) -> Reply {
     let ledgers = call.ledgers();
     let is_insider = call.is_insider();

@@ -1,4 +1,7 @@
-//! Non-delivery, for `waybill delivery`: `POST /v1/delivery` answers a claim or chooses to skip, `GET /v1/delivery/TOPIC` shows both sides.
+//! The routes behind `waybill delivery`, which deals with batches that were not served.
+//!
+//! `POST /v1/delivery` answers a reader's claim, or chooses whether our consumers skip claimed batches.
+//! `GET /v1/delivery/TOPIC` shows the deadline, that choice and the claims.
 
 use crate::dispatch::query::asks_for_json;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
@@ -40,27 +43,27 @@ impl Request for ShowDelivery {
 pub enum DeliveryCommand {
     /// Reply to a reader's claim.
     Answer {
-        /// The topic.
+        /// The topic, by the name that our clients use.
         topic: String,
-        /// Its partition.
+        /// The partition's index.
         partition: i32,
         /// The first offset.
         first: i64,
         /// The last offset.
         last: i64,
-        /// Who made the claim.
+        /// The organisation that made the claim.
         reader: String,
         /// The reply. Partners can read it.
         text: String,
     },
-    /// Let our consumers skip the batches that we have claimed.
+    /// Let our consumers skip the batches that we have claimed as not served.
     Skip {
-        /// The topic.
+        /// The topic, by the name that our clients use.
         topic: String,
     },
-    /// Make our consumers wait for such batches.
+    /// Make our consumers wait for the batches that we have claimed as not served.
     Wait {
-        /// The topic.
+        /// The topic, by the name that our clients use.
         topic: String,
     },
 }
@@ -71,16 +74,16 @@ pub enum DeliveryError {
     /// Some nodes have yet to be upgraded.
     #[error("the network does not yet follow the rules that this needs: see `waybill network rules`")]
     RulesTooOld,
-    /// The operator's mistake.
+    /// The operator has named a topic that this node does not know.
     #[error(transparent)]
     UnknownTopic(#[from] UnknownTopic),
-    /// The operator's mistake.
+    /// The reader's name is not a valid name for an organisation.
     #[error(transparent)]
     InvalidOrganisation(#[from] InvalidOrganisation),
     /// The operator has named a partition that this node does not serve.
     #[error("this node has no partition {1} of {0}")]
     PartitionNotServed(String, i32),
-    /// The answer is not on the partition's ledger.
+    /// The answer could not be recorded on the partition's ledger.
     #[error(transparent)]
     NotAnswered(#[from] AnswerError),
     /// The organisation's ledger has not taken the choice.
@@ -138,7 +141,7 @@ async fn apply(broker: Arc<Broker>, command: DeliveryCommand) -> Result<String, 
     }
 }
 
-/// A topic's deadline, our choice, and where readers have made claims.
+/// Reports a topic's delivery deadline, whether our consumers skip, and the offsets for which readers have made claims.
 pub(super) async fn tell(call: Call) -> Reply {
     let naming = &call.broker.naming;
     let topic = find_topic(naming, call.parameter(0).unwrap_or_default()).map_err(Refused::not_found)?;

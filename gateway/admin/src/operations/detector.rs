@@ -1,4 +1,6 @@
-//! `/v1/detector`: what the detector follows, and what it finds usual in this hour.
+//! The route `/v1/detector`, which shows the state of the anomaly detector.
+//!
+//! It lists the series that the detector follows, with their usual ranges for the current hour.
 
 use crate::dispatch::Call;
 use crate::reply::{JSON, Refused, Reply, typed};
@@ -11,7 +13,7 @@ use waybill_tasks::spawn_blocking;
 pub struct ShowDetector;
 
 pub(super) async fn tell(call: Call) -> Reply {
-    // Whoever knows the usual ranges can stay within them.
+    // The usual ranges are private, since an attacker who knew them could stay within them.
     if !call.is_insider() {
         return Err(Refused::forbidden("the detector is shown only on the node's own machine: ask there"));
     }

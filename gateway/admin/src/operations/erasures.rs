@@ -1,4 +1,6 @@
-//! Erasures: `/v1/erasures` for `waybill payload erase`, and `/v1/erasures/TOPIC?format=json` for its `--status`.
+//! The routes behind `waybill payload erase`.
+//!
+//! `/v1/erasures` erases records, and `/v1/erasures/TOPIC?format=json` lists a topic's erasures for `--status`.
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
@@ -48,9 +50,9 @@ impl Request for ListErasures {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Erasing {
-    /// The topic.
+    /// The topic, by the name that our clients use.
     pub topic: String,
-    /// Its partition.
+    /// The partition's index.
     pub partition: i32,
     /// The first offset.
     pub first: i64,
@@ -63,10 +65,10 @@ pub struct Erasing {
 /// Why records were not erased.
 #[derive(Debug, thiserror::Error)]
 pub enum ErasingError {
-    /// The operator's mistake.
+    /// The operator has named a partition that this node does not serve.
     #[error(transparent)]
     UnknownPartition(#[from] UnknownPartition),
-    /// The partition is here, and its erasure has failed.
+    /// This node has the partition, but the erasure has failed.
     #[error(transparent)]
     NotErased(#[from] EraseError),
 }
@@ -91,7 +93,7 @@ struct Erased {
     reason: String,
     /// What has become of each organisation's copies.
     copies: Vec<Answer>,
-    /// Whether it is on no ledger, and concerns only this organisation's copies.
+    /// Whether the erasure concerns only this organisation's copies, and is on no partition's ledger.
     own_copies_only: bool,
 }
 
@@ -111,7 +113,8 @@ impl AdminCommand for Erasing {
     }
 }
 
-/// Orders an erasure, and describes the result.
+/// Submits an erasure, and describes the result. If the partition's ledger can no longer carry it after a removal, only
+/// our own copies are erased.
 async fn apply(broker: Arc<Broker>, wanted: Erasing) -> Result<String, ErasingError> {
     let Erasing { topic, partition, first, last, reason } = &wanted;
     if let Some(known) = lookup::ever(&broker.naming, topic)
@@ -149,7 +152,8 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
         let global = ledgers.consensus.global();
         let reader = ledgers.consensus.replica(ledger).map(|replica| replica.reader.clone());
 
-        // Our replica may have newer ones, but forgets those before the log start.
+        // Merge two sources. Our replica may have newer erasures than the global ledger, but it forgets erasures before
+        // the log start offset.
         let mut found = HashMap::new();
         for (erasure, leaf) in global.erasures_with_leaves(ledger, 0..=i64::MAX)? {
             if let LedgerEntry::Erase(erase) = leaf.entry {

@@ -1,6 +1,7 @@
-//! `/events?topic=NAME&type=TYPE&from=start`: the organisation's events as server-sent events.
+//! The route `/events`, which streams the organisation's events as server-sent events.
 //!
-//! A stream has only a position in the log and no queue, so a slow reader costs no memory and delays no one.
+//! Its query is `topic=NAME&type=TYPE&from=start`. A stream has no queue, only a position in the event log, so a slow
+//! reader costs no memory and delays no one.
 
 use crate::dispatch::query::pairs;
 use crate::dispatch::{Call, Port};
@@ -89,7 +90,7 @@ pub(super) async fn stream(call: Call) -> Reply {
             };
             chunk = next.unwrap_or_else(|_| keep_alive(last));
         }
-        // Ending the body is not enough while the socket is blocked.
+        // Close the connection too, since ending the body has no effect while the socket is blocked.
         connection.close();
     });
     let body = stream::poll_fn(move |context| body.poll_recv(context)).map(Ok::<_, Infallible>);
@@ -98,7 +99,8 @@ pub(super) async fn stream(call: Call) -> Reply {
     Ok(response)
 }
 
-/// An id without data is not an event, but advances the position from which the reader resumes.
+/// Builds a keep-alive message. An id without data is not an event, but it advances the position from which the reader
+/// resumes.
 fn keep_alive(last: EventId) -> String {
     format!(": keep-alive\nid: {last}\n\n")
 }
@@ -141,7 +143,8 @@ fn read(log: &EventLog, filter: &Filter, is_insider: bool, last: &mut EventId, n
     chunk
 }
 
-/// A hook that sees records may quote them in its reason, and other machines reach this port without a login.
+/// Returns a copy of a hook's denial without its reason, or `None` for any other event. A hook that sees records may
+/// quote them in its reason, and other machines reach this port without a login.
 fn redact(event: &Event) -> Option<Event> {
     let mut data: Value = (event.kind == "denied").then(|| serde_json::from_str(&event.data).ok())??;
     data.get("hook")?;

@@ -21,13 +21,13 @@ impl Question for ListFeeds {
     type Answer = Vec<Feed>;
 }
 
-/// Changes how we read a topic. What it leaves out stays as it is.
+/// The command that changes how we read a topic. A field that is `None` leaves its setting unchanged.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FeedCommand {
-    /// By a name that our clients use.
+    /// The topic, by a name that our clients use.
     pub topic: String,
-    /// What we expect from now on. An empty one means nothing.
+    /// What we expect from now on. An empty expectation removes the current one.
     pub expects: Option<Expectation>,
     /// Whether consumers get the header with the sender.
     pub sender_header: Option<bool>,
@@ -45,7 +45,7 @@ pub enum FeedError {
     /// The manifests of files have no headers.
     #[error("a topic of files has no headers: `waybill file log` shows each file's sender")]
     HasFiles,
-    /// One of our nodes may ignore it.
+    /// Under older rules, one of our nodes might ignore the change.
     #[error("this needs rules 0.4, which the network does not follow yet: see `waybill network rules`")]
     RulesTooOld,
     /// The organisation's ledger has no room.
@@ -86,7 +86,8 @@ impl AdminCommand for FeedCommand {
                 feeds::set_sender_header(ledgers, topic.id, is_wanted).await?;
             }
             if let Some(expects) = expects {
-                // A topic beyond its owner's budget has no replica here, and would seem silent.
+                // Mark the topic as used. Otherwise, if it is beyond its owner's budget, this node would not follow it,
+                // and it would seem silent.
                 if expects.is_some() {
                     broker.exchange.note_use(&topic);
                 }

@@ -1,4 +1,6 @@
-//! `waybill group`. Any node describes groups, as the web page does. Only the coordinator changes them.
+//! The requests that `waybill group` sends.
+//!
+//! Any node can describe groups, as the web page does. Only the coordinator can change them.
 
 use crate::dispatch::{Call, Question};
 use crate::groups::{self, Group};
@@ -15,40 +17,41 @@ use waybill_observe::lag::{Backlog, Reader};
 use waybill_tasks::blocking;
 use waybill_types::Offset;
 
-/// The groups that the user may describe, in the order of their names. Their lag can be two seconds old.
+/// Asks for the groups that the user may describe, sorted by name. Their lag can be two seconds old.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct List {}
 
-/// One group, with its lag as of now. Needs `Describe` on it, and leaves out the topics on which the user lacks that.
+/// Asks for one group, with its current lag. Needs `Describe` on the group. Topics that the user may not describe are
+/// left out.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Describe {
-    /// Its id.
+    /// The group's id.
     pub group: String,
 }
 
-/// Where [`Reset`] and [`Delete`] are applied. Needs `Describe` on the group, as Kafka's FindCoordinator does.
+/// Asks which node applies [`Reset`] and [`Delete`]. Needs `Describe` on the group, as Kafka's FindCoordinator does.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FindCoordinator {
-    /// Its id.
+    /// The group's id.
     pub group: String,
 }
 
-/// Moves a group without members in one topic. Needs `Read` on both.
+/// Moves a group's offsets in one topic. The group must have no members. Needs `Read` on the group and on the topic.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reset {
-    /// Its id. A consumer group is created if there is none.
+    /// The group's id. A consumer group is created if there is no such group.
     pub group: String,
-    /// Any of its names.
+    /// The topic, by any of its names.
     pub topic: String,
-    /// None for all.
+    /// The partition to reset, or `None` for all.
     pub partition: Option<i32>,
-    /// Where it goes on.
+    /// The position from which the group will resume.
     pub to: Position,
-    /// Without this, the answer only says what would change.
+    /// Whether to make the change. If false, the answer only says what would change.
     pub is_applied: bool,
 }
 
@@ -56,82 +59,83 @@ pub struct Reset {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Delete {
-    /// Its id.
+    /// The group's id.
     pub group: String,
 }
 
 /// A group in a list.
 #[derive(Serialize, Deserialize)]
 pub struct Summary {
-    /// Its id.
+    /// The group's id.
     pub group: String,
     /// `consumer` or `share`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Kafka's name for it or, away from the coordinator, `Active` for any group with members.
+    /// Kafka's name for the group's state. A node other than the coordinator reports `Active` for any group with
+    /// members.
     pub state: String,
-    /// As of its last rebalance.
+    /// The number of members at the group's last rebalance.
     pub member_count: u64,
-    /// Those in which it has offsets.
+    /// The topics in which the group has offsets.
     pub topics: Vec<String>,
-    /// In records. None if it has no offsets.
+    /// The lag in records, or `None` if the group has no offsets.
     pub lag: Option<u64>,
-    /// How long the oldest of those records has been waiting.
+    /// How long the oldest record of the backlog has been waiting.
     pub behind_ms: u64,
 }
 
-/// All about a group.
+/// The full description of a group.
 #[derive(Serialize, Deserialize)]
 pub struct Description {
-    /// What a list has.
+    /// The fields that a list of groups also has.
     #[serde(flatten)]
     pub summary: Summary,
-    /// As of its last rebalance.
+    /// The members at the group's last rebalance.
     pub members: Vec<Member>,
-    /// Those for which it has committed, or that a member has.
+    /// The partitions for which the group has committed, or that are assigned to a member.
     pub partitions: Vec<Partition>,
 }
 
 /// One consumer.
 #[derive(Serialize, Deserialize)]
 pub struct Member {
-    /// Its `group.instance.id`, or else its member id.
+    /// The consumer's `group.instance.id` if it has one, and otherwise its member id.
     pub member: String,
-    /// Its `client.id`.
+    /// The consumer's `client.id`.
     pub client_id: String,
-    /// Its IP address.
+    /// The consumer's IP address.
     pub host: String,
-    /// Its partitions of each topic.
+    /// The partitions that are assigned to the consumer, by topic.
     pub assigned: BTreeMap<String, Vec<i32>>,
 }
 
-/// A group's place in one partition. The offsets and the lag are none until it commits there.
+/// A group's position in one partition. The offsets and the lag are `None` until the group commits there.
 #[derive(Serialize, Deserialize)]
 pub struct Partition {
-    /// Its usual name.
+    /// The topic's usual name, even if a member knows it by another.
     pub topic: String,
-    /// Its index.
+    /// The partition's index.
     pub partition: u32,
-    /// For a share group, its start offset.
+    /// The committed offset or, for a share group, the start offset.
     pub committed_offset: Option<Offset>,
     /// The high watermark.
     pub end_offset: Option<Offset>,
-    /// In records.
+    /// The lag in records.
     pub lag: Option<u64>,
-    /// Several only in a share group.
+    /// The members that the partition is assigned to. Only a share group can have several.
     pub members: Vec<String>,
 }
 
 /// What [`Reset`] changes in one partition.
 #[derive(Serialize, Deserialize)]
 pub struct Moved {
-    /// As it was named.
+    /// The topic, as the request named it.
     pub topic: String,
-    /// Its index.
+    /// The partition's index.
     pub partition: i32,
-    /// None if the group had none.
+    /// The previous offset, or `None` if the group had not committed.
     pub old_offset: Option<Offset>,
-    /// Where it goes on.
+    /// The offset from which the group will resume.
     pub new_offset: Offset,
     /// The high watermark.
     pub end_offset: Offset,
@@ -140,9 +144,9 @@ pub struct Moved {
 /// The answer to [`Reset`].
 #[derive(Serialize, Deserialize)]
 pub struct Moves {
-    /// While the group has members, it cannot be reset.
+    /// The number of members. A group cannot be reset while it has any.
     pub member_count: usize,
-    /// In the order of their indices.
+    /// The change in each partition, ordered by index.
     pub partitions: Vec<Moved>,
 }
 
@@ -155,7 +159,7 @@ impl Question for Describe {
 }
 
 impl Question for FindCoordinator {
-    /// The host and port of its listener, unless it is the node that was asked.
+    /// The host and port of the coordinator's listener, or `None` if the node that was asked is the coordinator.
     type Answer = Option<(String, u16)>;
 }
 

@@ -25,7 +25,8 @@ impl Question for ShowStatus {
 
 pub(super) async fn live(call: Call) -> Reply {
     let mut response = text("ok")?;
-    // Only for this machine, or a server elsewhere could pass a command's challenge on.
+    // Answer challenges only from this machine. Otherwise a server elsewhere could relay a command's challenge, and
+    // pose as this node to obtain the token.
     let challenge = call.head.headers.get(Token::CHALLENGE).filter(|_| call.connection.is_local());
     if let (Some(token), Some(challenge)) = (&call.port()?.token, challenge)
         && let Ok(proof) = token.prove(challenge.as_bytes()).try_into()
@@ -43,7 +44,7 @@ pub(super) async fn ready(call: Call) -> Reply {
 
 pub(super) async fn status(call: Call) -> Result<Status, Refused> {
     let status = Status::of(&call.broker);
-    // Whom the organisation has invited, what it is about to share, its names, its backups and its weaknesses are private to it.
+    // Outsiders do not see the organisation's invitations, pending grants, names, backups or weaknesses.
     Ok(if call.is_insider() {
         let review = call.broker.settings.review.clone();
         let weaknesses = blocking(move || review.map(|review| review.weaknesses()).unwrap_or_default()).await;

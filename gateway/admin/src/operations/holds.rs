@@ -32,7 +32,7 @@ impl Request for ListHolds {
     }
 }
 
-/// What an operator decides about a partner.
+/// An operator's command about a hold on a partner.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
 pub enum HoldCommand {
@@ -40,29 +40,29 @@ pub enum HoldCommand {
     Place {
         /// One of our topics.
         topic: String,
-        /// Who is to be held.
+        /// The partner to pause.
         partner: String,
         /// `pulls`, `writes` or `both`.
         pause: String,
-        /// Why. Every organisation can read it.
+        /// The reason for the hold. Every organisation can read it.
         reason: String,
     },
-    /// End it, and let the partner go on.
+    /// End the hold, and let the partner continue.
     Release {
         /// One of our topics.
         topic: String,
-        /// Who is held.
+        /// The partner that is on hold.
         partner: String,
-        /// Why. Every organisation can read it.
+        /// The reason for the release. Every organisation can read it.
         reason: String,
     },
-    /// End it, and take away the access that it has paused.
+    /// End the hold, and revoke the access that it paused.
     Revoke {
         /// One of our topics.
         topic: String,
-        /// Who is held.
+        /// The partner that is on hold.
         partner: String,
-        /// Why. Every organisation can read it.
+        /// The reason for the revocation. Every organisation can read it.
         reason: String,
     },
 }
@@ -70,16 +70,16 @@ pub enum HoldCommand {
 /// Why a [`HoldCommand`] has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HoldCommandError {
-    /// The operator's mistake.
+    /// The operator has named a topic that this node does not know.
     #[error(transparent)]
     UnknownTopic(#[from] UnknownTopic),
-    /// The operator's mistake.
+    /// The partner's name is not a valid name for an organisation.
     #[error(transparent)]
     InvalidOrganisation(#[from] InvalidOrganisation),
     /// The operator has named something that cannot be paused.
     #[error("{0:?} is not one of pulls, writes, both")]
     InvalidScope(String),
-    /// The command is well formed, and the hold was not placed or ended.
+    /// The command is well formed, but the hold could not be placed or ended.
     #[error(transparent)]
     Hold(#[from] HoldError),
 }
@@ -134,7 +134,7 @@ struct Row {
     partitions: Vec<Reach>,
 }
 
-/// The holds in force, with how far each partner has the data.
+/// Lists the holds in force, with the offset up to which each partner has the data.
 pub(super) async fn tell(call: Call) -> Reply {
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     let ledgers = call.ledgers().clone();

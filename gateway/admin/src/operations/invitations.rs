@@ -1,4 +1,6 @@
-//! Invitations. The command line or the page makes the code, and the node gets only its public key.
+//! The commands that issue and withdraw invitations to the network.
+//!
+//! The command line or the web page generates the secret code. The command carries only the code's public key.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request};
 use crate::reply::Refused;
@@ -25,22 +27,22 @@ impl Question for ShowInviter {
     type Answer = Inviter;
 }
 
-/// What a code needs to know of the node.
+/// The facts about the inviting node that are needed to generate a code.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Inviter {
-    /// Its network's id.
+    /// The id of the node's network.
     pub network: Hex<Digest>,
-    /// Its entry there.
+    /// The node's entry in the network's roster.
     pub node: Hex<NodeEntry>,
 }
 
-/// A code that counts once its invitation is [issued](InvitationCommand::Issue).
+/// A new code, which becomes valid once its invitation is [issued](InvitationCommand::Issue).
 pub struct Draft {
     /// The guest's secret.
     pub code: Code,
-    /// What it is for.
+    /// The invitation that the code redeems.
     pub invitation: Invitation,
-    /// To compare with the guest.
+    /// The words that the operator compares with the guest's.
     pub words: String,
     /// What the guest runs, with `CODE` for the code.
     pub command: String,
@@ -59,7 +61,7 @@ impl Inviter {
         })
     }
 
-    /// Makes a code for an organisation, or with our own name for a further node.
+    /// Generates a code that invites `org`. If `org` is our own organisation, the code is for an additional node.
     pub fn draft(&self, org: OrgId, role: Role, expires_ms: u64) -> Result<Draft, InvitationError> {
         let Inviter { network: Hex(network), node: Hex(entry) } = self;
         let is_ours = org == entry.org;
@@ -80,17 +82,17 @@ impl Inviter {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum InvitationCommand {
-    /// Let a code count.
+    /// Make a code valid.
     Issue {
-        /// What it is for.
+        /// The invitation that the code redeems.
         invitation: Hex<Invitation>,
-        /// By the node's own key, over [`Invitation::signed`]. A super user needs none, but a login does not stand for the root:
-        /// the guest then waits for `waybill approve`.
+        /// A signature over [`Invitation::signed`] by the node's own key. A super user may leave it out, but a login
+        /// never stands in for the root, so the guest must then wait for `waybill approve`.
         signature: Option<Hex<Signature>>,
     },
     /// Take back the codes for an organisation, and its application if that still waits for approval.
     Withdraw {
-        /// Who was invited.
+        /// The organisation that was invited.
         organisation: String,
     },
 }
@@ -101,7 +103,7 @@ pub enum InvitationError {
     /// The operator has given a name that no organisation can have.
     #[error("{0}: {1}")]
     InvalidOrganisation(String, DecodeError),
-    /// The operator has asked for a role for a further node of ours.
+    /// The operator has chosen a role for an additional node of ours, which always has our organisation's role.
     #[error("an additional node has the role of {0}: leave out --core, or see `waybill role`")]
     RoleOfFurtherNode(OrgId),
     /// The command has neither a signature nor a login.
@@ -116,7 +118,8 @@ pub enum InvitationError {
     /// The guest has used an earlier code.
     #[error("{0} has asked to join already, and waits for approval: see `waybill status`")]
     AlreadyApplied(OrgId),
-    /// A hidden member would know its guest.
+    /// Our organisation is a hidden member. It may not invite another organisation, because it would then know of that
+    /// member.
     #[error("the network hides its members, so only its core invites other organisations")]
     OnlyCore,
     /// The core has no room for this guest.
@@ -140,22 +143,22 @@ pub enum InvitationError {
     /// This node's address changes at each start.
     #[error("the network of `waybill dev` takes no guests: found one with `waybill init`")]
     DevNetwork,
-    /// A further node of ours could not dial this one.
+    /// This node has no address at which an additional node of ours could dial it.
     #[error(
         "this node has no address, so a new one cannot reach it: give it one that only your own nodes dial, with \
          `waybill address internal:HOST:PORT`"
     )]
     NoInternalAddress,
-    /// This guest could not dial this node.
+    /// This node has no address at which the guest could dial it.
     #[error("this node has no address, so {0} cannot reach it: ask an organisation of the core to invite it")]
     NoAddress(OrgId),
-    /// The operating system has failed.
+    /// The operating system's random number generator has failed.
     #[error("the system's random number generator failed")]
     NoRandomness,
-    /// This node's list of codes has not taken the change.
+    /// The change to this node's list of codes has failed.
     #[error(transparent)]
     Code(#[from] CodeError),
-    /// The codes are withdrawn, and the guest's request to join is not.
+    /// The codes are withdrawn, but the guest's request to join could not be declined.
     #[error(transparent)]
     NotDeclined(#[from] ProposalError),
 }
@@ -190,7 +193,7 @@ fn apply(broker: &Broker, session: &Session, command: InvitationCommand) -> Resu
     }
 }
 
-/// Returns what the operator should know besides the code.
+/// Issues an invitation, and returns remarks for the operator to read along with the code.
 fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) -> Result<String, InvitationError> {
     let ledgers = &broker.ledgers;
     let roster = broker.ledgers.consensus.roster();
@@ -273,7 +276,7 @@ fn withdraw(broker: &Broker, org: &OrgId) -> Result<String, InvitationError> {
     }
 }
 
-/// Where a guest dials the node.
+/// Returns the address at which the guest should dial the node.
 fn dialled(node: &NodeEntry, guest: &OrgId) -> Result<String, InvitationError> {
     match (to_dial(&node.peer_address, *guest == node.org), *guest == node.org) {
         (Some(CHOSEN_AT_START), _) => Err(InvitationError::DevNetwork),

@@ -1,4 +1,6 @@
-//! `waybill s3 key`. Users manage their own access keys, and others' if they could change those users' passwords.
+//! The requests that `waybill s3 key` sends.
+//!
+//! Users manage their own access keys. They may also manage the keys of any user whose password they could change.
 
 use crate::dispatch::{Call, Question};
 use crate::reply::Refused;
@@ -14,45 +16,45 @@ use waybill_ledger::organisation::access_keys::ANONYMOUS;
 /// Makes a key.
 #[derive(Serialize, Deserialize)]
 pub struct Create {
-    /// For whom, if not for the caller.
+    /// The user who gets the key, or `None` for the caller.
     pub user: Option<String>,
 }
 
-/// The only answer that has a secret.
+/// A new access key. No other answer contains a key's secret.
 #[derive(Serialize, Deserialize)]
 pub struct Created {
     /// The key's id.
     pub id: String,
-    /// Its secret.
+    /// The key's secret.
     pub secret: String,
-    /// Whose it is.
+    /// The user who owns the key.
     pub user: String,
 }
 
 /// Lists keys, by user and age.
 #[derive(Serialize, Deserialize)]
 pub struct List {
-    /// Whose, if not the caller's.
+    /// The user whose keys are listed, or `None` for the caller.
     pub user: Option<String>,
-    /// Everybody's instead.
+    /// Whether to list the keys of all users instead.
     pub all: bool,
 }
 
 /// A key in a list.
 #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Listed {
-    /// Whose it is.
+    /// The user who owns the key.
     pub user: String,
-    /// In milliseconds since 1970.
+    /// When the key was created, in milliseconds since 1970.
     pub created_ms: u64,
-    /// Its id.
+    /// The key's id.
     pub id: String,
 }
 
-/// Removes a key. The answer is whose it was.
+/// Removes a key. The answer is the user who owned it.
 #[derive(Serialize, Deserialize)]
 pub struct Revoke {
-    /// Its id.
+    /// The key's id.
     pub id: String,
 }
 

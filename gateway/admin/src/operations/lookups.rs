@@ -27,13 +27,13 @@ pub struct UnknownPartition {
 #[error("{0:?} is not the name of an organisation")]
 pub struct InvalidOrganisation(pub String);
 
-/// A topic with ledgers, by the name that our clients use.
+/// Finds a topic that has ledgers, by the name that our clients use.
 pub(crate) fn find_topic(naming: &Naming, name: &str) -> Result<Arc<Topic>, UnknownTopic> {
     let found = lookup::current(naming, name);
     found.map(|found| found.topic.clone()).ok_or_else(|| UnknownTopic(name.to_owned()))
 }
 
-/// A partition that this node serves, by the name that our clients use for its topic.
+/// Finds a partition that this node serves, by the name that our clients use for its topic.
 pub(crate) fn find_partition(naming: &Naming, topic: &str, index: i32) -> Result<Partition, UnknownPartition> {
     let found = lookup::current(naming, topic).and_then(|found| naming.ledgers.partition(&found.topic, index).ok());
     found.ok_or_else(|| UnknownPartition { topic: topic.to_owned(), index })

@@ -1,4 +1,6 @@
-//! Lost batches: `/v1/losses?format=json` for `waybill payload lost`, and the command of its `--skip`.
+//! The routes behind `waybill payload lost`.
+//!
+//! `/v1/losses?format=json` lists lost batches. A `POST` to the same path gives them up, for `--skip`.
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request};
@@ -36,22 +38,22 @@ impl Request for ListLosses {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GivingUp {
-    /// The topic.
+    /// The topic, by the name that our clients use, or the name of a schema topic.
     pub topic: String,
-    /// Whether to include those that an absent partner may have.
+    /// Whether to also give up the batches that an offline partner may still have.
     pub without_partners: bool,
 }
 
 /// Why lost batches were not given up.
 #[derive(Debug, thiserror::Error)]
 pub enum GivingUpError {
-    /// The operator's mistake.
+    /// The operator has named a topic that this node does not know.
     #[error(transparent)]
     UnknownTopic(#[from] UnknownTopic),
-    /// The operator has asked the wrong node.
+    /// This node has no connector, so it cannot tell which batches are lost.
     #[error("this node stores no payloads: ask one that does, or the organisation's connector, with --node")]
     NoPayloads,
-    /// The last search for them, or their erasure, has failed.
+    /// The final search for the batches, or their erasure, has failed.
     #[error(transparent)]
     NotGivenUp(#[from] GiveUpError),
 }
@@ -63,12 +65,12 @@ struct Lost {
     first: i64,
     last: i64,
     batches: u64,
-    /// Whether they are a partner's.
+    /// Whether we received the batches from a partner, rather than sent them.
     received: bool,
     state: State,
 }
 
-/// Named as in the metric `waybill_missing_batches`.
+/// The state of missing batches, with the same names as in the metric `waybill_missing_batches`.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum State {
@@ -99,7 +101,7 @@ async fn apply(
 ) -> Result<String, GivingUpError> {
     let found = lookup::current(&broker.naming, &name);
     let reconciler = reconciler(&broker)?;
-    // Clients' names leave schema topics out, but their batches can be lost too.
+    // Clients have no names for schema topics, so look those up separately. Their batches can be lost too.
     let topic = found.map(|found| found.topic.id).or_else(|| broker.naming.schema_topic_named(&name));
     let topic = topic.ok_or_else(|| UnknownTopic(name.clone()))?;
     let batches = reconciler.give_up(&broker.ledgers, topic, without_partners).await?;

@@ -1,4 +1,7 @@
-//! `/metrics`: what the process has counted, and the state of this node at the time of the request.
+//! The route `/metrics`, in Prometheus's text format.
+//!
+//! It combines what the process has recorded with gauges that are read from the node's state at the time of the
+//! request.
 
 use crate::dispatch::Call;
 use crate::reply::{Reply, text};
@@ -112,7 +115,7 @@ fn replicas(page: &mut Page, broker: &Broker) {
     let topic_of = |ledger: LedgerId| match node.global().topic_by_id(ledger.topic) {
         Some(known) => Some(known.topic.name.clone()),
         None if ledger == LedgerId::SYSTEM => Some("__system".to_owned()),
-        // It has just been deleted.
+        // The topic has just been deleted.
         None => None,
     };
     let mut name_those = |name, has_it: fn(&ReplicaHandle) -> bool| {
@@ -178,7 +181,7 @@ fn backlogs(page: &mut Page, broker: &Broker) {
     metric("waybill_group_lag_seconds", "group", &age);
 }
 
-/// Nothing until the event log has started.
+/// Adds the metrics of the event log, once that log has started.
 fn events(page: &mut Page, ledgers: &Ledgers) {
     ledgers.organisation().events(|log| {
         if log.started_ms().is_none() {

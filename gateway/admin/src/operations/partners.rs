@@ -58,26 +58,26 @@ impl Question for ShowPartner {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
 pub enum PartnerCommand {
-    /// Let its grants take effect.
+    /// Let the partner's grants take effect.
     Accept {
-        /// The organisation.
+        /// The organisation whose grants we accept.
         partner: String,
-        /// Only this topic of it.
+        /// A single topic to accept. `None` means the whole organisation.
         topic: Option<String>,
     },
-    /// Take nothing more from its topics.
+    /// Receive nothing more from the partner's topics.
     Decline {
-        /// The organisation.
+        /// The organisation whose grants we decline.
         partner: String,
-        /// Only this topic of it.
+        /// A single topic to decline. `None` means the whole organisation.
         topic: Option<String>,
         /// Also destroy the copies that our nodes have.
         #[serde(default)]
         drop: bool,
     },
-    /// Change its budget.
+    /// Change the partner's budget.
     Limit {
-        /// The organisation.
+        /// The organisation whose budget changes.
         partner: String,
         /// See [`Limit::bytes`].
         bytes: Option<u64>,
@@ -181,7 +181,7 @@ async fn change(ledgers: &Ledgers, change: PartnerChange) -> Result<(), PartnerE
     Ok(budgets::change(&ledgers.consensus, change).await?)
 }
 
-/// All topics of an owner, or one by the owner's name for it.
+/// The topics that a response applies to: all of an owner's topics, or a single one under the owner's name for it.
 struct Scope<'a> {
     ledgers: &'a Ledgers,
     owner: OrgId,
@@ -189,7 +189,7 @@ struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    /// `asked` is a full name, a name that we have bound, or the owner's.
+    /// Resolves `asked`, which may be a full name, a name that we have bound, or the owner's name for the topic.
     fn of(ledgers: &'a Ledgers, owner: OrgId, asked: Option<String>) -> Result<Self, PartnerError> {
         let Some(asked) = asked else { return Ok(Scope { ledgers, owner, topic: None }) };
         let system = ledgers.system();
@@ -208,7 +208,8 @@ impl<'a> Scope<'a> {
     }
 
     async fn accept(self) -> Result<String, PartnerError> {
-        // First, so that no failure leaves an accepted topic whose copies would go with a later revocation.
+        // Cancel the dropping of copies first. Otherwise a failure could leave a topic accepted but still marked as
+        // dropped, and a later revocation would destroy its copies.
         let dropped = &self.topics() & &self.ledgers.organisation().partners().dropped;
         if !dropped.is_empty() {
             change(self.ledgers, PartnerChange::Keep(dropped)).await?;
@@ -245,7 +246,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// With their schema topics.
+    /// Returns the ids of the topics in this scope, including their schema topics.
     fn topics(&self) -> BTreeSet<TopicId> {
         let system = self.ledgers.system();
         let owned = system.topics().filter(|topic| topic.owner == self.owner);

@@ -1,4 +1,6 @@
-//! `waybill password`, with the permissions of Kafka's AlterUserScramCredentials.
+//! The request that `waybill password` sends.
+//!
+//! It needs the same permissions as Kafka's AlterUserScramCredentials.
 
 use crate::dispatch::{Call, Question};
 use crate::reply::Refused;
@@ -10,9 +12,9 @@ use waybill_ledger::organisation::AclOperation;
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetPassword {
-    /// Without `User:`.
+    /// The user's name, without the prefix `User:`.
     pub user: String,
-    /// None deletes the user.
+    /// The new password, or `None` to delete the user.
     pub password: Option<String>,
 }
 

@@ -38,13 +38,13 @@ impl Request for ListQuarantined {
     }
 }
 
-/// A decision about the quarantined batches that have some of the offsets `first..=last`.
+/// A decision about the quarantined batches that overlap the offsets `first..=last`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Deciding {
-    /// The topic.
+    /// The topic, by the name that our clients use.
     pub topic: String,
-    /// Its partition.
+    /// The partition's index.
     pub partition: i32,
     /// The first offset.
     pub first: i64,
@@ -55,7 +55,7 @@ pub struct Deciding {
     /// The reason. Partners can read it.
     #[serde(default)]
     pub reason: String,
-    /// At the HTTP port: the Kafka user who decides, if it is not an anonymous operator.
+    /// The Kafka user who decides, for a request to the HTTP port. `None` means an anonymous operator.
     pub user: Option<String>,
     /// That user's password.
     #[serde(default)]
@@ -71,7 +71,7 @@ impl Request for Deciding {
 /// Why some or all of the batches are still quarantined.
 #[derive(Debug, thiserror::Error)]
 pub enum DecidingError {
-    /// The operator's mistake.
+    /// The operator has named a partition that this node does not serve.
     #[error(transparent)]
     UnknownPartition(#[from] UnknownPartition),
     /// No decision was submitted.
@@ -99,7 +99,7 @@ impl AdminCommand for Deciding {
     }
 }
 
-/// Answers with a line for each batch. It is an error if one of them stays quarantined.
+/// Submits the decisions, and returns a line for each batch. Fails if any batch stays quarantined.
 async fn decide(broker: Arc<Broker>, session: Session, wanted: Deciding) -> Result<String, DecidingError> {
     let Deciding { topic, partition, first, last, release, reason, .. } = wanted;
     let partition = find_partition(&broker.naming, &topic, partition)?;
@@ -130,7 +130,8 @@ fn describe(ruling: Ruling, decided: &[Decided]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// At the HTTP port, the command may have a user's name and password.
+/// Releases or rejects quarantined batches. At the HTTP port, the command may carry a user's name and password, and is
+/// then run as that user.
 pub(super) async fn decide_as_named_user(mut call: Call) -> Reply {
     let wanted: Deciding = call.command().await?;
     let broker = call.broker.clone();

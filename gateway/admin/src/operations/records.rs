@@ -1,6 +1,7 @@
-//! `waybill topic produce` and `consume`. Records travel as Kafka's batches, [packed](super::files::pack) behind the JSON.
+//! The requests that `waybill topic produce` and `consume` send.
 //!
-//! The node keeps nothing between requests, so a command can repeat one at any node. Producers are idempotent.
+//! Records travel as Kafka's batches, [packed](super::files::pack) behind the JSON. The node keeps no state between
+//! requests, so a command can repeat a request at any node. Producers are idempotent.
 
 use super::files::{pack, unpack};
 use crate::dispatch::{Call, Encoded, Question, Request};
@@ -22,35 +23,35 @@ use waybill_types::{Offset, TopicId};
 
 /// Enough for the JSON of a request that names each partition of the largest topic.
 const HEAD_BYTES_MAX: usize = 1 << 20;
-/// The most that one response has, besides a first batch that is larger.
+/// The limit on the bytes of batches in one response. A first batch that is larger is still returned.
 const RESPONSE_BYTES_MAX: i32 = 4 << 20;
 
 /// Prepares writing, and creates the topic if a producer would.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OpenToWrite {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
 }
 
-/// Finds where reading begins. The answer is none after a short wait if there is no such topic.
+/// Finds the offsets at which reading begins. If there is no such topic, the answer is `None` after a short wait.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OpenToRead {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
-    /// Empty for all.
+    /// The partitions to read. An empty list means all.
     pub partitions: Vec<i32>,
-    /// In each of them.
+    /// The position at which to begin in each partition.
     pub from: Position,
     /// Whether open and aborted transactions are left out.
     pub is_read_committed: bool,
 }
 
-/// The topic that a name meant when it was opened. Requests fail once it means another.
+/// The topic that a name stood for when it was opened. Later requests fail if the name has come to mean another topic.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Opened {
-    /// As the user gave it.
+    /// The name as the user gave it.
     pub name: String,
     id: Hex<TopicId>,
 }
@@ -58,24 +59,25 @@ pub struct Opened {
 /// The answer to [`OpenToWrite`].
 #[derive(Serialize, Deserialize)]
 pub struct Writing {
-    /// For each [`Write`].
+    /// The topic to put into each [`Write`].
     pub topic: Opened,
-    /// How many it has.
+    /// The topic's number of partitions.
     pub partition_count: usize,
-    /// For the batches, with epoch 0.
+    /// The producer id to put into the batches, with epoch 0.
     pub producer_id: i64,
-    /// `max.message.bytes`.
+    /// The size limit of a batch: the topic's `max.message.bytes`, or the limit of a request if that is lower.
     pub batch_bytes_limit: usize,
 }
 
 /// The answer to [`OpenToRead`].
 #[derive(Serialize, Deserialize)]
 pub struct Reading {
-    /// For each [`Read`].
+    /// The topic to put into each [`Read`].
     pub topic: Opened,
-    /// Whether batches stay at their senders until they are fetched, and are signed for then.
+    /// Whether the topic is lazy, so that batches stay with their senders until they are fetched, and are signed for
+    /// only then.
     pub is_lazy: bool,
-    /// In the order of their indices.
+    /// Where reading begins in each partition, ordered by index.
     pub partitions: Vec<Located>,
 }
 
@@ -101,28 +103,28 @@ impl Question for WriteBatches {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Write {
-    /// Where they go.
+    /// The topic to write to.
     pub topic: Opened,
-    /// The partition and the size of each. No partition has two.
+    /// The partition and the size of each batch. A partition may appear only once.
     pub batches: Vec<(i32, usize)>,
 }
 
 /// What has become of the batches.
 #[derive(Serialize, Deserialize)]
 pub struct Written {
-    /// The first offset of each, in the request's order.
+    /// The base offset of each batch, or why it has none, in the request's order.
     pub offsets: Vec<Result<Offset, Obstacle>>,
-    /// How many the topic has now.
+    /// The topic's current number of partitions.
     pub partition_count: usize,
 }
 
-/// Waits a moment if there are no records. The answer is a [`Fetched`].
+/// Fetches records, and waits briefly if there are none. The answer is a [`Fetched`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Read {
-    /// Where they come from.
+    /// The topic to read from.
     pub topic: Opened,
-    /// Partitions, each with the next offset. The first ones are preferred.
+    /// The partitions, each with the next offset to read. Earlier partitions take priority when the response fills up.
     pub offsets: Vec<(i32, Offset)>,
     /// As in [`OpenToRead`].
     pub is_read_committed: bool,
@@ -130,12 +132,13 @@ pub struct Read {
     pub is_one_batch: bool,
 }
 
-/// The batches follow it, without markers and those of aborted transactions that were not asked for.
+/// The JSON that precedes the fetched batches. Transaction markers are left out, and so are aborted batches when
+/// reading committed records.
 #[derive(Serialize, Deserialize)]
 pub struct Fetched {
-    /// In the request's order.
+    /// The result for each partition, in the request's order.
     pub partitions: Vec<(i32, Result<Stretch, Obstacle>)>,
-    /// How many the topic has now.
+    /// The topic's current number of partitions.
     pub partition_count: usize,
 }
 
@@ -154,7 +157,7 @@ pub struct Stretch {
 pub enum Obstacle {
     /// Repeating the request may help. A batch may have been written.
     Transient(String),
-    /// It will not.
+    /// Repeating the request will not help.
     Final(String),
     /// The offset is before the start of the log, or after its end.
     OutOfRange,
@@ -237,12 +240,14 @@ pub(super) async fn read(mut call: Call) -> Reply {
     let topic = (&*topic.name, topic.id.0);
     let Outcomes { partitions: fetched, partition_count } =
         records::read(node, &call.session, topic, &offsets, limits).await.map_err(refused)?;
-    // Otherwise a partition may be empty because the response is full.
+    // Only an entirely empty response proves anything. In any other, a partition may be empty because the response is
+    // full.
     let is_empty = fetched.iter().all(|partition| partition.batches.is_empty());
     let mut contents = Vec::new();
     let partitions = fetched.into_iter().zip(&offsets).map(|(mut fetched, (index, offset))| {
         let end = if is_read_committed { fetched.ends.last_stable_offset } else { fetched.ends.high_watermark };
-        // Fetch keeps that from Kafka's clients, which wait without a word.
+        // Records exist but none came, so their payload is unreachable. Fetch hides that from Kafka's clients, which
+        // wait silently, but a command should report it.
         fetched.refusal = fetched.refusal.or((is_empty && *offset < end).then_some(Refusal::PayloadUnreachable));
         (*index, stretch(fetched, *offset, is_read_committed, &mut contents))
     });
@@ -250,7 +255,7 @@ pub(super) async fn read(mut call: Call) -> Reply {
     typed("application/octet-stream", pack(&Fetched { partitions, partition_count }, &contents))
 }
 
-/// Adds the bytes of the batches that are shown to `contents`.
+/// Describes one fetched partition, and appends the bytes of the batches that the user gets to `contents`.
 fn stretch(
     FetchedPartition { refusal, mut batches, .. }: FetchedPartition,
     offset: Offset,
@@ -260,7 +265,7 @@ fn stretch(
     match refusal {
         None => {}
         Some(Refusal::OffsetOutOfRange) => return Err(Obstacle::OutOfRange),
-        // The command has this partition from a node that may be further ahead.
+        // The command may have learnt of this partition from a node that is further ahead.
         Some(Refusal::UnknownTopicOrPartition) => {
             return Err(Obstacle::Transient(why_unread(Refusal::GatewayBehind).into()));
         }
@@ -279,7 +284,7 @@ fn stretch(
     Ok(Stretch { batches: sizes, next })
 }
 
-/// Each partition takes far more memory than its part of a request.
+/// Limits the number of partitions in a request, since each costs far more memory than the bytes that name it.
 fn check_count(partitions: usize) -> Result<(), Refused> {
     let too_many = || Refused::bad_request(format!("a request names at most {PARTITIONS_PER_TOPIC_MAX} partitions"));
     (partitions <= PARTITIONS_PER_TOPIC_MAX).then_some(()).ok_or_else(too_many)

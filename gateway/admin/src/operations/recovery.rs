@@ -1,4 +1,4 @@
-//! What `waybill recover` asks of a running node.
+//! The commands that `waybill recover` sends to a running node.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised};
 use serde::{Deserialize, Serialize};
@@ -6,17 +6,17 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_types::calendar::utc;
 
-/// An operator's word.
+/// A decision that an operator makes during a recovery.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "kebab-case")]
 pub enum Recovering {
-    /// The node's clock is right.
+    /// Confirm that the node's clock is right.
     TrustClock,
-    /// The node is to follow the takeovers that have left out blocks of it.
+    /// Follow the takeovers that have left out some of this node's blocks. Those branches are saved to files first.
     LeaveBranches,
 }
 
-/// Our disk or store has failed.
+/// The branches could not be saved, because our disk or store has failed.
 #[derive(Debug, thiserror::Error)]
 #[error("the branches cannot be written to files: {0}")]
 pub struct RecoveringError(waybill_node::branches::Failure);

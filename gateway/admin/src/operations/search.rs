@@ -1,4 +1,4 @@
-//! One step of `waybill find`, and of `--key` in other commands.
+//! The request that runs one step of a search, for `waybill find` and for `--key` in other commands.
 
 use crate::dispatch::{Call, Question};
 use crate::reply::Refused;

@@ -1,6 +1,7 @@
-//! `/v1/statement?partner=ORG&month=2027-01` is a statement.
+//! The route that exports a monthly statement: `/v1/statement?partner=ORG&month=2027-01`.
 //!
-//! It has several files. So the response is a series of pieces: a file's name and its next bytes, each after its length as a `u32`.
+//! A statement has several files, so the response is a series of pieces. Each piece is a file's name and that file's
+//! next bytes, both prefixed with their length as a `u32`.
 
 use crate::dispatch::query::pairs;
 use crate::dispatch::{Call, Encoded, Request};
@@ -15,7 +16,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::OrgId;
 
-/// Each holds a thread and a receipt.
+/// Limits concurrent statements, since each one occupies a thread and holds a receipt in memory.
 static RUNNING: Semaphore = Semaphore::const_new(4);
 
 /// Exports the statement of what we and one partner have exchanged in a month.

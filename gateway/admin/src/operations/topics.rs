@@ -1,5 +1,6 @@
-//! `waybill topic`, but for its [records](super::records). It shows what the web page shows, and its changes have the
-//! permissions of Kafka's requests.
+//! The requests that `waybill topic` sends, except those for [records](super::records).
+//!
+//! They show what the web page shows. Changes need the same permissions as the equivalent Kafka requests.
 
 pub use crate::topics::stored_size;
 
@@ -20,32 +21,32 @@ use waybill_tasks::blocking;
 use waybill_types::Offset;
 use waybill_types::access::PartnerOperation;
 
-/// The topics that the user may describe, in the order of their names.
+/// Asks for the topics that the user may describe, sorted by name.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct List {}
 
-/// One topic. Needs `Describe` on it.
+/// Asks for the description of one topic. Needs `Describe` on it.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Describe {
-    /// Any of its names.
+    /// The topic, by any of its names.
     pub topic: String,
 }
 
-/// Needs `Create` on the topic or the cluster.
+/// Creates a topic. Needs `Create` on the topic or the cluster.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Create {
-    /// Its name.
+    /// The new topic's name.
     pub topic: String,
-    /// None for the node's default.
+    /// The number of partitions, or `None` for the node's default.
     pub partitions: Option<i32>,
-    /// Likewise.
+    /// The replication factor, or `None` for the node's default.
     pub replication_factor: Option<i16>,
     /// Names and values.
     pub settings: Vec<(String, String)>,
-    /// Whether a topic that exists is no error. It is left as it is.
+    /// Whether to succeed if the topic already exists. It is then left unchanged.
     pub may_exist: bool,
 }
 
@@ -53,86 +54,86 @@ pub struct Create {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Configure {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
-    /// One without a value gets its default.
+    /// The settings to change. A setting without a value returns to its default.
     pub settings: Vec<(String, Option<String>)>,
 }
 
-/// Needs `Alter` on the topic.
+/// Adds partitions to a topic. Needs `Alter` on the topic.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AddPartitions {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
-    /// How many it has afterwards.
+    /// The total number of partitions after the change.
     pub partitions: i32,
 }
 
-/// Needs `Delete` on the topic.
+/// Deletes a topic, or our name for a partner's topic. Needs `Delete` on the topic.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Delete {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
-    /// Without this, the answer only says what would be deleted.
+    /// Whether to delete. If false, the answer only says what would be deleted.
     pub is_applied: bool,
 }
 
 /// A topic in a list.
 #[derive(Serialize, Deserialize)]
 pub struct Summary {
-    /// Its name for the organisation's clients.
+    /// The name by which the organisation's clients know the topic.
     pub topic: String,
-    /// An organisation.
+    /// The organisation that owns the topic.
     pub owner: String,
     /// `records` or `files`.
     pub content: String,
-    /// How many it has.
+    /// The number of partitions.
     pub partition_count: usize,
-    /// Of the batches that are retained, wherever they are.
+    /// The size of the retained batches, wherever they are stored.
     pub stored_bytes: u64,
     /// Whether the node cannot read the ledger, so that `stored_bytes` is too low.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unreadable: bool,
     /// The organisations besides the owner that may read it.
     pub readers: Vec<String>,
-    /// Those that may write to it.
+    /// The organisations besides the owner that may write to the topic.
     pub writers: Vec<String>,
 }
 
-/// All about a topic.
+/// The full description of a topic.
 #[derive(Serialize, Deserialize)]
 pub struct Description {
-    /// What a list has.
+    /// The fields that a list of topics also has.
     #[serde(flatten)]
     pub summary: Summary,
-    /// In milliseconds since 1970.
+    /// When the topic was created, in milliseconds since 1970.
     pub created_ms: u64,
-    /// The setting, and who really sequences, in words.
+    /// The topic's ordering setting, and who actually sequences it, in words.
     pub ordering: String,
-    /// Why each of these readers and writers does not accept the topic.
+    /// The readers and writers that have not accepted the topic, each with the reason.
     pub unaccepted: BTreeMap<String, String>,
     /// In the order of their indices.
     pub partitions: Vec<Partition>,
-    /// None without the permission `DescribeConfigs`.
+    /// The settings, or `None` if the user lacks the permission `DescribeConfigs`.
     pub settings: Option<Vec<Setting>>,
 }
 
 /// One partition, as this node sees it.
 #[derive(Serialize, Deserialize)]
 pub struct Partition {
-    /// Its index.
+    /// The partition's index.
     pub partition: u32,
-    /// Whether we can write to it, in the page's words.
+    /// Whether we can write to the partition, in the same words as on the web page.
     pub state: String,
-    /// Why not, if something has failed or is held.
+    /// Why we cannot write, if the cause is a failure or a hold.
     pub obstacle: Option<String>,
     /// The log start offset. None if the partition is not on this node.
     pub first_offset: Option<Offset>,
     /// The high watermark.
     pub next_offset: Option<Offset>,
-    /// Of the batches that are retained.
+    /// The size of the retained batches.
     pub stored_bytes: u64,
     /// Whether the node cannot read the ledger, so that `stored_bytes` is too low.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -148,7 +149,7 @@ pub struct Setting {
     pub name: String,
     /// The value in force.
     pub value: String,
-    /// Whether the topic was not given one.
+    /// Whether the value is the default, because the topic has none of its own.
     pub is_default: bool,
     /// Why it has no effect, if it has none.
     pub no_effect: Option<String>,
@@ -161,16 +162,17 @@ pub struct Created {
     pub is_new: bool,
     /// How many partitions a new one has.
     pub partition_count: Option<usize>,
-    /// The same as the answer to [`Configure`].
+    /// The given settings that have no effect, each with the reason, as in the answer to [`Configure`].
     pub without_effect: BTreeMap<String, String>,
 }
 
 /// What [`Delete`] removes.
 #[derive(Serialize, Deserialize)]
 pub enum Deleted {
-    /// One of ours, with its records.
+    /// One of our own topics, with its records.
     Topic(Summary),
-    /// Only our name for a topic of this partner, or for one that clients wait for.
+    /// Only a name: our binding for a topic of this partner or, with `None`, the name of a topic that clients are
+    /// waiting for.
     Name(Option<String>),
 }
 
@@ -187,7 +189,7 @@ impl Question for Create {
 }
 
 impl Question for Configure {
-    /// Those of the settings that have no effect, each with the reason.
+    /// The changed settings that have no effect, each with the reason.
     type Answer = BTreeMap<String, String>;
 }
 
@@ -247,7 +249,7 @@ pub(super) async fn configure(
     Call { broker, session, .. }: Call,
     Configure { topic, settings }: Configure,
 ) -> Result<BTreeMap<String, String>, Refused> {
-    // Kafka lets an unknown setting be deleted, and the command would report that as a change.
+    // Refuse unknown settings here. Kafka lets one be deleted, and the command would then report a change.
     settings.iter().try_for_each(|(name, _)| known_setting(name).map(drop)).map_err(Refused::bad_request)?;
     apply(&broker, &session, AdminChange::ConfigureTopic(topic.clone(), settings.clone())).await?;
     Ok(without_effect(&session, &topic, settings.into_iter().map(|(name, _)| name)))
@@ -277,7 +279,7 @@ pub(super) async fn delete(
     Ok(deleted)
 }
 
-/// Reads from the disk.
+/// Summarises a topic. This reads from the disk.
 fn summary(Broker { ledgers, .. }: &Broker, NamedTopic { name, topic, .. }: &NamedTopic) -> Summary {
     let system = ledgers.system();
     let partners =

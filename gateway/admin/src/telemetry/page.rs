@@ -1,4 +1,4 @@
-//! The answer to `/metrics`, in Prometheus' text format.
+//! Writes the response to `/metrics`, in Prometheus' text format.
 
 use super::reference;
 use std::fmt::{Display, Write};
@@ -27,7 +27,8 @@ impl Page {
         page
     }
 
-    /// Begins a metric that is computed for each request. Unlike the recorder's, its series end when their subject is gone.
+    /// Begins a metric that is computed for each scrape. Unlike the recorder's series, its series disappear when their
+    /// subject is gone.
     pub fn metric(&mut self, name: &'static str) -> Samples<'_> {
         self.help(name);
         let _ = writeln!(self.0, "# TYPE {name} {}", reference::find(name).map_or("untyped", |metric| metric.kind));

@@ -1,4 +1,6 @@
-//! The catalogue of metrics. It is read from `docs/reference/metrics.md`, so the manual and `# HELP` cannot differ.
+//! The catalogue of metrics, with their types and help texts.
+//!
+//! It is read from `docs/reference/metrics.md`, so that the manual and `# HELP` cannot differ.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

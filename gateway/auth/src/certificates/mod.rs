@@ -1,7 +1,8 @@
-//! Clients' certificates on Kafka's listeners.
+//! This module checks clients' certificates on Kafka's listeners.
 //!
 //! # Invariants
-//! - Where certificates are asked for, TLS sessions are not resumed: a resumed handshake would check none.
+//! - On a listener that asks for certificates, TLS sessions are not resumed, because a resumed handshake would check no
+//!   certificate.
 //! - A connection is examined again whenever the [`Trust`] is replaced, and when its certificate expires.
 
 mod revocation;
@@ -37,7 +38,7 @@ pub struct Examination {
     examiner: Arc<Examiner>,
 }
 
-/// One handshake's verifier, which remembers what it was shown.
+/// The verifier for one handshake, which remembers the chain that the client presented.
 #[derive(Debug)]
 struct Examiner {
     trust: Arc<Trust>,

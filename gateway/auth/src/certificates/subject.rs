@@ -1,5 +1,5 @@
-//! The subject of a certificate in the form of RFC 2253, as Java's `X500Principal.getName` prints it. Kafka's ACLs and rules are
-//! written for that form.
+//! This module formats a certificate's subject according to RFC 2253, as Java's `X500Principal.getName` prints it.
+//! Kafka's ACLs and mapping rules are written for that form.
 
 use waybill_types::hex;
 use x509_cert::Certificate;

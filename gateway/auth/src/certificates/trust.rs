@@ -1,4 +1,5 @@
-//! Whose certificates are accepted, and as whom: the authorities, their revocation lists, and the rules for names.
+//! This module decides which certificates are accepted, and which user each stands for. It holds the authorities, their
+//! revocation lists, and the rules for names.
 
 use super::revocation::{Objection, Revocations};
 use super::subject;
@@ -29,9 +30,9 @@ pub enum ClientAuth {
 /// The settings for clients' certificates.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// On the SSL listener, where a certificate names the user.
+    /// The setting for the SSL listener, where the certificate names the user.
     pub on_ssl: ClientAuth,
-    /// On the SASL_SSL listener, where SASL does (KIP-684).
+    /// The setting for the SASL_SSL listener, where SASL names the user (KIP-684).
     pub on_sasl_ssl: ClientAuth,
     /// `ssl.truststore.location`.
     pub authorities: Option<PathBuf>,
@@ -87,7 +88,8 @@ impl Trust {
         if protocol.uses_sasl() { self.settings.on_sasl_ssl } else { self.settings.on_ssl }
     }
 
-    /// The user that a client is, if its listener takes one from this chain, which may be empty.
+    /// Verifies a client's chain, which may be empty. Returns the user's name, or `None` if the listener takes no name
+    /// from this chain.
     pub(super) fn examine(
         &self,
         protocol: SecurityProtocol,

@@ -1,4 +1,4 @@
-//! What the claims of a token must say (RFC 7519, section 4.1).
+//! This module checks the claims of a token (RFC 7519, section 4.1).
 
 use super::TokenError;
 use serde_json::Value;
@@ -7,7 +7,7 @@ use std::time::Duration;
 /// A token that lasts longer gives a session of this length.
 const SESSION_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
-/// Google documents that its tokens may name it in either way.
+/// The two forms in which Google's tokens may name their issuer, according to its documentation.
 const GOOGLE: (&str, &str) = ("https://accounts.google.com", "accounts.google.com");
 
 pub(super) struct Expected<'a> {
@@ -46,14 +46,15 @@ impl Expected<'_> {
         let has_begun = |start: &Value| start.as_f64().is_some_and(|start_s| start_s <= now_s + skew_s);
         require(claims.get("nbf").is_none_or(has_begun), TokenError::Early)?;
         let left_s = claims["exp"].as_f64().ok_or(TokenError::Expired)? - now_s;
-        // A token that only the skew lets in has the rest of that.
+        // An expired token that only the clock skew lets in is valid for the rest of the skew.
         let left_s = if left_s > 0.0 { left_s } else { left_s + skew_s };
         require(left_s > 0.0, TokenError::Expired)?;
         Ok(Duration::from_secs_f64(left_s.min(SESSION_MAX.as_secs_f64())))
     }
 }
 
-/// Some providers let users enter any address, so one that is marked as unverified names nobody.
+/// Returns the user's name from a claim. An email address that is marked as unverified gives no name, because some
+/// providers let users enter any address.
 pub(super) fn name<'a>(claims: &'a Value, claim: &str) -> Option<&'a str> {
     let is_unverified = claim == "email" && (claims["email_verified"] == false || claims["email_verified"] == "false");
     claims[claim].as_str().filter(|name| !name.is_empty() && !is_unverified)

@@ -1,4 +1,5 @@
-//! Requests to the provider: for its keys, its description and tokens. No error quotes a URL or a secret.
+//! This module makes requests to the provider, for its keys, its description and tokens. No error quotes a URL or a
+//! secret.
 
 use crate::keystore;
 use rustls::pki_types::CertificateDer;
@@ -15,10 +16,12 @@ pub use waybill_transport::http::client::{RequestError, Url};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const JSON: &str = "application/json";
-/// Kubernetes serves only the type of RFC 7517, and most others only the second.
+/// The media types that we accept for a set of keys. Kubernetes serves only the type of RFC 7517, and most other
+/// providers only plain JSON.
 const KEY_SET: &str = "application/jwk-set+json, application/json";
 
-/// Reads an address of the provider. Whoever could change or read what passes there could log in, so it must be HTTPS.
+/// Parses one of the provider's URLs. It must use HTTPS unless it is on loopback, because anybody who could read or
+/// change the traffic could log in.
 pub fn endpoint(text: &str) -> Result<Url, String> {
     let url = Url::parse(text)
         .ok()
@@ -26,8 +29,8 @@ pub fn endpoint(text: &str) -> Result<Url, String> {
     url.ok_or_else(|| "not a URL that begins with https:// (http:// is only for localhost)".into())
 }
 
-/// Reads an address in the provider's description. It may be at another host, as Google's and Cognito's are. But a provider on the
-/// network cannot have secrets sent in the clear to a port of this machine.
+/// Parses a URL from the provider's description. It may be at another host, as Google's and Cognito's are. But a remote
+/// provider must not be able to make us send secrets in the clear to a port on this machine.
 pub fn described_endpoint(text: &str, description: &Url) -> Result<Url, String> {
     match endpoint(text)? {
         url if url.scheme() == "http" && !description.host_str().is_some_and(is_loopback) => {
@@ -48,12 +51,12 @@ pub fn form_encoded(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
-/// Whom requests trust. They use the proxies of the environment.
+/// The TLS settings for requests to the provider. Requests use the proxies that the environment names.
 #[derive(Clone, Debug, Default)]
 pub struct Http {
-    /// Empty means the system's.
+    /// The certificate authorities to trust. If the list is empty, the system's authorities are trusted.
     pub authorities: Vec<CertificateDer<'static>>,
-    /// Their file, if each request reads it again: Kubernetes replaces its CA under a running pod.
+    /// The authorities' file, if each request is to read it again. Kubernetes replaces its CA while a pod is running.
     pub authorities_file: Option<PathBuf>,
 }
 
@@ -98,7 +101,7 @@ impl Http {
     async fn client(self, url: &Url) -> Result<Client, String> {
         let settings = Settings::new(std::slice::from_ref(url), Proxies::of_process(), TIMEOUT);
         blocking(move || {
-            // While the file is missing or half written, the authorities of the start still count.
+            // While the file is missing or half written, fall back on the authorities that were loaded at the start.
             let current = self.authorities_file.and_then(|file| keystore::authorities(&file).ok());
             Settings { authorities: current.unwrap_or(self.authorities), ..settings }.build()
         })

@@ -1,6 +1,7 @@
-//! Signed tokens (RFC 7515) and sets of public keys (RFC 7517).
+//! This module parses and verifies signed tokens (RFC 7515) and sets of public keys (RFC 7517).
 //!
-//! Only algorithms with public keys exist here. So `none` cannot be chosen, and no key can serve as the secret of an HMAC.
+//! It supports only algorithms with public keys. So a token cannot choose `none`, and no public key can be misused as
+//! the secret of an HMAC.
 
 use super::TokenError;
 use base64::Engine;
@@ -8,7 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 
-/// A token that names no key is tried with each.
+/// The limit on the keys in a set, because a token that names no key is tried with every key.
 const KEYS_MAX: usize = 1000;
 
 /// A token whose signature is not checked yet.
@@ -20,7 +21,7 @@ pub(super) struct Token<'a> {
 }
 
 impl<'a> Token<'a> {
-    /// `None` also for a token with critical extensions, of which we know none.
+    /// Parses a token. A token with critical extensions gives `None` too, because we support no extension.
     pub fn parse(text: &'a str) -> Option<Self> {
         let (signed, signature) = text.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;

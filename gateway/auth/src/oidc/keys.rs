@@ -1,6 +1,8 @@
-//! The provider's keys. One task fetches them: at an interval, and when a token names a key that we lack.
+//! This module keeps the provider's keys current. One task fetches them at an interval, and whenever a token names a
+//! key that we lack.
 //!
-//! A failed fetch changes nothing. The last set is also kept on disk, for a start while the provider is down.
+//! A failed fetch changes nothing. The last set is also kept on disk, so that the node can start while the provider is
+//! down.
 
 use super::TokenError;
 use super::http::{self, Http, Url};
@@ -16,10 +18,11 @@ use waybill_storage::text_file;
 use waybill_tasks::{Backoff, blocking};
 use waybill_types::digest::Hasher;
 
-/// In the data directory.
+/// The file in the data directory that holds the keys that were last fetched.
 const KEPT_FILE: &str = "provider-keys.json";
 const TOKEN_FILE: &str = "sasl.oauthbearer.jwks.endpoint.token.file";
-/// The least time between a fetch and one that a token causes, since anybody can send such tokens.
+/// The minimum pause before a fetch that a token's unknown key causes. It is needed because anybody can send such
+/// tokens.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// `sasl.oauthbearer.jwks.endpoint.url`.
@@ -27,7 +30,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 pub enum KeySource {
     /// The provider's `jwks_uri`.
     Endpoint(Url),
-    /// A copy of what that answers.
+    /// A file with a copy of the provider's set of keys.
     File(PathBuf),
 }
 
@@ -168,7 +171,8 @@ impl Keys {
     }
 }
 
-/// Stands for the URL, which may have a secret. Keys from an address that is no longer configured must not count.
+/// Returns a hash of the keys' URL, which is stored in place of the URL because that may contain a secret. The hash
+/// ensures that keys from an address which is no longer configured are not used.
 fn mark(url: &Url) -> String {
     Hasher::digest(b"waybill provider keys", url.as_str().as_bytes()).to_string()
 }

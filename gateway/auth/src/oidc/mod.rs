@@ -1,16 +1,16 @@
-//! An OpenID Connect provider, whose tokens log users in (KIP-768).
+//! This module logs users in with tokens from an OpenID Connect provider (KIP-768).
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`jose`] | signed tokens and sets of keys, as they are written |
+//! | [`jose`] | the formats of signed tokens and of sets of keys |
 //! | [`claims`] | what a token must say |
-//! | [`keys`] | fetching and keeping the provider's keys |
+//! | [`keys`] | fetching and caching the provider's keys |
 //! | [`http`] | requests to the provider |
 //!
 //! # Invariants
-//! - A token is verified only with a key from the configured address, and with an algorithm of that key's type. Headers that
-//!   bring a key or its address (`jwk`, `jku`, `x5c`, `x5u`) are ignored.
-//! - The token for fetching keys goes only to their configured address.
+//! - A token is verified only with a key from the configured address, and with an algorithm of that key's type. Headers
+//!   that bring a key or its address (`jwk`, `jku`, `x5c`, `x5u`) are ignored.
+//! - The bearer token for fetching the keys is sent only to the keys' configured address.
 //! - A token whose key is known never waits for the provider.
 
 mod claims;
@@ -37,13 +37,13 @@ pub struct Settings {
     pub keys: KeySettings,
     /// What a token's `iss` must be.
     pub issuer: String,
-    /// Its `aud` must have one of these.
+    /// The accepted audiences. A token's `aud` must contain one of them.
     pub audiences: Vec<String>,
-    /// The claim that must have one of them instead, in an access token without `aud`.
+    /// The claim that must contain an accepted audience if an access token has no `aud`.
     pub audience_fallback: Option<String>,
     /// The claim with the user's name.
     pub name_claim: String,
-    /// Put before that name.
+    /// The prefix that is put before the name from that claim.
     pub prefix: String,
     /// How far the provider's clock may be from ours.
     pub clock_skew: Duration,
@@ -79,11 +79,11 @@ pub enum TokenError {
     Signature,
 }
 
-/// What became of a token.
+/// The result of checking a token.
 pub struct Checked {
-    /// The user that it names. Unless it is accepted, anyone may have written that.
+    /// The user that the token names. Unless the token is accepted, anyone may have written that name.
     pub claimed: Option<String>,
-    /// The user, until the token ends.
+    /// The user, who is logged in until the token expires, or the reason for the refusal.
     pub outcome: Result<Authenticated, TokenError>,
 }
 

@@ -1,4 +1,4 @@
-//! Keys and tokens for unit tests.
+//! This module makes keys and tokens for unit tests.
 
 use super::{KeySettings, KeySource, Settings};
 use base64::Engine;

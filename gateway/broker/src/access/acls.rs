@@ -1,4 +1,4 @@
-//! Evaluates the organisation's ACLs for one user.
+//! This module evaluates the organisation's ACLs for one user at one host.
 
 use super::Gate;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ impl Acls {
         Acls { gate, principal, host: host.to_canonical().to_string(), is_super_user }
     }
 
-    /// The same, but nothing is denied.
+    /// Returns these ACLs with the powers of a super user, so that nothing is denied.
     pub(super) fn unlimited(self) -> Self {
         Acls { is_super_user: true, ..self }
     }

@@ -1,15 +1,18 @@
-//! Authorisation. Every request goes through a [`Session`], which turns the names in it into an [`Authorised`] topic,
-//! group or cluster. Every operation on those requires that type.
+//! This module authorises every request.
+//!
+//! A request goes through a [`Session`], which turns the names in it into an [`Authorised`] topic, group or cluster.
+//! Every operation on such a resource requires that type, so a handler cannot forget the check.
 //!
 //! | question | who decides |
 //! |---|---|
 //! | which topic is meant | [`waybill_node::names`] |
 //! | what may this user do | the organisation's ACLs, as in Kafka ([`Permissions`] has the defaults) |
-//! | what may this organisation do with a partner's topic | the owner's rules on the system ledger |
+//! | what may this organisation do with a partner's topic | the owner's grants on the system ledger |
 //!
 //! Each batch is checked again when it is served, against its partition's own configuration.
 //!
-//! Checks that return a `Result` write their denials to the audit log. Those that return a `bool` only say what a listing shows.
+//! Checks that return a `Result` write their denials to the audit log. Checks that return a `bool` log nothing, because
+//! they only decide what a listing shows.
 
 mod acls;
 mod operating;
@@ -78,7 +81,7 @@ impl Default for Permissions {
     }
 }
 
-/// What all sessions of a node share.
+/// The authorisation state that all sessions of a node share.
 pub struct Gate {
     ledgers: Ledgers,
     naming: Naming,
@@ -92,7 +95,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// `detection` and `audit` are told what clients do, and are denied.
+    /// Creates the gate, which reports clients' actions and denials to `detection` and `audit`.
     pub fn new(naming: Naming, permissions: Permissions, detection: Arc<Detection>, audit: Arc<Audit>) -> Self {
         let ledgers = naming.ledgers.clone();
         let unwritable = LogLimiter::default();
@@ -120,13 +123,14 @@ impl Session {
         session
     }
 
-    /// The session of a request to the HTTP port. It may do everything: that port decides by the address.
+    /// Creates the session for a request to the HTTP port. The session may do everything, because that port admits
+    /// requests by their address.
     pub fn of_operator(gate: Arc<Gate>, address: SocketAddr, request: String) -> Self {
         let session = Session::new(gate, Context::outside(Principal::Anonymous, address, ""), Door::Http, request);
         Session { acls: session.acls.unlimited(), ..session }
     }
 
-    /// Whether this is [`Self::of_operator`], and no user's.
+    /// Whether this session was created by [`Self::of_operator`], and so belongs to no user.
     pub fn is_operator(&self) -> bool {
         self.trail.door == Door::Http && self.context.principal == Principal::Anonymous
     }
@@ -148,7 +152,7 @@ impl Session {
         }
     }
 
-    /// Where what is not about the user is counted.
+    /// Returns the detector, for counting signals that are not attributed to the user.
     pub fn detection(&self) -> &Arc<Detection> {
         &self.gate.detection
     }
@@ -221,12 +225,12 @@ impl Session {
         self.admit(topic, operation)
     }
 
-    /// A topic that a listing may show.
+    /// Returns the topic with this id, if a listing may show it to the client.
     pub fn visible_topic(&self, id: TopicId) -> Option<Authorised<NamedTopic>> {
         self.names().find_by_id(id).filter(|topic| self.may_use(topic, AclOperation::Describe)).map(Authorised)
     }
 
-    /// The same by any of its names.
+    /// Returns the topic that has `name` as one of its names, if a listing may show it to the client.
     pub fn visible_name(&self, name: &str) -> Option<Authorised<NamedTopic>> {
         self.names().find(name).ok().filter(|topic| self.may_use(topic, AclOperation::Describe)).map(Authorised)
     }
@@ -285,12 +289,13 @@ impl Session {
         self.may_use(topic, AclOperation::Read)
     }
 
-    /// The same for any operation.
+    /// Whether both our ACLs and the topic's owner allow `operation`. A refusal does not count as a denial.
     pub fn may_use(&self, topic: &NamedTopic, operation: AclOperation) -> bool {
         self.acls.may_use(operation, topic) && self.among_partners(topic, operation).is_ok()
     }
 
-    /// Ends a check that the ACLs have passed.
+    /// Finishes a check that has passed the ACLs: checks what the topic's owner allows, and notes the access or the
+    /// denial in the audit log.
     fn admit(&self, topic: NamedTopic, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
         let name = &topic.name;
         let owner = &topic.topic.owner;
@@ -337,7 +342,7 @@ impl Session {
         }
     }
 
-    /// A topic that the client may create.
+    /// Checks that the new topic's name is valid and that the client may create it.
     pub fn new_topic(&self, new: NewTopic) -> Result<Authorised<NewTopic>, Failure> {
         policy::check_name(&new.name)?;
         let may = self.acls.may(AclOperation::Create, ResourceKind::Cluster, CLUSTER)
@@ -375,7 +380,8 @@ impl Session {
         self.acls.may(AclOperation::Describe, resource, name)
     }
 
-    /// Checks that the client may produce idempotently: with that permission, or with one to write to any topic (KIP-679).
+    /// Checks that the client may produce idempotently. That needs `IdempotentWrite`, or permission to write to some
+    /// topic (KIP-679).
     pub fn may_be_idempotent(&self) -> Result<(), Failure> {
         /// No topic has this name. Kafka uses the same trick to ask whether topics without ACLs are writable.
         const SOME_TOPIC: &str = "";

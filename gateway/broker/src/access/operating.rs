@@ -1,5 +1,7 @@
-//! The permissions for operators' commands. These also concern topics that are deleted, or that the organisation only witnesses,
-//! so only its own ACLs decide.
+//! This module checks the permissions for operators' commands.
+//!
+//! These commands also concern topics that have been deleted, or that the organisation only witnesses. So only the
+//! organisation's own ACLs decide, and partners' grants do not.
 
 use super::{Authorised, CLUSTER, Session};
 use std::sync::Arc;
@@ -14,21 +16,22 @@ use waybill_types::TopicId;
 /// A topic of which this node has evidence. It may be deleted, or no longer shared with us.
 #[derive(Clone, Debug)]
 pub struct EvidenceTopic {
-    /// What the user's clients call it, or called it last.
+    /// The name by which the user's clients know the topic, or last knew it.
     pub name: String,
     /// The topic as it is now or, once it is deleted, as it was created.
     pub topic: Arc<Topic>,
 }
 
 impl Session {
-    /// Resolves a name or an id for whatever rests on evidence, and checks `operation` against our own ACLs alone.
+    /// Resolves a topic's name or id for a command that works on evidence, and checks `operation` against our own ACLs
+    /// alone.
     ///
-    /// This permits no batch: [`disclose`](crate::exchange::disclose) decides on each.
+    /// This gives no access to any batch: [`disclose`](crate::exchange::disclose) decides on each batch separately.
     pub fn evidence_topic(&self, name: &str, operation: AclOperation) -> Result<Authorised<EvidenceTopic>, Failure> {
         self.known_topic(name, operation)?;
         let unknown =
             || Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name:.QUOTED_MAX$}'"));
-        // Clients get schemas only through the topic that these describe.
+        // A schema topic is hidden here: clients get schemas only through the topic that they describe.
         let known = lookup::ever(&self.gate.naming, name).filter(|known| described_by(&known.topic.name).is_none());
         let known = known.ok_or_else(unknown)?;
         let topic = self.gate.ledgers.system().topic(known.topic.id).cloned();
@@ -69,10 +72,10 @@ impl Session {
         known.is_none_or(|known| self.may_under_last_name(AclOperation::Describe, &known.topic))
     }
 
-    /// Checks that the user may describe the cluster, and any topic that there is or was.
+    /// Checks that the user may describe the cluster and every topic, including deleted ones.
     pub fn every_topic(&self) -> Result<(), Failure> {
         self.cluster(AclOperation::Describe)?;
-        // A name that no ACL has stands for all the others.
+        // The empty name appears in no ACL, so it stands for every topic that no ACL names.
         let mut acls = self.gate.ledgers.organisation().acls();
         acls.retain(|acl| acl.resource == ResourceKind::Topic);
         let mut names = acls.iter().map(|acl| acl.name.as_str()).chain([""]);
@@ -86,7 +89,8 @@ impl Session {
         ))
     }
 
-    /// Checks that the user may act for the whole organisation. `what` follows "may not".
+    /// Checks that the user may act for the whole organisation. `what` names the action, and follows "may not" in the
+    /// error message.
     pub fn super_user(&self, what: &str) -> Result<(), Failure> {
         if self.may_share() {
             return Ok(());
@@ -106,7 +110,7 @@ impl Session {
     fn may_under_last_name(&self, operation: AclOperation, topic: &Topic) -> bool {
         let names = self.names();
         let system = self.gate.ledgers.system();
-        // No ACL names a schema topic.
+        // No ACL names a schema topic, so check the topic that it describes.
         let topic = system.described_topic(topic).map_or(topic, |described| described);
         let last = names.last_name_of(topic);
         let qualified = format!("{}.{}", topic.owner, topic.name);

@@ -1,5 +1,7 @@
-//! Presents all rules as Kafka ACLs. Rules for the organisation's users are on its own ledger. Rules for partners have
-//! the principal `Org:NAME` and are on the system ledger.
+//! This module presents both ACLs and grants as Kafka ACLs, and calls either a rule.
+//!
+//! Rules for the organisation's users are on its own ledger. Rules for partners have the principal `Org:NAME` and are
+//! on the system ledger.
 
 use super::Session;
 use crate::audit::Change;
@@ -126,9 +128,9 @@ pub struct Filter {
     pub principal: Option<String>,
     /// The host, or `None` for any.
     pub host: Option<String>,
-    /// The operation.
+    /// Kafka's code for the operation, or its code for "any".
     pub operation: i8,
-    /// Allowed or denied.
+    /// Kafka's code for allow, deny or "any".
     pub permission: i8,
 }
 

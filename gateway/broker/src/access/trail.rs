@@ -1,4 +1,4 @@
-//! What the gate writes to the [audit log](crate::audit).
+//! This module writes the gate's logins, denials, accesses and changes to the [audit log](crate::audit).
 
 use super::{Gate, Session};
 use crate::audit::{Begun, Change, Door, Entry, Event, Level, Noted, Outcome, Who};
@@ -9,14 +9,14 @@ use std::sync::Arc;
 use waybill_auth::{Authenticated, Mechanism, OnLogin, Users};
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
 
-/// How a login has ended.
+/// The outcome of a login.
 #[derive(Clone, Copy, Debug)]
 pub enum Login<'a> {
-    /// This user is let in.
+    /// The user with this name has logged in.
     Done(&'a str),
     /// A login with a password has failed for this name.
     WrongPassword(&'a str),
-    /// Anything else. Neither text may have a secret.
+    /// The login has failed in any other way. Neither field may contain a secret, because both are logged.
     Refused {
         /// Whose login it was, if that is known.
         user: Option<&'a str>,
@@ -26,7 +26,8 @@ pub enum Login<'a> {
 }
 
 impl<'a> Login<'a> {
-    /// From the name that a client has given, if any, and the user or the reason.
+    /// Builds the outcome from the name that the client claimed, if any, and either the authenticated user or the
+    /// reason for the failure.
     pub fn of(mechanism: Mechanism, claimed: Option<&'a str>, outcome: Result<&'a Authenticated, &'a str>) -> Self {
         match (outcome, claimed) {
             (Ok(authenticated), _) => Login::Done(authenticated.user()),
@@ -36,13 +37,13 @@ impl<'a> Login<'a> {
     }
 }
 
-/// Which request a session serves.
+/// What the audit log needs to know about the request that a session serves.
 #[derive(Clone)]
 pub(super) struct Trail {
     pub door: Door,
     request: Cow<'static, str>,
     noted: Arc<Noted>,
-    /// The details of its denials.
+    /// The change that the request is attempting, which is logged as the details of each denial.
     attempt: Option<Arc<Map<String, Value>>>,
 }
 
@@ -53,7 +54,7 @@ impl Trail {
 }
 
 impl Gate {
-    /// What notes the logins at Kafka listeners.
+    /// Returns the callback that writes logins at Kafka listeners to the audit log.
     pub(crate) fn login_noter(self: &Arc<Self>) -> OnLogin {
         let gate = self.clone();
         Box::new(move |attempt| {
@@ -65,7 +66,7 @@ impl Gate {
         })
     }
 
-    /// Notes a login at any door.
+    /// Writes a login to the audit log, whichever interface it came through.
     pub fn note_login(&self, door: Door, address: IpAddr, mechanism: &str, login: Login<'_>) {
         let exists = |user| Users::has(self.ledgers.organisation(), user);
         let (user, outcome, reason) = match login {
@@ -83,26 +84,26 @@ impl Gate {
 }
 
 impl Session {
-    /// Begins a change or an export that has been authorised. `session.begin(change).end(work.await)` leaves its line even if the
-    /// work is cut off.
+    /// Begins the audit record of a change or an export that has been authorised.
+    /// `session.begin(change).end(work.await)` writes a line even if the work is cancelled.
     pub fn begin(&self, change: Change) -> Begun {
         Begun::new(self.gate.audit.clone(), self.who(), change)
     }
 
-    /// The same session, whose denials say which change was tried.
+    /// Returns a copy of this session whose denials say in the audit log that `change` was attempted.
     pub fn attempting(&self, change: &Change) -> Session {
         let mut session = self.clone();
         session.trail.attempt = Some(Arc::new(change.to_attempt()));
         session
     }
 
-    /// Notes a refusal for which no ACL is the reason.
+    /// Writes a refusal that no ACL caused to the audit log.
     pub fn note_refusal(&self, resource: &'static str, name: &str, reason: &str) {
         let who = self.who();
         self.note(&Entry { resource, name, reason, ..Entry::new(&who, Event::Denied) });
     }
 
-    /// Without a reason, the ACLs are the reason.
+    /// Writes a denial to the audit log. An empty `reason` means that the ACLs denied the operation.
     pub(super) fn note_denial(&self, operation: AclOperation, resource: ResourceKind, name: &str, reason: &str) {
         let resource = match resource {
             ResourceKind::Topic => "topic",

@@ -1,4 +1,4 @@
-//! Changes and exports. Each gets a line when it has ended, however it ends.
+//! This module logs changes and exports. Each gets one line when it ends, whether it succeeds, fails or is cancelled.
 
 use super::Audit;
 use super::line::{Entry, Event, Line, Outcome, Who};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use waybill_auth::access_keys::KeyError;
 use waybill_protocol::error::{Failure, Refusal};
 
-/// What a user is about to change or to export. It must have no secret, no payload and no file's name.
+/// A description of what a user is about to change or export. It must not contain a secret, a payload or a file's name.
 #[derive(Clone, Debug)]
 pub struct Change {
     event: Event,
@@ -19,12 +19,13 @@ pub struct Change {
 }
 
 impl Change {
-    /// As in `("topic", "create", "orders")`. Each pair of the first two has a row in `docs/reference/audit-log.md`.
+    /// Describes a change, such as `("topic", "create", "orders")`. Each pair of `resource` and `action` has a row in
+    /// `docs/reference/audit-log.md`.
     pub fn new(resource: &'static str, action: &'static str, name: impl Into<String>) -> Self {
         Change { event: Event::Change, resource, action, name: name.into(), details: Map::new() }
     }
 
-    /// Content that leaves the node in another way than to a consumer.
+    /// Describes an export, by which content leaves the node other than through a consumer.
     pub fn export(resource: &'static str, action: &'static str, name: impl Into<String>) -> Self {
         Change { event: Event::Export, ..Change::new(resource, action, name) }
     }
@@ -39,7 +40,7 @@ impl Change {
         self.details.extend((!value.is_null()).then(|| (key.to_owned(), value)));
     }
 
-    /// As the details of a denial.
+    /// Returns this change in the form in which it appears in the details of a denial.
     pub(crate) fn to_attempt(&self) -> Map<String, Value> {
         let Change { resource, action, name, details, .. } = self;
         let attempt = json!({"resource": resource, "action": action, "name": name, "details": details});
@@ -84,7 +85,7 @@ impl Begun {
         result
     }
 
-    /// Writes the line: the change has failed if there is a reason.
+    /// Writes the line. The change counts as failed if `reason` is given.
     pub fn end_with(mut self, reason: Option<String>) {
         (self.outcome, self.reason) = reason.map_or((Outcome::Done, String::new()), |it| (Outcome::Failed, it));
     }
@@ -98,7 +99,7 @@ impl Drop for Begun {
         let reason = &*self.reason;
         let entry = Entry { who: &self.who, event: *event, resource, action, name, details, outcome, reason };
         match self.outcome {
-            // Many applications try to create their topics at each start.
+            // Repeated failures are only counted, because many applications try to create their topics at each start.
             Outcome::Failed => self.audit.fold(&entry, None),
             Outcome::Done | Outcome::Unknown => self.audit.write(&Line::of(&entry)),
         }
@@ -107,7 +108,7 @@ impl Drop for Begun {
 
 /// An error that can say why a change has failed.
 pub trait Explain {
-    /// In words, for the log.
+    /// Returns the reason in words, for the audit log.
     fn explain(&self) -> String;
 }
 

@@ -1,4 +1,4 @@
-//! `audit.log`, and the earlier files beside it.
+//! This module appends to `audit.log`, rotates it, and deletes the oldest rotated files.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -8,23 +8,23 @@ use std::sync::Arc;
 use waybill_types::calendar::utc;
 
 const CURRENT: &str = "audit.log";
-/// An earlier file has the time of its end between these, so names sort by age.
+/// The prefix and suffix of a rotated file's name. The time of the rotation goes between them, so names sort by age.
 const EARLIER: (&str, &str) = ("audit-", "Z.log");
 
 pub(super) struct RotatedFile {
     dir: PathBuf,
     segment_bytes: u64,
     file: Arc<File>,
-    /// The time in the name of the last file that was put aside.
+    /// The time in the name of the most recently rotated file.
     rotated_ms: u64,
     unsynced: Vec<Arc<File>>,
     has_new_file: bool,
 }
 
-/// The work that waits for the disk.
+/// The syncing and pruning that is due. It blocks on the disk, so it runs outside the log's lock.
 pub(super) struct Upkeep {
     files: Vec<Arc<File>>,
-    /// The directory, if its entries have changed, and how much its earlier files may take.
+    /// The directory, if its entries have changed, and the limit in bytes on its rotated files.
     dir: Option<(PathBuf, u64)>,
 }
 
@@ -66,13 +66,13 @@ impl RotatedFile {
 
 impl Upkeep {
     pub fn run(self) -> io::Result<()> {
-        // First, since a full disk may be why a sync fails.
+        // Prune before syncing, because a full disk may be the reason why a sync fails.
         let pruned = self.dir.map_or(Ok(()), |(dir, bytes_max)| prune(&dir, bytes_max));
         self.files.iter().try_for_each(|file| file.sync_data()).and(pruned)
     }
 }
 
-/// The node's group may read the log, for a program that ships it.
+/// Opens the current file. The node's Unix group may read it, so that another program can ship the log.
 fn open(dir: &Path) -> io::Result<Arc<File>> {
     DirBuilder::new().recursive(true).mode(0o750).create(dir)?;
     let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(dir.join(CURRENT))?;

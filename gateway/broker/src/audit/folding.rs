@@ -1,15 +1,18 @@
-//! Counts repeats instead of writing them, and keeps one caller from pushing everything else out of the log.
+//! This module counts repeated lines instead of writing each one. It also keeps one caller from pushing everything else
+//! out of the log.
 
 use super::line::{Entry, Event, Line, Outcome, Who};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use waybill_transport::host_of;
 
-/// Beyond this many different lines, repeats of a new one are written out.
+/// The limit on different lines whose repeats are counted. Beyond it, every repeat of a new line is written out.
 const LINES_MAX: usize = 50_000;
-/// How many different lines of one kind a caller can cause in an interval, where that takes no permission.
+/// How many different lines of one kind a caller can cause in an interval. It applies to the kinds that need no
+/// permission, such as denials.
 pub(super) const LINES_PER_CALLER_MAX: usize = 100;
-/// The lines of further callers are counted with those of the first of them.
+/// The limit on callers that are tracked separately. All further callers are counted together, on the line of the first
+/// of them.
 const CALLERS_MAX: usize = 1_000;
 const TOO_MANY: &str = "too many different lines at once: further ones are only counted";
 
@@ -17,7 +20,7 @@ const TOO_MANY: &str = "too many different lines at once: further ones are only 
 #[derive(Default)]
 pub(super) struct Folds {
     lines: HashMap<u64, Fold>,
-    /// How many of them each limited caller has.
+    /// The number of different lines that each limited caller has caused.
     callers: HashMap<u64, usize>,
 }
 
@@ -69,7 +72,8 @@ impl Folds {
     }
 }
 
-/// For a line that anybody can cause with names of their choice: what is known for sure of who did.
+/// Returns what is known for certain about the caller, if the entry is of a kind that anybody can cause with names of
+/// their choice. Such callers are limited.
 fn caller_of(&Entry { who, event, outcome, .. }: &Entry<'_>) -> Option<Who> {
     let user = match (event, outcome) {
         (Event::Denied | Event::Request, _) => who.user.clone(),

@@ -1,4 +1,5 @@
-//! systemd's journal, by its native protocol: a datagram of `FIELD=value` lines for each entry.
+//! This module sends lines to systemd's journal. Its native protocol takes one datagram of `FIELD=value` lines for each
+//! entry.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -23,16 +24,18 @@ impl Journal {
             io::Error::new(error.kind(), reason)
         };
         UnixDatagram::unbound()?.connect(path).map_err(unreachable)?;
-        // This one stays unconnected, so that it reaches a journal that has started again.
+        // The socket that sends stays unconnected, so that it still reaches the journal after the journal has
+        // restarted.
         let socket = UnixDatagram::unbound()?;
         socket.set_write_timeout(Some(TIMEOUT))?;
         Ok(Journal { socket, path: path.to_owned() })
     }
 
-    /// The line has no line end, so it cannot add a field.
+    /// Sends one line. The line contains no line break, so it cannot inject a field.
     pub fn send(&self, line: &str) -> io::Result<()> {
         let sent = self.socket.send_to([FIELDS, line, "\n"].concat().as_bytes(), &self.path);
-        // A journal that hangs holds up one request, and not each.
+        // After a failure, stop blocking until a send succeeds. A journal that hangs then delays one request, and not
+        // every request.
         self.socket.set_nonblocking(sent.is_err())?;
         sent.map(drop)
     }

@@ -1,4 +1,4 @@
-//! The format of a line. `docs/reference/audit-log.md` describes it to those who read the log.
+//! This module defines the format of a line, which `docs/reference/audit-log.md` describes for the log's readers.
 
 use kafka_protocol::protocol::StrBytes;
 use serde::Serialize;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 use waybill_protocol::text::is_disruptive;
 use waybill_types::calendar::utc;
 
-/// Longer texts are cut. The longest name of a topic has 249 characters.
+/// Longer texts are truncated. The longest name of a topic has 249 characters.
 const TEXT_CHARS_MAX: usize = 1024;
 /// Longer details are left out. A line then fits into one datagram to the journal, however its texts are escaped.
 const DETAILS_BYTES_MAX: usize = 8 << 10;
 
-/// The way by which a request has come.
+/// The interface through which a request has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Door {
@@ -51,11 +51,11 @@ pub(crate) enum Event {
 pub(crate) enum Outcome {
     Done,
     Failed,
-    /// The request was cut off.
+    /// The request was cancelled before its outcome was known.
     Unknown,
 }
 
-/// Who asks, and with which request.
+/// The origin of a line: who made the request, from where, and which request it was.
 #[derive(Clone, Debug)]
 pub(crate) struct Who {
     pub user: Option<Arc<str>>,
@@ -65,14 +65,15 @@ pub(crate) struct Who {
     pub client: StrBytes,
 }
 
-/// Clients choose their ids, often anew for each connection, so an id does not tell repeats apart.
+/// The hash leaves out the client id. Clients choose their ids, often anew for each connection, so lines that differ
+/// only in the id are repeats.
 impl std::hash::Hash for Who {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         (&self.user, self.address, self.door, &self.request).hash(state);
     }
 }
 
-/// A line whose texts are not copied yet, since most are repeats.
+/// A line that still borrows its texts. Most entries are repeats, and so never need to be copied.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Entry<'a> {
     pub who: &'a Who,
@@ -91,7 +92,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// What is known only when a line is written.
+/// The fields that are added to a line at the moment it is written.
 #[derive(Serialize)]
 pub(super) struct Stamp<'a> {
     #[serde(rename = "time", serialize_with = "as_time")]
@@ -169,7 +170,8 @@ impl Line {
         }
     }
 
-    /// Without a line end. JSON allows characters that some readers take for one, and that terminals obey: they are escaped too.
+    /// Returns the line as JSON, without a line break. JSON allows some characters that readers may take for a line
+    /// break, or that terminals obey, so these are escaped too.
     pub fn to_json(&self, stamp: &Stamp<'_>) -> String {
         #[derive(Serialize)]
         struct Stamped<'a> {
@@ -197,7 +199,8 @@ fn cut(text: &str) -> String {
     }
 }
 
-/// The details that fit. A long one does not push out the others.
+/// Returns the details with each value that does not fit replaced by an ellipsis, so that a long value does not push
+/// out the others.
 fn bounded(details: &Map<String, Value>) -> Value {
     let mut room = DETAILS_BYTES_MAX;
     let fitting = details.iter().map(|(key, value)| {

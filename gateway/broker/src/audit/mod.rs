@@ -1,14 +1,17 @@
-//! The audit log: what the organisation's own users have done at this node, as JSON lines. [`crate::access`] writes it.
+//! The audit log records what the organisation's own users have done at this node, as JSON lines. [`crate::access`]
+//! writes it.
 //!
 //! # Invariants
-//! - **A line is with the kernel before its request is answered**, so it outlives the process. It is synced within a second.
-//! - **A log that cannot be written refuses no request.** Lost lines are counted, and the next line says how many they were.
-//! - **No line has a secret, a payload or a file's name.** An erasure could not reach it here.
+//! - **A line is handed to the kernel before its request is answered**, so it survives a crash of the process. It is
+//!   synced within a second.
+//! - **Requests are still served when the log cannot be written.** Lost lines are counted, and the next line says how
+//!   many were lost.
+//! - **No line contains a secret, a payload or a file's name**, because an erasure could not remove them from the log.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `line` | the format |
-//! | `change` | what is changed or exported, and what became of that |
+//! | `change` | changes and exports, with their outcomes |
 //! | `folding` | counting repeats instead of writing them |
 //! | `file`, `journal` | where lines go |
 
@@ -56,7 +59,7 @@ pub struct Settings {
     pub dir: Option<PathBuf>,
     /// The size at which a new file is begun.
     pub segment_bytes: u64,
-    /// The most that earlier files take together.
+    /// The limit on the total size of the rotated files.
     pub retention_bytes: u64,
     /// How long repeats are counted before they get a line.
     pub fold_interval: Duration,
@@ -112,7 +115,8 @@ pub enum Level {
     Requests,
 }
 
-/// What one request has written. It asks the gate several times, and must count once.
+/// The hashes of the entries that one request has logged. A request may ask the gate the same thing several times, but
+/// must be counted once.
 pub(crate) type Noted = Mutex<HashSet<u64>>;
 
 /// A node's audit log.
@@ -120,7 +124,7 @@ pub struct Audit {
     settings: Settings,
     organisation: OrgId,
     node: NodeId,
-    /// Keyed, so that nobody can choose a line that is taken for a repeat of another.
+    /// The hasher has a random key, so that nobody can craft a line that is mistaken for a repeat of another.
     hasher: RandomState,
     folds: Mutex<Folds>,
     output: Option<Mutex<Output>>,
@@ -193,7 +197,7 @@ impl Audit {
         }
     }
 
-    /// Writes what is still counted, and notes the stop.
+    /// Writes the pending counts of repeats, logs the stop, and syncs.
     pub(crate) async fn close(&self) {
         self.write_repeats();
         self.write(&Line::of_log("stop"));

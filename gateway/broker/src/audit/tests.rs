@@ -1,4 +1,5 @@
-//! The log by itself. `gateway/tests/kafka_api/audit` has what requests write to it.
+//! These tests cover the audit log in isolation. The tests in `gateway/tests/kafka_api/audit` cover what requests write
+//! to it.
 
 use super::folding::LINES_PER_CALLER_MAX;
 use super::*;

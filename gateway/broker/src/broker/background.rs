@@ -1,7 +1,7 @@
-//! The tasks that run for as long as a node does.
+//! This module starts the tasks that run for as long as the node does.
 //!
-//! Nearly all of them work from the ledgers alone, so they start again after a panic. Ending the process instead would let one
-//! organisation's block end the nodes of all.
+//! Nearly all of them work from the ledgers alone, so they can be restarted after a panic. If a panic ended the process
+//! instead, one organisation's block could bring down the nodes of every organisation.
 
 use super::Broker;
 use crate::groups::coordinator;
@@ -19,7 +19,8 @@ use waybill_node::reconcile::Reconciler;
 use waybill_node::{budgets, holds, introduction};
 use waybill_observe::{alerts, detector, events};
 
-/// `connector` is the one in this process, if there is one. `secret` is this node's key for the names of groups.
+/// Starts the background tasks. `connector` is the connector in this process, if there is one. `secret` is this node's
+/// key for hiding the names of groups.
 pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, checker: Arc<Checker>, secret: Bytes) {
     let Broker { tasks, ledgers, settings, .. } = &**broker;
     let node = || ledgers.consensus.clone();
@@ -94,7 +95,8 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.graceful("commits", introduce_and_commit(broker.clone(), secret));
 }
 
-/// Commits need the organisation's secret, which the introduction settles.
+/// Introduces the node to its organisation, and then puts groups' commits on the ledgers. Commits need the
+/// organisation's secret, which the introduction settles.
 async fn introduce_and_commit(broker: Arc<Broker>, secret: Bytes) {
     let Broker { ledgers, settings, commits, groups, tasks, .. } = &*broker;
     tokio::select! {

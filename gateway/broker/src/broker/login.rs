@@ -1,4 +1,4 @@
-//! Logins that come with an HTTP request.
+//! This module checks the credentials that come with an HTTP request.
 
 use super::Broker;
 use crate::access::Login;
@@ -9,17 +9,18 @@ use waybill_auth::{Authenticated, FAILURE_DELAY, Mechanism};
 use waybill_tasks::BoxFuture;
 use waybill_transport::host_of;
 
-/// What a client shows. It has no `Debug`, so that it cannot get into a log.
+/// The credentials that a client presents. The type has no `Debug`, so that it cannot end up in a log.
 #[derive(Clone, Copy)]
 pub enum Proof<'a> {
     /// A user's name and password.
     Password(&'a str, &'a str),
-    /// A token of the provider.
+    /// A token from the identity provider.
     Token(&'a str),
 }
 
 impl Broker {
-    /// Checks a proof as a Kafka listener would, and tells the audit log. A refusal comes late, which slows guessing.
+    /// Checks credentials as a Kafka listener would, and writes the outcome to the audit log. A refusal is delayed,
+    /// which slows down guessing.
     pub fn log_in<'a>(&'a self, door: Door, address: IpAddr, proof: Proof<'a>) -> BoxFuture<'a, Option<Authenticated>> {
         let users = &self.users;
         let logins = &self.logins;

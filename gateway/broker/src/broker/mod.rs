@@ -1,4 +1,4 @@
-//! One node's Kafka broker: its consensus, its connector, and the services that requests use.
+//! This module assembles one node from its consensus, its connector, and the services that requests use.
 
 mod background;
 mod login;
@@ -58,7 +58,8 @@ use waybill_transport::{Port, TcpListener};
 /// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer, and those with a
 /// reader that has no replica wait less.
 const CHECKPOINT_IDLE_MS: u64 = 100;
-/// How long a start waits for peers to show that this node is an outdated copy. Those that run dial every two seconds.
+/// How long a starting node waits for its peers to show that it is an outdated copy. Running peers dial every two
+/// seconds.
 const HISTORY_WAIT: Duration = Duration::from_secs(3);
 
 /// Everything needed to start a node.
@@ -102,7 +103,7 @@ pub enum BrokerError {
     /// A file in its directory cannot be used.
     #[error("{path}: {source}")]
     File {
-        /// The file.
+        /// The path of the file or directory.
         path: String,
         /// The I/O error.
         source: std::io::Error,
@@ -111,21 +112,21 @@ pub enum BrokerError {
 
 /// A running node, made up of the services that clients and operators use.
 pub struct Broker {
-    /// Its data directory.
+    /// The node's data directory.
     pub dir: PathBuf,
-    /// Its settings.
+    /// The gateway's settings.
     pub settings: Arc<Settings>,
     /// The network's genesis with its founders' signatures, which certificates carry.
     pub signed_genesis: Arc<Agreement>,
     /// Access to its ledgers.
     pub ledgers: Ledgers,
-    /// What clients call topics.
+    /// Resolves the names by which clients know topics.
     pub naming: Naming,
-    /// Who may do what.
+    /// Authorises requests.
     pub gate: Arc<Gate>,
     /// Creates, alters and deletes topics.
     pub topics: Arc<Topics>,
-    /// Partitions and payloads.
+    /// The produce and fetch paths.
     pub exchange: Arc<Exchange>,
     /// Topics of files.
     pub files: Arc<Files>,
@@ -149,7 +150,7 @@ pub struct Broker {
     pub quotas: Arc<Quotas>,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
-    /// The codes that this node has issued.
+    /// The invitation codes that this node has issued.
     pub invitations: Arc<Invitations>,
     /// Changes of the network that wait for signatures.
     pub proposals: Arc<Proposals>,
@@ -157,25 +158,25 @@ pub struct Broker {
     pub alerts: Alerts,
     /// The event log.
     pub events: Arc<Events>,
-    /// Where what clients and partners do is counted.
+    /// Counts what clients and partners do, to detect unusual behaviour.
     pub detection: Arc<Detection>,
     /// What partners and consumer groups have not read yet.
     pub lag: Lag,
     /// Whether this node and other replicas keep up.
     pub health: Monitor,
-    /// Its connector, if that runs in this process.
+    /// The node's connector, or `None` if no connector runs in this process.
     pub connector: Option<Arc<Connector>>,
     /// Makes the stores agree with the ledgers. `None` without a connector in this process.
     pub reconciler: Option<Arc<Reconciler>>,
     /// Takes backups.
     pub backups: Backups,
-    /// When and where it was last backed up.
+    /// When and where the node was last backed up.
     pub last_backup: LastBackup,
     /// When each partner was last connected.
     pub last_seen: Arc<LastSeen>,
     /// Follows takeovers that have left out blocks of this node.
     pub branches: Arc<Follower>,
-    /// What it must catch up on, if it was restored from a backup.
+    /// What the node must catch up on, if it was restored from a backup.
     pub restore_catch_up: RestoreCatchUp,
     /// The memory for requests with many elements, while they are answered.
     pub decoding: Arc<Budget>,
@@ -203,7 +204,8 @@ impl Broker {
         let audit = Audit::open(settings.audit.clone(), &dir, identity.org.clone(), identity.node);
         let audit = audit.map_err(BrokerError::Audit)?;
         let has_connector = roster.node(identity.node).is_some_and(|entry| entry.connector_address.is_some());
-        // Before the port starts, or it would take early pulls for links.
+        // Register the connector's entrances before the port starts. Otherwise the port would mistake early pulls for
+        // links between nodes.
         let entrances = has_connector.then(|| Entrances::new(&port, connector_listener));
         if has_connector {
             reconcile::mark_if_new(&dir)
@@ -224,7 +226,7 @@ impl Broker {
             timing: waybill_pbft::Timing { checkpoint_idle_ms: CHECKPOINT_IDLE_MS, ..waybill_pbft::Timing::default() },
             metadata_log_bytes: settings.metadata_log_bytes,
             preallocate: settings.payloads.disk.preallocate,
-            // The nodes of `waybill dev` share one directory, and start one after the other.
+            // Do not wait in `waybill dev`, whose nodes share one directory and start one after the other.
             history_wait: if settings.own_files.is_empty() { Duration::ZERO } else { HISTORY_WAIT },
         })
         .await?;

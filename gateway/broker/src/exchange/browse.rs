@@ -1,4 +1,5 @@
-//! Reads a few records for a person. That is the fetch of a `read_committed` consumer, and passes the same checks.
+//! This module reads a few records for a person to look at. It reads as a `read_committed` consumer would fetch, and
+//! passes the same checks.
 
 use super::Exchange;
 use super::deliver::{self, Isolation, Wanted, internal, served_bytes};
@@ -19,18 +20,18 @@ use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::BoxFuture;
 use waybill_types::Offset;
 
-/// The most records of one window.
+/// The maximum number of records in one window.
 const RECORDS_MAX: usize = 20;
-/// A window ends after so many batches, even if they have no records.
+/// A window ends after this many batches, even if they have no records.
 const ENTRIES_MAX: usize = 2048;
-/// It also ends with the batch that passes this size.
+/// A window also ends with the batch that takes it past this many bytes.
 const BYTES_MAX: usize = 8 << 20;
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Where a window begins.
 #[derive(Clone, Copy, Debug)]
 pub enum Start {
-    /// So that it reaches up to this offset, or to the end of the log.
+    /// The window begins far enough back to end at this offset, or at the end of the log.
     Before(Offset),
     /// At this offset, or the nearest that exists.
     Offset(Offset),
@@ -40,11 +41,12 @@ pub enum Start {
 
 /// A part of a partition that a user may read. It is planned from the ledger alone.
 pub struct Window {
-    /// From the first offset to the last stable one.
+    /// The partition's readable offsets, from the log start offset to the last stable offset.
     pub log: Range<Offset>,
-    /// It ends with a batch, and may have more records than are read.
+    /// The window's offsets. The range ends at the end of a batch, so it may hold more records than are read.
     pub offsets: Range<Offset>,
-    /// How many of its batches a lazy topic has left at their senders. Reading pulls them, and signs for them.
+    /// The number of the window's batches that are still at their senders because the topic is lazy. Reading pulls
+    /// them, and signs for them.
     pub unpulled: usize,
     start: Start,
     topic_name: String,
@@ -53,7 +55,7 @@ pub struct Window {
 
 /// The records of a window.
 pub struct Shown<T> {
-    /// In order.
+    /// The records, in offset order.
     pub records: Vec<T>,
     /// The offsets that they cover.
     pub offsets: Range<Offset>,
@@ -62,7 +64,7 @@ pub struct Shown<T> {
 }
 
 impl Window {
-    /// Needs `Read` on the topic.
+    /// Plans a window from the ledger, without reading any payload. The user needs `Read` on the topic.
     pub fn plan(
         exchange: &Exchange,
         session: &Session,
@@ -103,7 +105,7 @@ impl Window {
         Ok(Window { log, offsets: first..end, unpulled, start, topic_name: topic.to_owned(), partition })
     }
 
-    /// What `keep` makes of each record. Leaves a line in the audit log.
+    /// Reads the window, and returns the result of `keep` for each record. The read is written to the audit log.
     pub fn read<'a, T: Send + 'static>(
         &'a self,
         (exchange, quotas): (&'a Exchange, &'a Quotas),
@@ -185,7 +187,7 @@ impl Window {
     }
 }
 
-/// Goes back from `end` as far as the limits of one window allow.
+/// Returns the offset at which a window must begin to end at `end`, going back as far as a window's limits allow.
 fn start_before(partition: &Partition, end: Offset) -> Result<Offset, Refusal> {
     let reader = &partition.replica.reader;
     let mut first = end;

@@ -1,5 +1,5 @@
-//! The fetch path: find the ledger's entries, check permission, get the payloads, and stamp the batches for the
-//! consumer.
+//! This module is the fetch path. It finds the ledger's entries, checks permission, gets the payloads, and stamps the
+//! batches with their offsets for the consumer.
 
 mod ahead;
 
@@ -35,9 +35,10 @@ const ENTRIES_AT_ONCE: usize = 256;
 /// Kafka's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// All batches.
+    /// The consumer gets all batches.
     ReadUncommitted,
-    /// No batches of open transactions, and a [list](waybill_protocol::fetch::aborted) of the aborted ones.
+    /// The consumer gets no batches of open transactions, and gets a [list](waybill_protocol::fetch::aborted) of the
+    /// aborted transactions.
     ReadCommitted,
 }
 
@@ -47,7 +48,7 @@ impl Isolation {
         if level == 0 { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
     }
 
-    /// Where a partition ends for such a consumer.
+    /// Returns the offset at which a partition ends for a consumer with this isolation level.
     pub fn end(self, reader: &Reader) -> Offset {
         match self {
             Isolation::ReadUncommitted => reader.high_watermark(),
@@ -76,21 +77,22 @@ pub fn has_records(entry: &BatchEntry, erasures: &Erasures) -> bool {
 /// The part of a partition to read for a consumer.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// The batches that have some of these offsets, which end no later than [`Isolation::end`].
+    /// Every batch that overlaps this range is wanted. The range ends no later than [`Isolation::end`].
     pub offsets: Range<Offset>,
-    /// Which of them it may see.
+    /// The consumer's isolation level, which decides which batches it may see.
     pub isolation: Isolation,
     /// The total byte limit.
     pub bytes_max: usize,
-    /// About how many batches that is.
+    /// An estimate of how many batches fit into `bytes_max`.
     pub batch_count: usize,
-    /// Whether they come first in the response, so that one batch with records may exceed the client's limits.
+    /// Whether these batches come first in the response. If so, one batch with records may exceed the client's limits.
     pub first_whole: bool,
 }
 
-/// Reads batches, always including the first. If a batch is unavailable, returns those before it.
+/// Reads the wanted batches, always including the first. If a batch is unavailable, returns the batches before it.
 ///
-/// With `first_whole`, leading batches without records do not count, and are skipped until the deadline.
+/// With `first_whole`, leading batches without records do not count against the limit, and are skipped until the
+/// deadline.
 pub async fn read(
     exchange: &Exchange,
     partition: &Partition,
@@ -104,9 +106,10 @@ pub async fn read(
     // Batches without records may be skipped in any number, so the walk can outgrow `batch_count`.
     let mut pages = reader.pages(offsets.clone()).growing(batch_count, ENTRIES_AT_ONCE);
     let is_compacted = partition.config()?.compacted;
-    // Where the last batch begins, if it is an empty one.
+    // The first offset of the last batch in `batches`, if that batch is an empty placeholder.
     let mut empty_from = None;
-    // The consumer drops such a batch, so it is served empty if we cannot have it, or would pull it only for that.
+    // A `read_committed` consumer drops an aborted batch. So the batch is served empty if we may not fetch it, or would
+    // have to pull it only for the consumer to drop it.
     let is_unwanted = |entry: &BatchEntry| isolation == Isolation::ReadCommitted && entry.is_aborted();
     let is_left_out = |entry: &BatchEntry| {
         let org = &exchange.ledgers.org;
@@ -167,12 +170,14 @@ pub async fn read(
                 Err(_) => return Ok(batches),
             };
             let leader_epoch = terms.at(entry.height).membership.epoch as i32;
-            // Kafka's cleaner drops the markers of emptied transactions. Without that a changelog would grow with each commit.
+            // As Kafka's cleaner does, drop the markers of emptied transactions. Otherwise a changelog would grow with
+            // each commit.
             let is_dropped = is_compacted && empty_from.is_some() && entry.last_offset() + 1 < offsets.end;
             let stamped = payload
                 .map(|batch| stamp(&batch, entry, leader_epoch))
                 .or_else(|| marker(entry, leader_epoch).filter(|_| !is_dropped));
-            // A copy that is not replaced yet is larger than the ledger says.
+            // Count the real size, because a stored copy that has not yet been replaced by its rewrite is larger than
+            // the ledger says.
             bytes += stamped.as_ref().map_or(HEADER_BYTES, Stamped::size_bytes);
             if bytes > bytes_max && batches.len() > usize::from(empty_from.is_some()) {
                 return Ok(batches);
@@ -199,7 +204,8 @@ pub async fn read(
     }
 }
 
-/// A batch that cannot get the header is not served, since a header of that name in it would pass for ours.
+/// Adds the header that names the sender to each batch. A batch that cannot get the header is not served, because a
+/// header of the same name that it already contains would pass for ours.
 async fn name_senders(exchange: &Exchange, entries: &[Arc<BatchEntry>], batches: &mut [Result<Canonical, Refusal>]) {
     for (entry, batch) in entries.iter().zip(batches) {
         let Some(whole) = batch.as_ref().ok().filter(|it| !it.is_empty() && !entry.is_manifest()) else { continue };
@@ -218,7 +224,7 @@ async fn name_senders(exchange: &Exchange, entries: &[Arc<BatchEntry>], batches:
     }
 }
 
-/// Keeps pulls open for a consumer at this offset, for as long as the result is held.
+/// Keeps pulls open for a consumer that waits at this offset, for as long as the caller holds the result.
 pub fn await_batches(exchange: &Exchange, partition: &Partition, offset: Offset) -> Vec<Awaited> {
     let Some(connector) = &exchange.connector else { return Vec::new() };
     let (sources, linger) = awaiting::sources(&exchange.ledgers.consensus, partition, offset);
@@ -231,7 +237,8 @@ fn prepare(connector: &dyn Payloads, reader: &Reader, org: &OrgId, entries: &[Ar
     }
 }
 
-/// Asks the topic's contract. A Fetch response has no room for a reason, so that goes to the log.
+/// Asks the topic's contract whether we may fetch a batch. The reason for a denial goes to the log, because a Fetch
+/// response has no room for it.
 pub(super) fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &BatchEntry) -> Result<(), Refusal> {
     let ledgers = &exchange.ledgers;
     partition.replica.reader.may_fetch(&ledgers.org, entry, ledgers.access_ms()).map_err(|denied| {
@@ -243,7 +250,7 @@ pub(super) fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &Batc
     })
 }
 
-/// A manifest as consumers get it. `None` if the batch holds anything else.
+/// Returns a file's manifest without its padding, as consumers get it, or `None` if the batch is not a manifest.
 pub(super) fn without_padding(batch: &Canonical) -> Option<Canonical> {
     let (name, json) = batch.as_single().filter(|(name, json)| Manifest::parse(name, json).is_ok())?;
     Canonical::single(batch.facts().max_timestamp_ms, Some(&name), json.trim_ascii_end()).ok()
@@ -257,7 +264,7 @@ fn marker(entry: &BatchEntry, leader_epoch: i32) -> Option<Stamped> {
         .then(|| Stamped::marker(entry.base_offset, producer, ending, entry.max_timestamp_ms(), leader_epoch))
 }
 
-/// The batch of one entry, verified against the ledger, after the state machine has allowed it.
+/// Returns the batch of one entry, verified against the ledger, if the partition's state machine allows us to read it.
 pub async fn payload(
     exchange: &Exchange,
     partition: &Partition,
@@ -272,7 +279,7 @@ pub async fn payload(
     payloads.pop().unwrap_or(Err(Refusal::Internal))
 }
 
-/// The batches of several entries; those of one sender are pulled together.
+/// Returns the batches of several entries. Batches from the same sender are pulled together.
 async fn payloads(
     exchange: &Exchange,
     partition: &Partition,
@@ -285,7 +292,8 @@ async fn payloads(
     permitted(exchange, partition, entries, &permits, deadline).await
 }
 
-/// Pieces of files, each with its own outcome. The organisation gets its own also if it may only write, or while they are quarantined.
+/// Reads pieces of files, and returns a separate outcome for each. The organisation gets the pieces that it has sent
+/// even if it may only write to the topic, or while they are quarantined.
 pub async fn pieces(
     exchange: &Exchange,
     partition: &Partition,
@@ -320,7 +328,7 @@ pub async fn pieces(
     Ok(asked.into_iter().map(|permit| permit.and_then(|_| batches.next().ok_or(Refusal::Internal)?)).collect())
 }
 
-/// Has the connector prepare pieces that are read next.
+/// Asks the connector to read ahead the pieces that will be needed next.
 pub fn prepare_pieces(exchange: &Exchange, partition: &Partition, entries: &[Arc<BatchEntry>]) {
     if let Some(connector) = &exchange.connector {
         prepare(&**connector, &partition.replica.reader, &exchange.ledgers.org, entries);
@@ -338,7 +346,8 @@ async fn permitted(
     servable(exchange, partition, entries, payloads, deadline).await
 }
 
-/// What consumers may get of each payload.
+/// Turns each payload into the batch that consumers may get: it must match its entry and pass the contract's check, and
+/// erased records are removed.
 pub(super) async fn servable(
     exchange: &Exchange,
     partition: &Partition,
@@ -362,7 +371,7 @@ pub(super) async fn servable(
             Refusal::PayloadDamaged
         };
         let batch = canonical(&verified).map_err(|error| refused(&error))?;
-        // More records than announced would overlap the offsets of later batches.
+        // A batch with more records than were announced would overlap the offsets of later batches.
         if batch.facts().record_count == entry.send.record_count {
             Ok((batch, verified.commitment()))
         } else {
@@ -383,7 +392,7 @@ pub(super) async fn servable(
             other => other.map(|(batch, _)| batch),
         });
     }
-    // Read after the payloads, which may have taken long.
+    // Look up the erasures only now, because records may have been erased while the payloads were being read.
     let erasures = partition.replica.reader.erasures();
     for (entry, batch) in entries.iter().zip(&mut batches) {
         if let Ok(whole) = batch
@@ -395,7 +404,7 @@ pub(super) async fn servable(
     Ok(batches)
 }
 
-/// A batch that fails its contract's `check` loses all its records, so consumers skip it.
+/// Runs the contract's `check` on a batch. A batch that fails loses all its records, so consumers skip it.
 async fn checked(
     exchange: &Exchange,
     entry: &Arc<BatchEntry>,
@@ -407,7 +416,8 @@ async fn checked(
     Ok(if passes.map_err(|_| Refusal::PayloadUnreachable)?? { batch } else { batch.emptied() })
 }
 
-/// Erased records are filtered out immediately, even while our copy of the batch still has them.
+/// Removes erased records from a batch, so that an erasure takes effect at once, even while our stored copy still has
+/// them.
 async fn without_erased(entry: Arc<BatchEntry>, batch: &Canonical, erasures: Erasures) -> Result<Canonical, Refusal> {
     let all = erasures.touch(entry.base_offset, entry.last_offset());
     let thin =
@@ -421,7 +431,7 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &BatchEntry,
         partition.replica.reader.entry_at(entry.base_offset).or_log("the fetch fails with its first error").flatten();
     if matches!(error, DeliverError::Pull(PullError::Rewritten { .. })) || now.is_some_and(|now| now.send != entry.send)
     {
-        // It was rewritten meanwhile. Nothing has failed, and the next fetch finds it.
+        // The batch was rewritten during this fetch. Nothing has failed, and the next fetch finds the new form.
         return Refusal::PayloadUnreachable;
     }
     let refusal = match error {
@@ -434,7 +444,7 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &BatchEntry,
             }
             Refusal::KeyLost
         }
-        // It was to be kept for a sink, and none of the nodes that answer has it.
+        // The batch was dropped and was only to be kept for a sink, but no node that answers still has it.
         DeliverError::Outbox(OutboxError::Missing { .. }) | DeliverError::Pull(PullError::PeerLost { .. })
             if entry.dropped.is_some() && !partition.replica.reader.is_live(entry) =>
         {

@@ -1,9 +1,10 @@
-//! Gives out batches for evidence. The caller has authorised the user, with [`evidence_topic`](crate::access::Session::evidence_topic).
+//! This module hands out batches for use as evidence. The caller must have authorised the user with
+//! [`evidence_topic`](crate::access::Session::evidence_topic).
 //!
-//! | a batch that we have | needs | comes from |
+//! | the batch | what it needs | where it comes from |
 //! |---|---|---|
-//! | [sent or signed for](waybill_node::own_batches) | only that nothing of it is erased | our own nodes |
-//! | not, or lost | all that a fetch does: the grant, no hold, and the contract's consent | its sender |
+//! | one that we have [sent or signed for](waybill_node::own_batches) | only that none of it is erased | our own nodes |
+//! | any other, or one that we have lost | everything that a fetch needs: the grant, no hold, and the contract's consent | its sender |
 
 use super::Exchange;
 use super::deliver::{internal, may_fetch, servable, without_padding};
@@ -25,12 +26,13 @@ use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{LedgerId, NodeId, Offset};
 
-/// How long reading batches may take whose senders are away. They may be here without our signature.
+/// How long to wait for batches whose senders are all unreachable. The read is still tried, because we may have such a
+/// batch without having signed for it.
 const WITHOUT_SENDER: Duration = Duration::from_secs(2);
 
 /// Our own copy of a batch, whole and free of erased records.
 pub struct OwnBatch {
-    /// Its records. Those of a file's manifest are padded.
+    /// The batch's records. A file's manifest still has its padding.
     pub batch: Canonical,
     payload: Verified,
 }
@@ -42,10 +44,10 @@ impl OwnBatch {
     }
 }
 
-/// The batches that begin at these ascending offsets, with their salts: the first, and as many more as fit into memory. It pulls
-/// those that a consumer could get now and that are not here.
+/// Returns the batches that begin at these ascending offsets, with their salts. The result covers the first offset, and
+/// as many more as fit into memory. A batch that we do not have is pulled, if a consumer could get it now.
 ///
-/// A payload can only be proved whole, so it is `None` if any of it is erased or must not be shown.
+/// A payload can only be proved as a whole, so its item is `None` if any part of it is erased or must not be shown.
 pub async fn openings(
     exchange: &Exchange,
     ledger: LedgerId,
@@ -95,7 +97,7 @@ pub async fn own_copies(
     copies_of(exchange, entries, |entry| entry.file().is_none() || entry.is_manifest(), None, deadline).await
 }
 
-/// Like [`own_copies`], for the earliest form of a partner's rewritten batch that one of our nodes has.
+/// Like [`own_copies`], but returns the earliest form of a partner's rewritten batch that our node `holder` has.
 pub async fn earliest_copy_at(
     exchange: &Exchange,
     holder: NodeId,
@@ -132,7 +134,7 @@ async fn copies_of(
         permits.extend(own_batches::permit(node, entry, &before).map_err(internal)?);
     }
     let payloads = connector.own_copies(&permits, only_at, deadline).await;
-    // Something may have been erased while they were read.
+    // Look up the erasures again, because records may have been erased while the copies were being read.
     let after = erased()?;
     let mut copies = BTreeMap::new();
     for (entry, payload) in permits.iter().map(|permit| permit.entry()).zip(payloads) {
@@ -148,8 +150,8 @@ async fn copies_of(
     Ok(entries.iter().map(|entry| copies.remove(&entry.base_offset)).collect())
 }
 
-/// The manifest of the last file that we have sent or signed for under this name, or of its version at this offset. Without a name,
-/// any file's will do. `is_senders` leaves out partners' files.
+/// Returns the manifest of the latest file with this name that we have sent or signed for, or of the file's version at
+/// the given offset. Without a name, any file matches. If `is_senders` is set, only files that we have sent count.
 pub async fn own_file(
     exchange: &Exchange,
     ledger: LedgerId,
@@ -181,7 +183,7 @@ pub async fn own_file(
     Ok(found)
 }
 
-/// The topic of a ledger, if its owner lets us read it now, and has placed no hold on that.
+/// Returns a ledger's topic, if its owner lets us read it now and has placed no hold on our reads.
 pub fn readable(exchange: &Exchange, ledger: LedgerId) -> Option<Arc<Topic>> {
     let ledgers = &exchange.ledgers;
     let topic = ledgers.system().topic(ledger.topic)?.clone();
@@ -192,9 +194,10 @@ pub fn readable(exchange: &Exchange, ledger: LedgerId) -> Option<Arc<Topic>> {
         .then_some(topic)
 }
 
-/// Those of these batches that a consumer would get whole now. They must fit into memory together.
+/// Fetches the batches at these offsets that a consumer would get whole now. They must fit into memory together.
 ///
-/// A contract that denies one, or a sender that is away, must not keep our own from being exported, so neither is an error.
+/// A batch is left out, without an error, if the contract denies it or its sender is unreachable. Neither may keep our
+/// own batches from being exported.
 async fn fetch(
     exchange: &Exchange,
     partition: &Partition,
@@ -230,7 +233,7 @@ async fn fetch(
         if matches!(batch, Err(Refusal::PayloadUnreachable)) && is_away(entry) {
             continue;
         }
-        // It may have gone while it was read.
+        // Check again, because the batch may have been removed while it was being read.
         if shown_at(reader, entry.base_offset)?.is_some()
             && let (batch, Ok(payload)) = (batch?, payload)
             && canonical(&payload).is_ok_and(|whole| whole == batch)
@@ -247,7 +250,8 @@ fn unavailable(entry: &BatchEntry, error: &DeliverError) -> Refusal {
     Refusal::StoreUnavailable
 }
 
-/// The batch that begins at an offset, if the ledger lets it be shown. Of a file that is only the manifest, also after a drop.
+/// Returns the entry of the batch that begins at an offset, if the ledger allows the batch to be shown. Of a file's
+/// pieces only the manifest may be shown, even after a drop.
 fn shown_at(reader: &Reader, offset: Offset) -> Result<Option<Arc<BatchEntry>>, Refusal> {
     if offset < reader.log_start_offset() {
         return Ok(None);

@@ -1,6 +1,9 @@
-//! The data paths. Produced batches are stored by the connector and announced on their partition's ledger
-//! ([`publish`]). Fetched batches are pulled from their sender and verified against the ledger ([`deliver`]). Receipts get them with their
-//! salts ([`disclose`]), and the web page a few records at a time ([`browse`]). A [`search`] reads them as receipts do.
+//! This module holds the produce and fetch paths.
+//!
+//! The connector stores a produced batch, which is then announced on its partition's ledger ([`publish`]). A fetched
+//! batch is pulled from its sender and verified against the ledger ([`deliver`]). Receipts get batches together with
+//! their salts ([`disclose`]), and the web page gets a few records at a time ([`browse`]). A [`search`] reads batches
+//! in the same way as receipts do.
 
 pub mod browse;
 pub mod deliver;
@@ -39,34 +42,35 @@ use waybill_types::entry::Config;
 /// After running this long, a node is assumed to have caught up with what it acknowledged before: see
 /// [`Exchange::is_settled`].
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
-/// How long a batch waits for a partition that is moving to the network's ordering.
+/// How long a batch waits for a partition whose sequencing is moving to the network.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the queues of a deleted topic stay.
+/// How long the queues of a deleted topic are kept.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
 
-/// A node has spare capacity while fewer Produce requests than this are in flight, …
+/// A node has spare capacity only while fewer Produce requests than this are in flight.
 const PIPELINE_REQUESTS: usize = 4096;
-/// … and fewer bytes than this wait for the store. Stored batches take little memory while they are being ordered.
+/// A node has spare capacity only while fewer bytes than this wait for the store. Stored batches do not count, because
+/// they take little memory while they are being sequenced.
 const PIPELINE_BYTES: usize = 8 << 20;
 
 /// The partitions that a node serves, and the payloads behind them.
 pub struct Exchange {
-    /// Where batches are announced.
+    /// The ledgers on which batches are announced.
     pub ledgers: Ledgers,
     /// What clients are told after a partition has moved.
     pub redirects: Redirects,
     /// The producers whose first batches are not on the ledger yet.
     pub starts: starts::Starts,
-    /// The partitions that cannot order anything now.
+    /// Tracks which partitions cannot sequence anything at the moment.
     pub quorums: Arc<Quorums>,
-    /// None for a witness.
+    /// The connector, or `None` if the node only witnesses.
     connector: Option<Arc<dyn Payloads>>,
     pub(crate) checker: Arc<Checker>,
     /// Reports the requests that the ledger checks have denied.
     pub denials: Denials,
     pub(crate) uses: Arc<Uses>,
     publishers: DashMap<LedgerId, Publisher>,
-    /// Bytes of batches that are received and not yet stored.
+    /// The memory budget, with one permit per byte, for batches that have been received but not yet stored.
     room: Arc<Semaphore>,
     room_bytes: usize,
     pipeline: Arc<Semaphore>,
@@ -81,7 +85,8 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// `room_bytes` limits the batches that are received and not yet stored.
+    /// Creates the exchange. `room_bytes` limits the total size of the batches that have been received but not yet
+    /// stored.
     pub fn new(
         ledgers: Ledgers,
         connector: Option<Arc<dyn Payloads>>,
@@ -112,7 +117,7 @@ impl Exchange {
         }
     }
 
-    /// Has this node follow a topic as if a client had used it.
+    /// Makes this node follow a topic as if a client had used it.
     pub fn note_use(&self, topic: &Topic) {
         self.uses.note(&self.ledgers, topic);
     }
@@ -123,7 +128,7 @@ impl Exchange {
         self.ledgers.partition(&topic.topic, index)
     }
 
-    /// How much of each partner's this node stores. `None` without a connector in this process.
+    /// Returns the tally of how much this node stores for each partner, or `None` if no connector runs in this process.
     pub fn tally(&self) -> Option<&Tally> {
         Some(self.embedded_connector()?.tally())
     }
@@ -133,26 +138,28 @@ impl Exchange {
         self.connector.as_ref()?.embedded()
     }
 
-    /// Whether an offset beyond the high watermark is the client's mistake. It may not be: a node that has just started
-    /// may not have re-executed what it acknowledged, and a client may come from another node that is further ahead.
+    /// Whether this node is up to date enough to treat an offset beyond the high watermark as the client's mistake. A
+    /// node that has just started may not have re-executed what it acknowledged, and a client may come from another
+    /// node that is further ahead.
     pub fn is_settled(&self, partition: &Partition) -> bool {
         let long_enough = self.started.elapsed().min(self.ledgers.consensus.serving_for()) > SETTLED_AFTER;
         long_enough && !partition.replica.progress().borrow().behind
     }
 
-    /// Whether clients may know of more than this node has: it is not settled, or the partition has moved.
+    /// Whether clients may know of more records than this node has, because the node is not settled or the partition
+    /// has moved.
     pub fn may_trail(&self, partition: &Partition) -> bool {
         !self.is_settled(partition) || self.redirects.may_trail(partition)
     }
 
-    /// Says why the organisation cannot read a partition now, if it cannot.
+    /// Checks that the organisation can read a partition now.
     pub fn check_readable(&self, partition: &Partition) -> Result<(), Refusal> {
         let config = partition.config()?;
         let org = &self.ledgers.org;
         if !self.ledgers.trades {
             return Err(Refusal::TopicDenied);
         }
-        // The owner's rule allows it, but the partition has not applied that yet.
+        // The owner's grant allows reading, but the partition has not applied that grant yet.
         if !may_read(&config, org) {
             return Err(Refusal::GatewayBehind);
         }
@@ -162,7 +169,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// Says why the organisation cannot write to a partition now, if it cannot.
+    /// Checks that the organisation can write to a partition now.
     pub async fn check_writable(
         &self,
         partition: &Partition,
@@ -182,7 +189,7 @@ impl Exchange {
         self.quorums
             .check(&partition.replica)
             .map_err(|stall| Failure::new(Refusal::QuorumUnavailable, stall.to_string()))?;
-        // The owner's rule allows it, but the partition has not applied that yet.
+        // The owner's grant allows writing, but the partition has not applied that grant yet.
         if !may_write(config, org) {
             return Err(Failure::new(Refusal::NotLeader, "the partition has not applied this permission yet"));
         }
@@ -196,7 +203,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// The queue of a partition.
+    /// Returns the queue for batches that are produced to a partition, and starts it if necessary.
     pub fn publisher(&self, partition: &Partition) -> Result<Publisher, Refusal> {
         let connector = self.connector.as_ref().ok_or(Refusal::TopicDenied)?;
         let ledger = partition.replica.ledger;
@@ -212,11 +219,12 @@ impl Exchange {
         Ok(publisher.clone())
     }
 
-    /// Drops the queues of deleted and dropped topics, and the replicas that these keep in memory, until the node stops.
+    /// Drops the queues of deleted and dropped topics, which would otherwise keep their replicas in memory. It runs
+    /// until the node stops.
     pub async fn forget_deleted_topics(&self) {
         let mut changes = self.ledgers.consensus.system_changed();
         while changes.changed().await.is_ok() {
-            // The scan is linear, so changes collect.
+            // The scan visits every queue, so let several changes accumulate before each scan.
             tokio::time::sleep(FORGET_AFTER).await;
             changes.mark_unchanged();
             let system = self.ledgers.system();

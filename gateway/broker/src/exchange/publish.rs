@@ -1,8 +1,9 @@
-//! The produce path: our connector stores a batch, and its metadata is then submitted to the partition's cluster, in
-//! order.
+//! This module is the produce path. Our connector stores each batch, and the batch's metadata is then submitted to the
+//! partition's cluster.
 //!
-//! One task per partition that is written to. Batches are stored concurrently (their syncs are shared) and submitted in
-//! the order in which their requests arrived, which is what an idempotent producer's sequence numbers rely on.
+//! Each partition that is written to has one task. The task stores batches concurrently, so that they share syncs. It
+//! submits them in the order in which their requests arrived, because an idempotent producer's sequence numbers rely on
+//! that order.
 
 use super::starts::Fate;
 use bytes::Bytes;
@@ -40,24 +41,24 @@ pub struct Publication {
 
 /// A batch, and what goes on the ledger with it.
 pub struct Batch {
-    /// Its bytes.
+    /// The batch's bytes, in canonical form.
     pub canonical: Canonical,
-    /// On how many nodes it must be.
+    /// The producer's `acks`, which decides how many nodes must have stored the batch.
     pub acks: Acks,
-    /// Its Kafka transaction.
+    /// The number of the Kafka transaction that the batch belongs to, if any.
     pub txn_number: Option<u64>,
-    /// What the topic's contract is told.
+    /// The declaration about the batch that the topic's contract sees.
     pub declaration: Option<Declared>,
-    /// Its part in a file.
+    /// The batch's role in a file, if it is a piece of one.
     pub piece: Option<Box<Piece>>,
-    /// Its original, if that is to be its only copy.
+    /// The location of the batch's original, if that is to remain its only copy.
     pub in_place: Option<Box<InPlace>>,
 }
 
 struct Queued {
     batch: Batch,
     submitted: oneshot::Sender<Result<(Submitted, Commitment), Refusal>>,
-    /// Its share of the node's memory budget, released when the batch is stored.
+    /// The batch's share of the node's memory budget, which is released once the batch is stored.
     _room: OwnedSemaphorePermit,
 }
 
@@ -105,7 +106,7 @@ impl Publisher {
 }
 
 impl Publication {
-    /// Sends the batch's fate as soon as it is known, also while nobody waits for it.
+    /// Reports the batch's fate on `fate` as soon as it is known, even if nobody is waiting for the publication.
     pub fn telling(self, fate: watch::Sender<Fate>, tasks: &Tasks) -> Self {
         let (tell, submitted) = oneshot::channel();
         tasks.job("first-batch", async move {
@@ -127,7 +128,7 @@ impl Publication {
     }
 }
 
-/// The producer's result for a batch: its offset, or Kafka's error.
+/// Translates a batch's outcome into the producer's result: the base offset, or Kafka's error.
 pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
     match outcome {
         Outcome::Appended { base_offset } | Outcome::Duplicate { base_offset } => Ok(base_offset),
@@ -139,7 +140,8 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             Rejection::DuplicateSequence => Refusal::DuplicateSequence,
             Rejection::TooLarge => Refusal::BatchTooLarge,
             Rejection::InvalidTimestamp => Refusal::InvalidTimestamp,
-            // The topic was sealed meanwhile. A resent batch will be sealed too.
+            // Sealing was turned on for the topic after the batch was stored. When the client resends the batch, it
+            // will be sealed.
             Rejection::NotSealed => Refusal::NotLeader,
             Rejection::UnknownTopic => Refusal::UnknownTopicOrPartition,
             // When the batch is resent, the coordinator refuses it with the precise reason.
@@ -188,7 +190,8 @@ async fn drive(
         // Cooperative yields would store batches out of order, which makes them slower to read.
         unconstrained(keep(&*payloads, replica.ledger, sealing, queued))
     };
-    // Batches that wait for the rest of their producer's refill. New answers never prolong that.
+    // These batches are held until the rest of their producer's refill arrives, so that they are stored together. The
+    // deadline is never extended once it is set.
     let mut held = Vec::<Queued>::new();
     let mut held_until = None;
     let mut begun = 0;
@@ -207,7 +210,8 @@ async fn drive(
             Some(()) = OptionFuture::from(held_until.map(sleep_until)) => held_until = None,
         }
         while let Some(first) = held.first().filter(|_| held_until.is_none()) {
-            // A group is submitted as a whole, and none of it may wait for copies that it has not asked for.
+            // Group only batches with the same `acks`. A group is submitted as a whole, and no batch may wait for
+            // copies that it has not asked for.
             let count = held.iter().take_while(|queued| queued.batch.acks == first.batch.acks).count();
             begun += count;
             keeping.push_back(join_all(held.drain(..count).map(begin)));
@@ -247,7 +251,7 @@ fn refusal(ledger: LedgerId, error: KeepError, not_stored: &NotStored) -> Refusa
     }
 }
 
-/// Builds a batch's `Send` entry. It requires proof that the payload is durable.
+/// Builds a batch's `Send` entry. Taking a `Stored` ensures that no entry exists before its payload is durable.
 fn metadata(
     stored: &Stored,
     sealing: Option<Sealing>,

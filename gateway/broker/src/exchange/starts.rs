@@ -1,10 +1,10 @@
-//! Keeps an idempotent producer's later batches off a partition until its first one is on it.
+//! This module holds back an idempotent producer's later batches until its first batch is on the partition's ledger.
 //!
-//! As in Kafka, the state machine lets an unknown producer start at any sequence number. If its first batch were refused and its second
-//! taken, the retry of the first would look like a duplicate of something old, and clients would report it as delivered. Kafka's
-//! brokers remember a `lowestSequence` against that. Here the second batch also waits, because the first can still be refused after
-//! it has been submitted. If it is, the second gets an error that clients retry: after OUT_OF_ORDER_SEQUENCE_NUMBER librdkafka would
-//! abort its transaction.
+//! As in Kafka, the state machine lets an unknown producer start at any sequence number. If its first batch were
+//! refused and its second accepted, the retry of the first would look like an old duplicate, and clients would report
+//! it as delivered. Kafka's brokers prevent that by remembering a `lowestSequence`. Here the second batch also has to
+//! wait, because the first can still be refused after it has been submitted. If the first is refused, the second gets
+//! an error that clients retry, because OUT_OF_ORDER_SEQUENCE_NUMBER would make librdkafka abort its transaction.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -16,11 +16,13 @@ use waybill_protocol::batch::Header;
 use waybill_protocol::error::Refusal;
 use waybill_types::TopicId;
 
-/// A producer that is silent for this long starts anew. The state machine forgets one only much later.
+/// A producer that is silent for this long is treated as new. The state machine forgets a producer only much later.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
-/// A producer that has not repeated a refused first batch for this long has given it up. Not all clients then begin a new epoch.
+/// A producer that has not retried a refused first batch for this long is assumed to have given it up. Not all clients
+/// begin a new epoch when they give up.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
-/// Beyond this many, those whose first batch is on the ledger are forgotten, which costs each one wait.
+/// The limit on remembered producers. Beyond it, the producers whose first batch is on the ledger are forgotten, which
+/// costs each of them one wait.
 const REMEMBERED_MAX: usize = 1 << 18;
 
 /// The producers that have written through this gateway.
@@ -33,18 +35,18 @@ pub struct Starts {
 #[derive(Default)]
 struct Known {
     producers: HashMap<u64, Started>,
-    /// At this size the silent ones are forgotten.
+    /// The number of producers at which the silent ones are next forgotten.
     sweep_at: usize,
 }
 
 struct Started {
-    /// The epoch and sequence number of the earliest batch that it has sent.
+    /// The epoch and sequence number of the earliest batch that the producer has sent.
     lowest: (i16, i32),
     /// The sequence number after that batch.
     next: i32,
-    /// Closed once it is decided.
+    /// The fate of the first batch. The channel closes once that batch has its answer.
     fate: watch::Receiver<Fate>,
-    /// The topic that the name last stood for. A new one of the same name does not know the producer.
+    /// The topic that the name last stood for. A new topic of the same name does not know the producer.
     topic: Option<TopicId>,
     seen_at: Instant,
 }
@@ -52,7 +54,7 @@ struct Started {
 /// What has become of a producer's first batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is under way, or was refused and will come again.
+    /// The batch is under way, or was refused and will be retried.
     Open,
     /// It is on the ledger.
     Ordered,
@@ -71,13 +73,15 @@ impl Fate {
     }
 }
 
-/// Where a batch stands among its producer's.
+/// A batch's position among its producer's batches, which decides whether it must wait.
 pub enum Start {
-    /// It may go on: the state machine checks its sequence number, or it has none.
+    /// The batch may proceed, because the state machine checks its sequence number or it has no sequence number.
     Free,
-    /// No earlier one is known. Whoever has this sends its fate, or drops it to leave that open.
+    /// No earlier batch of the producer is known. The caller reports the batch's fate on this sender, or drops the
+    /// sender to leave the fate open.
     First(watch::Sender<Fate>),
-    /// It may go on once the first is ordered, or the ledger is found to know the producer.
+    /// The batch may proceed once the producer's first batch is sequenced, or the ledger turns out to know the
+    /// producer.
     Later(watch::Receiver<Fate>, Key),
 }
 
@@ -86,8 +90,8 @@ pub enum Start {
 pub struct Key(u64);
 
 impl Starts {
-    /// Notes a batch as it arrives, before anything can refuse it. `partition` is how the request names that, and `topic` what
-    /// the name stands for now.
+    /// Notes a batch as it arrives, before anything can refuse it. `partition` identifies the partition as the request
+    /// names it, and `topic` is the topic that this name stands for now.
     pub fn arrive(&self, partition: impl Hash, topic: Option<TopicId>, header: &Header, now: Instant) -> Start {
         if header.producer_id < 0 {
             return Start::Free;
@@ -106,7 +110,7 @@ impl Starts {
             if place.0 == started.lowest.0 && place.1 > lowest {
                 return Start::Later(started.fate.clone(), Key(key));
             }
-            // The state machine fences an older epoch, or would once the newer one is there.
+            // The state machine fences an older epoch, or will do so once the newer epoch is on the ledger.
             if place.0 < started.lowest.0 {
                 return Start::Free;
             }

@@ -1,4 +1,4 @@
-//! What has become of each name: at sources, on the ledger, and at sinks.
+//! This module reports the state of each file at sources, on the ledger, and at sinks.
 
 use super::siblings::{self, Report, Request};
 use super::{Delivery, Event, File, FileError, FileTopic, Search, Stage};
@@ -15,9 +15,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 pub struct Step {
     /// The file's name.
     pub name: String,
-    /// Its version, once it is in the topic.
+    /// The version of the file, or `None` while the file is not in the topic.
     pub file: Option<File>,
-    /// The source or sink. `None` for what the ledger says.
+    /// The path of the source or sink, or `None` if the step describes the ledger.
     pub path: Option<String>,
     /// What has last happened there.
     pub event: Event,
@@ -25,7 +25,7 @@ pub struct Step {
 
 /// One page of steps.
 pub struct Activity<Cursor> {
-    /// Those of one file are adjacent.
+    /// The page's steps. The steps of one file are adjacent.
     pub steps: Vec<Step>,
     /// The organisation's nodes that have not answered. Their sources and sinks are missing.
     pub silent: Vec<NodeId>,
@@ -35,7 +35,7 @@ pub struct Activity<Cursor> {
     pub next: Option<Cursor>,
 }
 
-/// Both are authorised like [`versions`](Self::versions).
+/// Both methods are authorised like [`versions`](Self::versions).
 impl FileTopic {
     /// What has become of the files in the topic.
     pub async fn activity(&self, search: Search<'_>) -> Result<Activity<Offset>, FileError> {

@@ -1,4 +1,7 @@
-//! Offsets that wait for some work. Each sender has its own lane, and what has failed is repeated beside what is new.
+//! This module queues the offsets that still need some work, and retries that work until it succeeds.
+//!
+//! Each sender has its own lane, so an unreachable sender does not hold up the others. Within a lane, failed offsets
+//! are retried alongside new ones.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -9,10 +12,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use waybill_types::{Offset, OrgId};
 
-/// The pause after a repeated page of which nothing succeeded.
+/// The pause after a retry in which every offset of the page failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Offsets stay until their work has succeeded.
+/// A queue of offsets, each of which stays until its work has succeeded.
 #[derive(Default)]
 pub struct Backlog {
     lanes: Mutex<BTreeMap<OrgId, Lane>>,
@@ -23,10 +26,10 @@ pub struct Backlog {
 struct Lane {
     fresh: BTreeSet<Offset>,
     failed: BTreeSet<Offset>,
-    /// Where the next repeated page begins, so that all get their turn.
+    /// The offset at which the next retried page begins, so that every failed offset gets its turn.
     retry_from: Offset,
     retry_at: Option<Instant>,
-    /// Whether nothing of the last fresh page succeeded, and nothing since.
+    /// Whether every offset of the last fresh page failed, and no retry has succeeded since.
     is_failing: bool,
 }
 
@@ -40,7 +43,7 @@ impl Backlog {
         }
     }
 
-    /// Treats what has failed as new, so that [`tried`](Self::tried) waits for another attempt.
+    /// Treats the failed offsets as new, so that [`tried`](Self::tried) waits for another attempt at them.
     pub(super) fn renew(&self) {
         for lane in self.lanes.lock().values_mut() {
             lane.fresh.append(&mut lane.failed);
@@ -59,7 +62,8 @@ impl Backlog {
         self.lanes.lock().get(sender).map(|lane| lane.failed.iter().copied().collect()).unwrap_or_default()
     }
 
-    /// Waits until all before `end` have had an attempt. A sender whose attempts fail is not waited for, unless it is `own`.
+    /// Waits until every offset before `end` has been attempted. It does not wait for a sender whose attempts are
+    /// failing, unless that sender is `own`.
     pub(super) async fn tried(&self, end: Offset, own: &OrgId) {
         let is_tried = |(sender, lane): (&OrgId, &Lane)| {
             lane.fresh.first().is_none_or(|first| *first >= end) || lane.is_failing && sender != own
@@ -68,7 +72,8 @@ impl Backlog {
         while !self.lanes.lock().iter().all(is_tried) && changed.changed().await.is_ok() {}
     }
 
-    /// Gives `work` ascending pages of one sender, and takes from it the offsets that have failed. Never returns.
+    /// Calls `work` with pages of ascending offsets, each page from one sender. `work` returns the offsets that have
+    /// failed, which are retried. This function never returns.
     pub async fn drive<F: Future<Output = Vec<Offset>>>(&self, page_max: usize, work: impl Fn(Vec<Offset>) -> F) {
         let mut changed = self.changed.subscribe();
         let mut running = FuturesUnordered::new();

@@ -1,7 +1,7 @@
-//! Which file each name stands for.
+//! The catalogue records which file each name stands for.
 //!
-//! It is kept in memory and built from the manifests at each start, so that no disk has a name that sealing or erasure should
-//! have taken from it. The result does not depend on the order in which names become known.
+//! It is kept only in memory and rebuilt from the manifests at each start, so that no disk holds a name that sealing
+//! should hide or erasure should remove. The result does not depend on the order in which names become known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -9,17 +9,17 @@ use std::sync::Arc;
 use waybill_ledger::manifest::Manifest;
 use waybill_types::{Offset, OrgId};
 
-/// How many files a topic can have, with the replaced versions that are still there.
+/// The maximum number of files in a topic, counting replaced versions that have not been dropped yet.
 pub const FILES_MAX: usize = 2_000_000;
 
 /// A file in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name.
+    /// The file's name within its topic.
     pub name: Arc<str>,
     /// The offset of its manifest.
     pub offset: Offset,
-    /// Its size in bytes.
+    /// The file's size in bytes.
     pub size: u64,
     /// S3's ETag, without quotes.
     pub etag: Box<str>,
@@ -32,22 +32,23 @@ pub struct Listed {
 /// Which names to list, as in S3.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Listing<'a> {
-    /// Only those that begin so.
+    /// Only names that begin with this prefix are listed.
     pub prefix: &'a str,
-    /// Unless this is empty, names that have it after the prefix are listed as one folder.
+    /// Names that contain this delimiter after the prefix are grouped into folders. An empty delimiter turns the
+    /// grouping off.
     pub delimiter: &'a str,
     /// Only the names and folders that sort after this, by their bytes.
     pub after: &'a str,
-    /// The most files and folders.
+    /// The maximum number of files and folders on the page, counted together.
     pub limit: usize,
 }
 
 /// One page of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// In the order of their names.
+    /// The files, sorted by name.
     pub files: Vec<Listed>,
-    /// The same. Each ends with the delimiter.
+    /// The folders, sorted by name. Each ends with the delimiter.
     pub folders: Vec<String>,
     /// The `after` of the next page, if there is one.
     pub next: Option<String>,
@@ -60,7 +61,7 @@ pub(super) struct Version {
     pub manifest: Offset,
     pub sender: OrgId,
     pub time_ms: u64,
-    /// What all its batches take.
+    /// The total size of all the file's batches.
     pub stored_bytes: u64,
     /// `None` until the manifest is read.
     pub named: Option<Named>,
@@ -78,16 +79,17 @@ pub(super) struct Named {
 pub(super) struct History<'a> {
     pub current: Option<&'a Version>,
     pub replaced: Vec<&'a Version>,
-    /// Those from an organisation that could not replace the version before.
+    /// The versions whose senders were not allowed to replace the version before them.
     pub refused: Vec<&'a Version>,
 }
 
 #[derive(Debug)]
 pub(super) struct Catalogue {
     owner: OrgId,
-    /// By their first offsets. Boxed, since a tree that grows at its end stays half empty.
+    /// The versions, keyed by their first offsets. They are boxed, because a B-tree that grows only at its end leaves
+    /// its nodes half empty.
     versions: BTreeMap<Offset, Box<Version>>,
-    /// The first offset for each name and offset of a manifest.
+    /// Maps a name and the offset of a manifest to the first offset of that version.
     names: BTreeMap<(Arc<str>, Offset), Offset>,
     /// The names with more than one version.
     pub repeated: BTreeSet<Arc<str>>,
@@ -102,7 +104,7 @@ impl Catalogue {
         self.versions.entry(version.file).or_insert_with(|| Box::new(version));
     }
 
-    /// Takes note of a version's manifest, unless it has gone meanwhile.
+    /// Records a version's name from its manifest, unless the version has been removed in the meantime.
     pub fn name(&mut self, file: Offset, manifest: &Manifest) {
         let Some(version) = self.versions.get_mut(&file) else { return };
         let name: Arc<str> = manifest.name.as_str().into();
@@ -132,12 +134,12 @@ impl Catalogue {
         self.versions.get(&file).map(|version| &**version)
     }
 
-    /// In the order of their first offsets.
+    /// Returns all versions, sorted by their first offsets.
     pub fn versions(&self) -> impl ExactSizeIterator<Item = &Version> {
         self.versions.values().map(|version| &**version)
     }
 
-    /// Oldest first.
+    /// Returns the versions that have this name, oldest first.
     pub fn of_name(&self, name: &str) -> impl Iterator<Item = &Version> + use<'_> {
         let name: Arc<str> = name.into();
         self.names.range((name.clone(), 0)..=(name, Offset::MAX)).filter_map(|(_, file)| self.get(*file))

@@ -1,10 +1,10 @@
-//! Reads partners' files whole, and signs for those that match their manifests.
+//! This module reads partners' files whole, and signs for the files that match their manifests.
 //!
-//! Every read of a whole file is a check, so nothing is read here that a sink reads anyway. On a lazy topic, only the files are
-//! read whose chunks clients have pulled in ranges.
+//! Every read of a whole file counts as a check, so this module does not read files that a sink reads anyway. On a lazy
+//! topic, it reads only the files whose chunks clients have already pulled by reading ranges.
 //!
-//! A read gets bytes before they are stored, and also if they never are. So a file that has passed is signed for only
-//! once the ledger has our receipts for all its pieces, which a connector gives only for what is durable.
+//! A read gets bytes before they are stored, and even if storing them fails. So a file that has passed is signed for
+//! only once the ledger has our receipts for all its pieces, which a connector gives only for durable copies.
 
 use super::log::{AT_ONCE, Log};
 use super::{Backlog, File, FileError, FileTopic};
@@ -27,13 +27,13 @@ use waybill_types::files::FilesChecked;
 use waybill_types::{LedgerEntry, Offset, OrgId};
 
 const FILES_AT_ONCE: usize = 256;
-/// How long checks collect, so that one ledger entry covers many.
+/// How long passed checks accumulate before they are signed, so that one ledger entry covers many files.
 const SIGN_EVERY: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long after a read the receipts for its chunks may take.
 const RECEIVED_WITHIN: Duration = Duration::from_secs(30);
 
-/// All by the offsets of their manifests.
+/// The state of one topic's checks. Every collection identifies a file by the offset of its manifest.
 #[derive(Default)]
 pub(super) struct Checks {
     pub unchecked: Backlog,
@@ -67,7 +67,7 @@ pub(super) async fn follow(topic: FileTopic) {
     tokio::join!(checking, signing);
 }
 
-/// A file has been read whole, and matches.
+/// Queues a partner's file for signing, after it has been read whole and has matched its manifest.
 pub(super) fn pass(file: &File) {
     let log = &file.topic.log;
     let offset = file.entry.base_offset;
@@ -78,7 +78,7 @@ pub(super) fn pass(file: &File) {
     }
 }
 
-/// A client has read some of a file.
+/// Notes that a client has read part of a file, which on a lazy topic queues the file for a check.
 pub(super) fn touch(log: &Log, manifest: &BatchEntry) {
     if manifest.sender != *log.org() && holds::pulls_lazily(&log.ledgers().consensus, log.ledger) {
         log.checks.touched.lock().insert(manifest.base_offset, Instant::now());
@@ -86,7 +86,7 @@ pub(super) fn touch(log: &Log, manifest: &BatchEntry) {
     }
 }
 
-/// Tells the ledger and the operators that a partner's file is not taken.
+/// Tells the ledger and the operators that we refuse a partner's file.
 pub(super) fn refuse(log: &Log, manifest: &BatchEntry, reason: &str) {
     if manifest.sender != *log.org() {
         let finding = Finding::failed(Check::BadFile, Subject::Partner(manifest.sender.clone())).on(log.ledger);
@@ -95,13 +95,14 @@ pub(super) fn refuse(log: &Log, manifest: &BatchEntry, reason: &str) {
     }
 }
 
-/// False also if the ledger cannot be read.
+/// Whether the organisation's signature for a file is on the ledger. It also returns `false` if the ledger cannot be
+/// read.
 pub(super) fn is_signed(log: &Log, manifest: Offset) -> bool {
     let signed = log.ledgers().consensus.global().stated(log.ledger, Level::Checked, log.org(), manifest);
     signed.or_log("a file is checked again").flatten().is_some()
 }
 
-/// Returns the files that are still to be checked.
+/// Checks the files whose manifests are at these offsets, and returns the offsets that need another attempt.
 async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, FileError> {
     let log = &topic.log;
     let checks = &topic.log.checks;
@@ -110,7 +111,7 @@ async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, Fil
     checks.touched.lock().retain(|_, at| at.elapsed() < RECEIVED_WITHIN);
     let mut due = offsets.to_vec();
     due.retain(|offset| !is_lazy || checks.touched.lock().contains_key(offset));
-    // A sink reads them all, and upkeep brings them back if it ends.
+    // If there is a sink, it reads every file anyway. If the sink ends, upkeep queues the files for checking again.
     let has_sinks = log.folders.lock().has_sinks();
     due.retain(|offset| !has_sinks && !is_signed(log, *offset));
     if due.is_empty() || !is_lazy && !node.looks_after(log.ledger) {
@@ -143,7 +144,8 @@ async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, Fil
 }
 
 impl File {
-    /// Whether an organisation has signed for each chunk, which it does once that is durable there.
+    /// Whether an organisation has signed for every chunk of the file, which it does once it has stored the chunk
+    /// durably.
     pub async fn is_received_by(&self, org: &OrgId) -> Result<bool, FileError> {
         let log = &self.topic.log;
         let ranges = log.ledgers().consensus.global().received(log.ledger, org, self.id()..=self.entry.base_offset)?;
@@ -155,15 +157,16 @@ fn covers(ranges: &[Covered], offset: Offset) -> bool {
     ranges.get(ranges.partition_point(|range| range.last < offset)).is_some_and(|range| range.first <= offset)
 }
 
-/// The first of the files that have passed and are stored. Those whose receipts are overdue are left to a new check,
-/// since reading them again pulls what a failing store has not kept.
+/// Returns the earliest files that have passed their check and whose chunks are all stored. A file whose receipts are
+/// overdue is queued for a new check, because reading it again pulls whatever a failing store has not kept.
 async fn stored_files(topic: &FileTopic) -> Result<Vec<Offset>, FileError> {
     let log = &topic.log;
     let node = &log.ledgers().consensus;
     let passed = log.checks.unsigned.lock().clone();
     let (Some(first), Some(last)) = (passed.keys().next(), passed.keys().next_back()) else { return Ok(Vec::new()) };
     let ranges = node.global().received(log.ledger, log.org(), *first..=*last)?;
-    // While no replica responds, receipts are late for another reason.
+    // While no replica responds, receipts are late because nothing is being sequenced, and not because our store has
+    // failed.
     let is_sequenced = log.partition()?.replica.membership().members.iter().any(|member| node.responds(member.node));
     let mut stored = Vec::new();
     for (offset, Passed { entry, manifest, at }) in passed {
@@ -192,7 +195,8 @@ async fn stored_files(topic: &FileTopic) -> Result<Vec<Offset>, FileError> {
     Ok(stored)
 }
 
-/// False if some were not ordered, or have waited so long for their receipts that looking again soon is no use.
+/// Signs for the files that have passed and are stored. Returns `false` if trying again soon is pointless: some entries
+/// were not sequenced, or the receipts of all remaining files are overdue.
 async fn sign(topic: &FileTopic) -> Result<bool, FileError> {
     let log = &topic.log;
     let replica = log.partition()?.replica;

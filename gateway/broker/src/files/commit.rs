@@ -1,4 +1,5 @@
-//! Publishes a file's manifest. Files appear in the order in which they are submitted at one node.
+//! This module completes a file by publishing its manifest. Files that are submitted at one node appear in the order of
+//! their submission.
 
 use super::writer::Ordering;
 use super::{Condition, File, FileError, FileTopic, TIMEOUT, Writer};
@@ -16,7 +17,7 @@ pub struct Prepared {
     pub(super) manifest: Manifest,
     pub(super) condition: Condition,
     pub(super) guard: Guard,
-    /// Abandons the upload when it is dropped, unless that can be resumed.
+    /// The writer, kept here because dropping it abandons the upload unless the upload can be resumed.
     pub(super) writer: Option<Writer>,
 }
 
@@ -42,7 +43,8 @@ impl Prepared {
 }
 
 impl Submitted {
-    /// Waits until the file has appeared. One with a [`Condition`] may be submitted again, and so lose its place.
+    /// Waits until the file has appeared. A file with a [`Condition`] may have to be submitted again, and then loses
+    /// its place in the order.
     pub async fn file(self) -> Result<File, FileError> {
         let Submitted { mut prepared, mut ordering } = self;
         let deadline = Instant::now() + TIMEOUT;

@@ -1,4 +1,6 @@
-//! For whom a file is meant, and who has it.
+//! This module works out which readers a file is meant for, and which of them have it.
+//!
+//! The table shows whether a reader counts as a recipient:
 //!
 //! | a reader that | is granted by name | is granted only by `Org:*` |
 //! |---|---|---|
@@ -6,7 +8,7 @@
 //! | has not answered | counts | does not count |
 //! | has declined | counts | counts if it was a reader before, or if nobody else counts |
 //!
-//! So a stranger that declines what everybody is offered holds up nothing.
+//! So a stranger that declines a topic which is offered to everybody does not hold up any delivery.
 
 use super::FileError;
 use super::log::Log;
@@ -20,17 +22,18 @@ use waybill_types::{Offset, OrgId};
 /// Whether a reader has a file, by certified evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// It signed at this time, in milliseconds since 1970, that it had checked the whole file.
+    /// The reader has signed that it checked the whole file. The value is the time of that signature, in milliseconds
+    /// since 1970.
     Checked(u64),
-    /// It refuses the file, which fails the contract's `check` or does not match its manifest.
+    /// The reader refuses the file, because the file fails the contract's `check` or does not match its manifest.
     Refused,
-    /// It pulls ahead, and has not signed yet.
+    /// The reader pulls eagerly, and has not signed yet.
     Due,
-    /// The topic is lazy, and nobody there has read the whole file.
+    /// The topic is lazy, and nobody at the reader has read the whole file.
     Unread,
-    /// It is granted the topic by name, and has neither accepted nor declined.
+    /// The reader is granted the topic by name, and has neither accepted nor declined.
     Unanswered,
-    /// It has declined the topic or its owner.
+    /// The reader has declined the topic or its owner.
     Declined,
 }
 
@@ -56,10 +59,12 @@ pub(super) fn deliveries(
     Ok(deliveries)
 }
 
-/// Those for whom a sender's files are meant now, each with the state of a file that it has not signed for.
+/// Returns the readers for which a sender's files are meant now. Each comes with the state that a file has while that
+/// reader has not signed for it.
 pub(super) fn recipients(log: &Log, partition: &Partition, sender: &OrgId) -> BTreeMap<OrgId, Delivery> {
     let system = log.ledgers().system();
-    // The topic and the responses must be of one moment, or a reader that has just accepted would be in neither.
+    // Take the topic and the readers' responses from one snapshot. Otherwise a reader that has just accepted would
+    // appear in neither.
     let topic = system.topic(partition.topic.id).unwrap_or(&partition.topic);
     let now_ms = log.ledgers().now_ms();
     let can_pull = |org: &&OrgId| {

@@ -1,4 +1,5 @@
-//! Why something cannot be done with a file. No message has a file's name, so that all can be logged.
+//! This module defines the errors of operations on files. No message contains a file's name, so every message can be
+//! logged.
 
 use waybill_ledger::global::StoreError;
 use waybill_ledger::manifest::ManifestError;
@@ -15,7 +16,7 @@ pub enum FileError {
     /// The topic holds records.
     #[error("'{0}' is a topic of records: files need a topic that was created for them")]
     NotOfFiles(String),
-    /// The name has no file, or the file has gone meanwhile.
+    /// No file has this name, or the file was removed during the operation.
     #[error("there is no such file")]
     NoFile,
     /// The upload has ended.
@@ -27,7 +28,7 @@ pub enum FileError {
     /// The request is wrong, or exceeds a limit.
     #[error("{0}")]
     Invalid(String),
-    /// The name is not as the [`Condition`](super::Condition) demands.
+    /// The state of the name does not meet the request's [`Condition`](super::Condition).
     #[error("the file does not meet the request's precondition")]
     ConditionFailed,
     /// A partner's file is not what its manifest says.

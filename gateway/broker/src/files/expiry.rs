@@ -1,4 +1,4 @@
-//! Raises an alert for each file that this node has sent, and that the log start passes before every reader has it.
+//! This module raises an alert for each file that this node has sent and that expires before every reader has it.
 
 use super::log::{AT_ONCE, Log};
 use super::{Delivery, FileError, delivery};
@@ -11,12 +11,13 @@ use waybill_node::names::Naming;
 use waybill_observe::alerts;
 use waybill_types::files::DropReason;
 
-/// Goes on from a durable cursor, since the owner expires files also while their sender is down.
+/// Reports the undelivered files that the log start offset has passed since the last call. The cursor is durable,
+/// because the owner also expires files while their sender is down.
 pub(super) async fn report(log: &Log, connector: &Connector, naming: &Naming) -> Result<(), FileError> {
     let unavailable = |error: StoreError| FileError::Unavailable(error.to_string());
     let partition = log.partition()?;
     let reader = &partition.replica.reader;
-    // The global ledger has the signatures that came before its own log start.
+    // Stop at the global ledger's own log start, because only up to there is it sure to have the readers' signatures.
     let end = log.ledgers().consensus.global().deleted_before(log.ledger).min(reader.log_start_offset());
     let notes = &connector.progress().expired;
     let Some(first) = notes.read(log.ledger).map_err(unavailable)? else {
@@ -41,7 +42,8 @@ pub(super) async fn report(log: &Log, connector: &Connector, naming: &Naming) ->
     Ok(())
 }
 
-/// Who lacks a file. On a lazy topic, readers take only what they want.
+/// Says which readers lack a file, or returns `None` if there is nothing to report. A lazy topic's readers are not
+/// missed, because they pull only what they want.
 fn lack(log: &Log, partition: &Partition, manifest: &BatchEntry) -> Result<Option<String>, FileError> {
     let deliveries = delivery::deliveries(log, partition, manifest.base_offset, &manifest.sender)?;
     if deliveries.is_empty() {

@@ -1,4 +1,4 @@
-//! Reads a complete file.
+//! This module reads a completed file, and verifies it against its manifest.
 
 use super::delivery::{Delivery, deliveries};
 use super::layout::{Layout, Note, Run};
@@ -21,10 +21,10 @@ use waybill_types::digest::Hasher;
 use waybill_types::merkle::leaf_hash;
 use waybill_types::{Offset, OrgId};
 
-/// What one reader has in memory.
+/// The number of chunks that one reader holds in memory.
 pub(super) const CHUNKS_AT_ONCE: usize = 8;
 const LAYOUTS_MAX: usize = 16;
-/// From this size on, hashing is worth another thread.
+/// From this many bytes on, hashing is worth moving to another thread.
 const ELSEWHERE_BYTES: usize = 128 << 10;
 
 /// Bytes of a file, in order. It ends with the first error.
@@ -33,9 +33,10 @@ pub type Content = BoxStream<'static, Result<Bytes, FileError>>;
 /// One version of a file.
 #[derive(Clone)]
 pub struct File {
-    /// What it is.
+    /// The manifest, which names and describes the file.
     pub manifest: Arc<Manifest>,
-    /// The manifest's batch: offset, sender and time, and whether it was quarantined or dropped when it was looked up.
+    /// The ledger entry of the manifest. It gives the offset, sender and time, and says whether the file was
+    /// quarantined or dropped when it was looked up.
     pub entry: Arc<BatchEntry>,
     pub(super) topic: FileTopic,
     /// The file's first batch, if that is a chunk and has been read.
@@ -58,15 +59,16 @@ impl File {
         Ok(())
     }
 
-    /// Each organisation but the sender for which the file is meant, or that has signed for the file when it could.
+    /// Returns the delivery state at each organisation, other than the sender, that the file is meant for or that
+    /// signed for it while it was a reader.
     pub fn deliveries(&self) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
         deliveries(&self.topic.log, &self.topic.log.partition()?, self.entry.base_offset, &self.entry.sender)
     }
 
-    /// The bytes in a range, as far as the file has them. Needs `Read`.
+    /// Streams the bytes in a range, which is cut off at the end of the file. The user needs `Read`.
     ///
-    /// Each chunk is verified against the ledger and the manifest's root. Of a partner's whole file, the last bytes come only if
-    /// its SHA-256 is right too, and the organisation then signs for it.
+    /// Each chunk is verified against the ledger and the manifest's root. When a partner's file is read whole, the last
+    /// bytes are returned only if the file's SHA-256 matches too, and the organisation then signs for the file.
     pub fn read(&self, range: Range<u64>) -> Content {
         self.stream(range, !self.topic.is_for_sink)
     }
@@ -92,8 +94,8 @@ impl File {
         pages.try_flatten().and_then(charged).boxed()
     }
 
-    /// Reads it whole for nothing but the signature. That needs room for it in its sender's budget: a source may delete the
-    /// original of a file that we have signed for.
+    /// Reads the whole file only in order to sign for it. The file must fit into its sender's budget, so that we store
+    /// it: a source may delete the original of a file that we have signed for.
     pub async fn check(&self) -> Result<(), FileError> {
         let log = &self.topic.log;
         let sender = &self.entry.sender;
@@ -102,12 +104,14 @@ impl File {
         let unstored = || tally.map_or(0, |tally| tally.unstored(sender));
         let is_received = async || self.is_received_by(log.org()).await.map_err(|error| self.failed(error));
         let before = unstored();
-        // Reading such a chunk signs for it, stored or not. Any other file uses up the room, which raises the alert.
+        // With `KeyOnReceipt`, reading a chunk signs for it even if it is not stored, so the whole file must fit first.
+        // Any other file may use up the room, which raises the alert.
         let needed = if self.entry.send.sealing() == Some(Sealing::KeyOnReceipt) { self.manifest.size } else { 0 };
         if tally.is_some_and(|tally| tally.room(sender) <= needed) && !is_received().await? {
             return Err(no_room());
         }
-        // The chunk that came with the manifest may have found no room.
+        // The chunk that was read with the manifest may not have been stored for lack of room, and must then be read
+        // again.
         let file = File { first_chunk: self.first_chunk.clone().filter(|_| before == 0), ..self.clone() };
         let mut content = file.stream(0..u64::MAX, false);
         while content.try_next().await?.is_some() {
@@ -148,7 +152,7 @@ impl File {
         Ok(layout)
     }
 
-    /// The whole file, if that is the chunk which was read with its manifest.
+    /// Returns the whole file, if it consists of the one chunk that was read together with its manifest.
     fn only_chunk(&self) -> Option<Bytes> {
         let (entry, bytes) = self.first_chunk.as_ref()?;
         let manifest = &self.manifest;
@@ -158,7 +162,8 @@ impl File {
         is_all.then(|| bytes.clone())
     }
 
-    /// Refuses a file that does not match. One that has gone during the read is nobody's fault.
+    /// Handles an error during a read, and refuses the file if it does not match its manifest. A file that was dropped
+    /// during the read is nobody's fault, and gives `NoFile`.
     pub(super) fn failed(&self, error: FileError) -> FileError {
         let log = &self.topic.log;
         let now = match log.entries(&[self.entry.base_offset]) {
@@ -180,7 +185,7 @@ impl File {
 struct Reading {
     file: File,
     layout: Option<Arc<Layout>>,
-    /// What is left.
+    /// The range of bytes that is still to be read.
     range: Range<u64>,
     hasher: Option<Hasher>,
     /// Whether the organisation signs for the file if it matches.
@@ -219,7 +224,7 @@ impl Reading {
         Ok(page)
     }
 
-    /// The chunks with the next bytes, and the position of the first.
+    /// Returns the next chunks of the range, and the position in the file at which the first of them begins.
     async fn next_chunks(&mut self, partition: &Partition) -> Result<(u64, Vec<Bytes>), FileError> {
         let layout = match &self.layout {
             Some(layout) => layout,

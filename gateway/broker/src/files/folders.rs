@@ -1,4 +1,4 @@
-//! What the node's sources and sinks tell of their files.
+//! This module defines how the node's sources and sinks report on their files.
 
 use super::FileTopic;
 use std::sync::{Arc, Weak};
@@ -6,7 +6,7 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_tasks::BoxFuture;
 use waybill_types::{Offset, codec_enum, codec_struct};
 
-/// How far a file has come. Sinks store the numbers.
+/// How far a file has come. Sinks store the variants' codes on disk, so the codes must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// It will be tried again.
@@ -27,25 +27,26 @@ codec_enum!(Stage { 1 => Waiting, 2 => Skipped, 3 => Sent, 4 => Written, 5 => Re
 pub struct Event {
     /// In milliseconds since 1970.
     pub time_ms: u64,
-    /// The result.
+    /// The stage that the file has reached.
     pub stage: Stage,
-    /// Why, as in "it is open for writing". It may be empty, and has no file's name.
+    /// The reason, such as "it is open for writing". It may be empty, and never contains a file's name.
     pub reason: String,
 }
 codec_struct!(Event { time_ms, stage, reason });
 
 /// A running source.
 pub trait SourceView: Send + Sync {
-    /// Its folder or bucket.
+    /// Returns the path of the source's folder or bucket.
     fn path(&self) -> String;
 
-    /// The first `limit` names with this prefix that sort after `after`, and that it has seen and not sent.
+    /// Returns the first `limit` names that the source has seen but not sent, among those that have this prefix and
+    /// sort after `after`.
     fn unsent(&self, prefix: &str, after: &str, limit: usize) -> Vec<(String, Event)>;
 }
 
 /// A running sink.
 pub trait SinkView: Send + Sync {
-    /// Its folder or bucket.
+    /// Returns the path of the sink's folder or bucket.
     fn path(&self) -> String;
 
     /// What has become of the file whose manifest is at this offset, if the sink knows.
@@ -69,13 +70,13 @@ impl Folders {
 }
 
 impl FileTopic {
-    /// Shows a source's files to users, for as long as it lives.
+    /// Makes a source's files visible to users, for as long as the source lives.
     pub fn attach_source(&self, source: Arc<dyn SourceView>) {
         self.log.folders.lock().source = Some(Arc::downgrade(&source));
     }
 
-    /// While a sink lives, this node leaves partners' files to it. It must read or [check](super::File::check) each until the
-    /// organisation has signed for it.
+    /// Registers a sink. While the sink lives, this node does not check partners' files itself, so the sink must read
+    /// or [check](super::File::check) each file until the organisation has signed for it.
     pub fn attach_sink(&self, sink: Arc<dyn SinkView>) {
         let sinks = &mut self.log.folders.lock().sinks;
         sinks.retain(|sink| sink.strong_count() > 0);

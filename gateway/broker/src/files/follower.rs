@@ -1,5 +1,7 @@
-//! Keeps a topic's catalogue up to date. The ledger says which files there are, and their manifests what they are called.
-//! So manifests are pulled ahead on lazy topics too, but not beyond their sender's budget.
+//! This module keeps a topic's catalogue up to date.
+//!
+//! The ledger says which files exist, but only their manifests say what they are called. So manifests are pulled ahead
+//! even on lazy topics, though not beyond their sender's budget.
 
 use super::catalogue::Version;
 use super::log::{AT_ONCE, Log, concerns};
@@ -13,7 +15,7 @@ use waybill_storage::hint::Hint;
 use waybill_types::files::DropReason;
 use waybill_types::{Height, Offset};
 
-/// How long a request can wait for the names from a partner that has just gone.
+/// How long a request may have to wait for names from a partner that has just become unreachable.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -21,18 +23,22 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 #[derive(Default)]
 struct Position {
     next: Offset,
-    /// The last block whose drops are applied. Those before the first look show in the entries.
+    /// The last block whose drops have been applied. Drops from before the first scan need no applying, because the
+    /// entries show them.
     dropped: Option<Height>,
-    /// What the batches of each upload take so far.
+    /// The total size so far of each upload's batches.
     uploads: BTreeMap<Offset, u64>,
-    /// How many ranges of our own copies were erased at the last look. No drop tells of those.
+    /// The number of erased ranges of our own copies at the last scan. No drop announces such an erasure, so a change
+    /// in this number is how it is noticed.
     erased_own: usize,
 }
 
-/// Returns when the topic is deleted, or the organisation has no part in it any more.
+/// Keeps the catalogue up to date. It returns when the topic is deleted, or the organisation is no longer a party to
+/// it.
 pub(super) async fn follow(log: &Log) {
     let following = async {
-        // After a panic, the catalogue has files whose drops must still be found.
+        // When restarting after a panic, resume at the last block seen, because files that are already in the catalogue
+        // may have been dropped since.
         let dropped = Some(log.seen.borrow().0).filter(|seen| *seen > 0);
         let mut position = Position { dropped, ..Position::default() };
         while concerns(log.ledgers(), log.ledger.topic) {
@@ -128,7 +134,8 @@ impl Position {
     }
 }
 
-/// Waits until the sender of these manifests has room, or somebody wants the names.
+/// Waits until the sender of these manifests has room in its budget, or somebody at this node asks for the topic's
+/// files.
 async fn await_room_or_reader(log: &Log, offsets: &[Offset]) -> Result<(), FileError> {
     let mut is_wanted = log.is_wanted.subscribe();
     let first = log.entries(&offsets[..offsets.len().min(1)])?.pop().filter(|first| first.sender != *log.org());
@@ -142,7 +149,8 @@ async fn await_room_or_reader(log: &Log, offsets: &[Offset]) -> Result<(), FileE
     Ok(())
 }
 
-/// Returns the manifests that cannot be read now. The store reads some parts on other threads while this one takes in the rest.
+/// Reads the names in a page of manifests, and returns the manifests that cannot be read now. The page is split into
+/// parts, so that the store can read some on other threads while this thread processes the rest.
 async fn read_page(log: &Log, page: Vec<Offset>) -> Vec<Offset> {
     let read = |part| async move {
         read_names(log, part).await.or_log("the names of files are read later").unwrap_or_else(|| part.to_vec())
@@ -150,7 +158,7 @@ async fn read_page(log: &Log, page: Vec<Offset>) -> Vec<Offset> {
     join_all(page.chunks(AT_ONCE / 2).map(read)).await.concat()
 }
 
-/// The same for one part.
+/// Reads the names in one part of a page, and returns the manifests that cannot be read now.
 async fn read_names(log: &Log, offsets: &[Offset]) -> Result<Vec<Offset>, FileError> {
     await_room_or_reader(log, offsets).await?;
     let mut entries = log.entries(offsets)?;

@@ -1,4 +1,5 @@
-//! The notes of an upload, and the order of a file's chunks. Notes are payloads, which the topic's readers can see.
+//! This module defines the notes of an upload, and works out the order of a file's chunks. Notes are payloads, so the
+//! topic's readers can see them.
 
 use super::FileError;
 use serde::{Deserialize, Serialize};
@@ -12,14 +13,14 @@ use waybill_types::{Digest, Height, Offset};
 /// The most parts of one upload, as in S3.
 pub const PARTS_MAX: u16 = 10_000;
 
-/// What is known of a file before its bytes.
+/// The facts about a file that are known before its bytes are written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
-    /// Its name.
+    /// The file's name within its topic.
     pub name: String,
-    /// What goes into its manifest.
+    /// The metadata that goes into the file's manifest.
     pub metadata: Metadata,
-    /// What only the upload keeps, such as a token by which its client finds it again.
+    /// Attributes that only the upload keeps, such as a token by which its client finds it again.
     pub attributes: Metadata,
 }
 
@@ -48,10 +49,10 @@ pub(super) struct Run {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Note {
-    /// The first batch of a file, unless that has at most one chunk.
+    /// The first batch of a file. A file with at most one chunk has no such note.
     Opening(Description),
     Part(Part),
-    /// No writer appears twice.
+    /// The file's runs of chunks, in order. No writer appears twice.
     Layout(Vec<Run>),
 }
 
@@ -63,7 +64,7 @@ impl Places {
         Places(runs.iter().enumerate().map(|(place, run)| (run.writer, (place, *run))).collect())
     }
 
-    /// What a chunk is sorted by, if it belongs to the file.
+    /// Returns the key by which a chunk is sorted within the file, or `None` if the chunk does not belong to the file.
     pub fn of(&self, chunk: Chunk) -> Option<(usize, u32)> {
         let (place, run) = self.0.get(&chunk.writer)?;
         (chunk.index.checked_sub(run.first)? < run.count).then_some((*place, chunk.index))
@@ -80,7 +81,8 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Looks the chunks up on the ledger. Of two with one position the first counts, so a later one changes nothing.
+    /// Looks up the file's chunks on the ledger. If two chunks claim the same position, the first counts, so a later
+    /// chunk cannot change the file.
     pub async fn find(reader: &Reader, file: Offset, runs: &[Run]) -> Result<Self, FileError> {
         let places = Places::new(runs);
         let count: u64 = runs.iter().map(|run| u64::from(run.count)).sum();

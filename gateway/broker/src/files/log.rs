@@ -1,4 +1,5 @@
-//! One topic of files at this node: what its tasks and requests share, and reading its batches.
+//! This module holds the state of one topic of files at this node, which its tasks and requests share. It also reads
+//! the topic's batches.
 
 use super::catalogue::Catalogue;
 use super::checking::Checks;
@@ -31,7 +32,7 @@ pub(super) struct Log {
     pub exchange: Arc<Exchange>,
     pub ledger: LedgerId,
     pub catalogue: RwLock<Catalogue>,
-    /// The last block that the catalogue has, and where the log ended then or later.
+    /// The last block that the catalogue reflects, and the log end offset at that block or later.
     pub seen: watch::Sender<(Height, Offset)>,
     /// The manifests whose names the catalogue lacks.
     pub unread: Backlog,
@@ -39,15 +40,15 @@ pub(super) struct Log {
     pub folders: Mutex<Folders>,
     /// Whether anybody at this node has asked for its files.
     pub is_wanted: watch::Sender<bool>,
-    /// Files of which a new log start has left the end.
+    /// The files that a new log start offset has cut in two, leaving only their end.
     pub truncated: Mutex<Vec<Offset>>,
-    /// Those of the large files that were read last, for clients that read in ranges.
+    /// The layouts of the most recently read large files, cached for clients that read in ranges.
     pub layouts: Mutex<VecDeque<(Offset, Arc<Layout>)>>,
     /// When other nodes were last asked for their heights, and the result.
     elsewhere: tokio::sync::Mutex<(Instant, Height)>,
 }
 
-/// Whether the organisation has a part in a topic, and follows it.
+/// Whether the organisation is a party to a topic, and follows it.
 pub(super) fn concerns(ledgers: &Ledgers, id: TopicId) -> bool {
     ledgers.system().topic(id).is_some_and(|topic| topic.parties().any(|party| *party == ledgers.org))
         && !ledgers.consensus.following().is_dormant(LedgerId::new(id, 0))
@@ -93,8 +94,8 @@ impl Log {
         Ok(self.partition()?.replica.reader.clone())
     }
 
-    /// Waits until the catalogue has all that any of the organisation's nodes has acknowledged, and the names from those partners
-    /// that answer. Returns a block up to which that holds.
+    /// Waits until the catalogue has every file that any of the organisation's nodes has acknowledged, with the names
+    /// from all partners that answer. Returns the height up to which that holds.
     pub async fn settle(&self) -> Result<Height, FileError> {
         self.is_wanted.send_replace(true);
         let height = self.height_elsewhere(&self.partition()?).await.max(self.reader()?.executed_height());
@@ -107,9 +108,11 @@ impl Log {
         timeout(TIMEOUT, settled).await.ok().flatten().ok_or_else(loading)
     }
 
-    /// How far the organisation's other nodes have come. Requests that arrive during one question share the next.
+    /// Returns the greatest height that the organisation's other nodes have executed. Requests that arrive during one
+    /// round of calls share the next round.
     ///
-    /// A node that has just started may not have executed again what it has acknowledged, so it also asks the replicas.
+    /// A node that has just started may not yet have re-executed what it has acknowledged, so it also asks partners'
+    /// replicas.
     async fn height_elsewhere(&self, partition: &Partition) -> Height {
         let node = &self.ledgers().consensus;
         let arrived_at = Instant::now();
@@ -126,14 +129,14 @@ impl Log {
         if known.0 <= arrived_at {
             let asked_at = Instant::now();
             let (ours, strangers) = tokio::join!(self.heights(ours), self.heights(strangers));
-            // So many of them may lie.
+            // Skip the f highest answers, because up to f of the replicas may lie.
             let believed = strangers.get((replicas.size() - 1) / 3);
             *known = (asked_at, ours.first().max(believed).copied().unwrap_or(0));
         }
         known.1
     }
 
-    /// Of those that answer, highest first.
+    /// Returns the heights of the nodes that answer, highest first.
     async fn heights(&self, nodes: Vec<NodeId>) -> Vec<Height> {
         let node = &self.ledgers().consensus;
         let ask = |other| node.call(other, Service::Height, self.ledger.to_bytes(), HEIGHT_TIMEOUT);
@@ -143,7 +146,8 @@ impl Log {
         heights
     }
 
-    /// The slot of a name. Its key stays within the organisation, so the ledger cannot be searched for a name.
+    /// Returns the slot to which a name hashes. The hash's key never leaves the organisation, so outsiders cannot
+    /// search the ledger for a name.
     pub fn slot(&self, name: &str) -> Result<u16, FileError> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.ledgers().organisation().secret().ok_or(Refusal::NotLeader)?);
         // Group names are hashed with the same key. They are UTF-8, and this prefix is not.
@@ -172,7 +176,7 @@ impl Log {
         let partition = self.partition()?;
         let batches = Box::pin(deliver::pieces(&self.exchange, &partition, entries, Instant::now() + within)).await?;
         let records = batches.into_iter().map(|batch| match batch? {
-            // It is erased, has failed the contract's `check`, or was given up.
+            // An empty batch has been erased, has failed the contract's `check`, or was given up.
             batch if batch.is_empty() => Err(FileError::NoFile),
             batch => batch.as_single().ok_or(FileError::Mismatch),
         });

@@ -1,7 +1,8 @@
-//! Topics of files. Commands, the S3 endpoint, sources, sinks and the web page all use a [`FileTopic`].
+//! This module implements topics of files. Commands, the S3 endpoint, sources, sinks and the web page all use them
+//! through a [`FileTopic`].
 //!
-//! Files have no data path of their own. Each piece is a batch that goes through [`publish`](crate::exchange::publish) and
-//! [`deliver`](crate::exchange::deliver):
+//! Files have no data path of their own. Each piece of a file is a batch that goes through
+//! [`publish`](crate::exchange::publish) and [`deliver`](crate::exchange::deliver):
 //!
 //! ```text
 //! in:   bytes -> Writer -> note with the name -> chunks -> manifest
@@ -10,23 +11,23 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `topic` | who may do what; finding and listing files |
+//! | `topic` | authorisation; finding and listing files |
 //! | `writer`, `upload`, `commit` | cutting bytes into chunks; parts, resuming, and the manifest |
-//! | `file`, `delivery` | reading a file; for whom it is meant, and who has it |
-//! | `versions`, `activity` | earlier versions; what has become of each name |
+//! | `file`, `delivery` | reading a file; which readers it is meant for, and which have it |
+//! | `versions`, `activity` | earlier versions; the state of each name at sources, on the ledger and at sinks |
 //! | `rewriting`, `siblings` | writing a file to a sink again; asking the sources and sinks of all our nodes |
 //! | `removal` | deleting, erasing and withdrawing |
 //! | `sources` | sending in place, and finding out what was sent |
-//! | `folders` | what the node's sources and sinks tell of their files |
+//! | `folders` | what the node's sources and sinks report about their files |
 //! | `follower`, `catalogue` | which file each name stands for |
 //! | `checking` | reading partners' files whole, and signing for them |
-//! | `sinks` | reading dropped files, and signing for what is written |
+//! | `sinks` | reading dropped files, and signing for the files that a sink has written |
 //! | `own_content` | reading a file that we have sent or signed for, without its topic |
 //! | `expiry` | alerts for files that expire undelivered |
-//! | `upkeep` | dropping what is replaced, expired or abandoned |
+//! | `upkeep` | dropping replaced, expired and abandoned files |
 //! | `log` | one topic's state at this node, and reading its batches |
 //! | `layout` | notes, and the order of a file's chunks |
-//! | `backlog` | work that one absent sender does not hold up |
+//! | `backlog` | a queue of work in which an unreachable sender does not hold up the others |
 
 mod activity;
 mod backlog;
@@ -88,9 +89,9 @@ use waybill_node::policy::{NewTopic, settings};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
 
-/// The chunks of all uploads that are in memory and not stored yet.
+/// The memory budget for the chunks, across all uploads, that have not been stored yet.
 const ROOM_BYTES: usize = 24 << 20;
-/// How long one step may take: ordering a batch, pulling a few, or catching up with the ledger.
+/// How long one step may take: sequencing a batch, pulling a few batches, or catching up with the ledger.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node's topics of files.
@@ -107,12 +108,14 @@ impl Files {
         Arc::new(Files { exchange, topics, quotas, room: Arc::new(Semaphore::new(ROOM_BYTES)), logs: Mutex::default() })
     }
 
-    /// Reads the manifests again that could not be read, and makes requests wait for that. For when the cause has just ended.
+    /// Retries the manifests that could not be read, and makes requests wait for the retry. Call this when the cause of
+    /// the failures has just ended.
     pub fn read_names_again(&self) {
         self.logs.lock().values().for_each(|log| log.unread.renew());
     }
 
-    /// A topic as a user may use it or, without a session, as the organisation may. Each operation is authorised by itself.
+    /// Opens a topic on behalf of a user or, without a session, of the organisation. Each later operation is authorised
+    /// separately.
     pub async fn open(self: &Arc<Self>, session: Option<&Session>, name: &str) -> Result<FileTopic, FileError> {
         self.accept_by_use(session, name).await?;
         let topic = self.look_at(session, name).await?;
@@ -145,7 +148,8 @@ impl Files {
         Ok(FileTopic::new(self.clone(), log, session.cloned(), name))
     }
 
-    /// Makes sure that a name can be written to, and returns whether that has created a topic with these further settings.
+    /// Makes sure that the topic can be written to, and creates it with `settings` if it does not exist. Returns
+    /// whether it was created.
     pub async fn prepare_writing(
         &self,
         session: Option<&Session>,
@@ -166,7 +170,7 @@ impl Files {
         }
     }
 
-    /// Creates a topic of files with these further settings. False if a topic has the name already.
+    /// Creates a topic of files with the `given` settings. Returns `false` if a topic of this name already exists.
     pub async fn create(
         &self,
         session: Option<&Session>,
@@ -193,7 +197,7 @@ impl Files {
         }
     }
 
-    /// Follows each topic of files in which the organisation has a part.
+    /// Starts following each topic of files to which the organisation is a party.
     pub(crate) async fn follow(self: Arc<Self>) {
         let ledgers = &self.exchange.ledgers;
         let mut events = ledgers.consensus.topic_events();
@@ -211,7 +215,7 @@ impl Files {
         let found = match session {
             Some(session) => session.topic(name, operation).map(|named| NamedTopic::clone(&named)),
             None => naming.names().find_for(name, operation.into()).map_err(|unresolved| match unresolved {
-                // A sink waits for the topic without an alert.
+                // Report the topic as unknown, so that a sink waits for it without raising an alert.
                 UnresolvedName::Withdrawn(_) | UnresolvedName::Declined(_) if operation != AclOperation::Write => {
                     Refusal::UnknownTopicOrPartition.into()
                 }

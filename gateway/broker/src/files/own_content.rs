@@ -1,4 +1,5 @@
-//! Reads a file that the organisation has sent or signed for from its own nodes, also after a revocation or a deletion.
+//! This module reads a file that the organisation has sent or signed for. It uses only our own nodes, so it still works
+//! after a revocation or a deletion.
 
 use super::FileError;
 use super::file::hash;
@@ -31,7 +32,8 @@ pub struct OwnContent<'a> {
 }
 
 impl<'a> OwnContent<'a> {
-    /// `batch` is that of the manifest. `None` if our nodes no longer know which chunks make up the file.
+    /// Opens the file whose manifest is in `batch`. Returns `None` if our nodes no longer know which chunks make up the
+    /// file.
     pub async fn open(
         exchange: &'a Exchange,
         ledger: LedgerId,
@@ -67,7 +69,7 @@ impl<'a> OwnContent<'a> {
         self.hasher.is_none()
     }
 
-    /// The next bytes. `None` if they have gone or are erased, or if the file is not that of its manifest.
+    /// Returns the next bytes, or `None` if they are gone or erased, or if the file does not match its manifest.
     pub async fn next(&mut self) -> Result<Option<Vec<Bytes>>, FileError> {
         let mut offsets = self.chunks.split_off(self.chunks.len().saturating_sub(CHUNKS_AT_ONCE));
         offsets.reverse();

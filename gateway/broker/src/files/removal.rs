@@ -1,4 +1,4 @@
-//! Deletes, erases and withdraws files.
+//! This module deletes, erases and withdraws files.
 
 use super::layout::Note;
 use super::log::AT_ONCE;
@@ -25,7 +25,8 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Erased {
     /// The versions and uploads that are erased now.
     pub versions: usize,
-    /// Those whose names cannot be read now, because they are quarantined or their senders are away. The erasure should be repeated.
+    /// The number of versions and uploads whose names cannot be read now, because they are quarantined or their senders
+    /// are unreachable. If there are any, the erasure should be repeated.
     pub unknown: usize,
 }
 
@@ -51,7 +52,8 @@ impl FileTopic {
         Err(FileError::Unavailable("too many concurrent changes to the topic's files".into()))
     }
 
-    /// Whether deleting the topic would lose no file, also none that is quarantined or unread, and no partner's upload.
+    /// Whether the topic could be deleted without losing a file or a partner's upload. Quarantined files and files
+    /// whose manifests are unread count too.
     pub async fn is_empty(&self) -> Result<bool, FileError> {
         self.log.settle().await?;
         let is_awaited = self.log.reader()?.uploads().iter().any(|(_, upload)| match upload.stage {
@@ -62,8 +64,8 @@ impl FileTopic {
         Ok(!is_awaited && self.log.catalogue.read().versions().len() == 0)
     }
 
-    /// Erases every version and upload that has had a name: all if the organisation owns the topic, and else its own. Needs
-    /// `Write` and `Delete`.
+    /// Erases every version and upload that has had this name. The topic's owner erases those of all senders, and any
+    /// other organisation only its own. The user needs `Write` and `Delete`.
     pub async fn erase(&self, name: &str, reason: &str) -> Result<Erased, FileError> {
         let partition = self.allow(PartnerOperation::Write)?;
         let org = self.log.org();
@@ -79,7 +81,8 @@ impl FileTopic {
             return Err(FileError::Unavailable(reason.into()));
         }
         self.log.settle().await?;
-        // Uploads first: one that is completed meanwhile is then among the versions.
+        // Search the uploads first, so that an upload that completes between the two searches is found among the
+        // versions.
         let (mut files, unknown_uploads) = Box::pin(self.uploads_of(name, sender)).await?;
         let (versions, unknown) = Box::pin(self.versions_ever(name, sender)).await?;
         files.extend(versions.iter().filter_map(|manifest| manifest.file()));
@@ -128,7 +131,8 @@ impl FileTopic {
         Ok((found, unknown))
     }
 
-    /// The same for open uploads. A small file has no name until its manifest, so one that is stuck before it is abandoned.
+    /// Returns the open uploads with this name, and how many others cannot be read now. A small file has no name until
+    /// its manifest arrives, so an upload that is stuck before its manifest is abandoned.
     async fn uploads_of(&self, name: &str, sender: Option<&OrgId>) -> Result<(BTreeSet<Offset>, usize), FileError> {
         let reader = self.log.reader()?;
         let is_open = |file: &Offset| reader.uploads().get(*file).is_some_and(|it| it.stage == UploadStage::Open);
@@ -157,7 +161,7 @@ impl FileTopic {
 }
 
 impl File {
-    /// Drops this version of a file of ours, whose original has changed.
+    /// Drops this version of a file that we have sent, because its original has changed.
     pub async fn withdraw(&self) -> Result<(), FileError> {
         match self.topic.log.drop_files(vec![self.id()], DropReason::Withdrawn, None).await? {
             Outcome::Rejected(rejection) => Err(rejected(rejection)),

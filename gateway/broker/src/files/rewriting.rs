@@ -1,4 +1,4 @@
-//! Has the organisation's sinks write a file once more.
+//! This module asks the organisation's sinks to write a file again.
 
 use super::siblings::{self, Report, Request};
 use super::{File, FileError, TIMEOUT};
@@ -22,7 +22,8 @@ impl File {
         let mut queued = Vec::new();
         let mut outcome = Box::pin(self.queue_at(sink, &mut queued)).await;
         if let Some(mut begun) = begun {
-            // Not the path that the user has typed: by mistake, it may have a file's name.
+            // Log the sinks' own paths and not the path that the user typed, which might contain a file's name by
+            // mistake.
             begun.add("sinks", queued.clone());
             outcome = begun.end_with_result(outcome);
         }

@@ -1,4 +1,5 @@
-//! Asks the sources and sinks on all of the organisation's nodes, separate connectors included. The asking node authorises the user.
+//! This module queries the sources and sinks on all of the organisation's nodes, including separate connectors. The
+//! node that asks must have authorised the user.
 
 use super::log::{AT_ONCE, Log};
 use super::{Event, FileError, Files, SinkView};
@@ -13,14 +14,15 @@ use waybill_types::{Codec, NodeId, Offset, TopicId, codec_enum};
 pub(super) enum Request {
     /// See [`SourceView::unsent`](super::SourceView::unsent).
     Unsent { prefix: String, after: String, limit: u32 },
-    /// What sinks have done with these files.
+    /// Asks what the sinks have done with these files.
     Events { manifests: Vec<Offset> },
-    /// Has the sink with this path, or every sink, write a file again.
+    /// Tells the sink with this path, or every sink, to write a file again.
     Rewrite { manifest: Offset, sink: Option<String> },
 }
 codec_enum!(Request { 1 => Unsent { prefix, after, limit }, 2 => Events { manifests }, 3 => Rewrite { manifest, sink } });
 
-/// What the source or sink at `path` says of one file. Each variant answers the [`Request`] with its number.
+/// What the source or sink at `path` reports about one file. Each variant answers the [`Request`] variant that has the
+/// same code.
 pub(super) enum Report {
     Unsent { path: String, name: String, event: Event },
     Event { path: String, manifest: Offset, event: Event },

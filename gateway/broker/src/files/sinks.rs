@@ -1,4 +1,4 @@
-//! What a sink needs of its topic.
+//! This module has the operations that a sink needs from its topic.
 
 use super::{Delivery, File, FileError, FileTopic, checking, delivery};
 use waybill_ledger::partition::BatchEntry;
@@ -6,7 +6,8 @@ use waybill_storage::hint::Hint;
 use waybill_types::Offset;
 
 impl FileTopic {
-    /// The topic with the dropped files that are [kept](waybill_node::kept_files). Reading a file does not [sign](File::sign) for it.
+    /// Returns the topic as a sink sees it, which includes the dropped files that are [kept](waybill_node::kept_files).
+    /// Reading a file through it does not [sign](File::sign) for the file.
     pub fn for_sink(self) -> FileTopic {
         FileTopic { is_for_sink: true, ..self }
     }

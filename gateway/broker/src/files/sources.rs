@@ -1,4 +1,5 @@
-//! What a source needs of its topic. None of it needs `Read`, which a partner that only sends lacks.
+//! This module has the operations that a source needs from its topic. None of them needs `Read`, because a partner that
+//! only sends lacks that permission.
 
 use super::layout::Note;
 use super::{Delivery, FileError, FileTopic, delivery};
@@ -8,20 +9,23 @@ use waybill_ledger::state_machine::Unaccepted;
 use waybill_types::{Offset, OrgId};
 
 impl FileTopic {
-    /// The topic for writing one file from its beginning, without parts. The connector stores none of its bytes, and asks its
-    /// [`Originals`](waybill_connector::Originals) for them by `original`.
+    /// Returns the topic set up to send one file in place, from its beginning and without parts. The connector stores
+    /// none of the file's bytes. It asks its [`Originals`](waybill_connector::Originals) for them, under the key
+    /// `original`.
     pub fn in_place(&self, original: Bytes) -> FileTopic {
         FileTopic { original: Some(original), ..self.copying() }
     }
 
-    /// The topic for writing files whose bytes are stored, although they have originals.
+    /// Returns the topic set up to send files that have originals, but whose bytes the connector still stores.
     pub fn copying(&self) -> FileTopic {
         FileTopic { has_originals: true, ..self.clone() }
     }
 
-    /// Resolves when all that this node has published, also before a restart, is on its ledger or never will be.
+    /// Waits until every batch that this node has published, even before a restart, is either on the ledger or certain
+    /// never to get there.
     pub async fn await_published(&self) -> Result<(), FileError> {
-        // A node's batches execute in order. This one belongs to no upload, so it is rejected and takes no offset.
+        // A node's batches execute in order, so this note acts as a barrier. It belongs to no upload, so it is rejected
+        // and takes no offset.
         match self.note(Some(Offset::MAX), &Note::Layout(Vec::new())).await {
             Ok(_) | Err(FileError::NoUpload) => Ok(()),
             Err(error) => Err(error),
@@ -34,8 +38,8 @@ impl FileTopic {
         Ok(recipients.filter(|(_, delivery)| *delivery == Delivery::Declined).map(|(org, _)| org).collect())
     }
 
-    /// Whether every reader has signed for a file of the organisation's, and one can be expected to have it still. One that has declined
-    /// the topic since may have dropped its copy.
+    /// Whether every reader has signed for one of our files, and at least one can be expected to still have it. A
+    /// reader that has since declined the topic may have dropped its copy.
     pub fn is_delivered(&self, manifest: Offset) -> Result<bool, FileError> {
         let deliveries = self.deliveries_of_own(manifest)?;
         Ok(deliveries.values().all(|delivery| matches!(delivery, Delivery::Checked(_)))

@@ -1,4 +1,5 @@
-//! A topic of files as one user may use it: authorisation, and finding files.
+//! This module presents a topic of files as one user may use it. It authorises each operation, and finds and lists
+//! files.
 
 use super::log::{AT_ONCE, Log};
 use super::{Delivery, File, FileError, Files, Listed, Listing, Page, TIMEOUT, delivery};
@@ -33,17 +34,18 @@ pub struct FileTopic {
     pub(super) is_for_sink: bool,
 }
 
-/// What a name must be for a change to take effect. Among the organisation's nodes that is atomic.
+/// The state that a name must be in for a change to take effect. The test and the change are atomic across the
+/// organisation's nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Condition {
-    /// Anything.
+    /// The change is unconditional.
     #[default]
     None,
-    /// It has no file.
+    /// No file has the name.
     Absent,
-    /// It has a file.
+    /// A file has the name.
     Present,
-    /// Its file has this ETag.
+    /// The file that has the name has this ETag.
     Matches(String),
 }
 
@@ -65,7 +67,8 @@ impl FileTopic {
         self.log.ledger
     }
 
-    /// Whether it must be opened again: the topic was deleted, or the organisation has lost its access since.
+    /// Whether the topic must be opened again, because it was deleted or the organisation has lost its access since it
+    /// was opened.
     pub fn is_closed(&self) -> bool {
         !self.files.logs.lock().get(&self.ledger().topic).is_some_and(|log| Arc::ptr_eq(log, &self.log))
     }
@@ -101,7 +104,8 @@ impl FileTopic {
         self.version(current.ok_or(FileError::NoFile)?).await
     }
 
-    /// The [current](Self::current) file or else the last that had this name, which takes a search through the topic's history.
+    /// Returns the [current](Self::current) file or, if there is none, the last file that had this name. Finding the
+    /// latter takes a search through the topic's history.
     pub async fn latest(&self, name: &str) -> Result<File, FileError> {
         match self.current(name).await {
             Err(FileError::NoFile) => {
@@ -121,7 +125,8 @@ impl FileTopic {
         Ok(File::new(self.clone(), entries.remove(0), manifest))
     }
 
-    /// Waits until the log has passed `from`. Returns the manifests of the next files, perhaps none, and where to go on.
+    /// Waits until the log has passed `from`. Returns the manifests of the next files, which may be none, and the
+    /// offset at which to continue.
     pub async fn arrivals(&self, from: Offset) -> Result<(Vec<Arc<BatchEntry>>, Offset), FileError> {
         let passed =
             async { self.log.seen.subscribe().wait_for(|(_, end)| *end > from).await.map_or(from, |seen| seen.1) };
@@ -133,8 +138,9 @@ impl FileTopic {
         Ok((entries, pages.searched_until()))
     }
 
-    /// The files whose manifests are at up to a few hundred ascending offsets, with replaced ones. Small files are read at once.
-    /// [`FileError::NoFile`] and [`FileError::Mismatch`] are final.
+    /// Returns the files whose manifests are at these offsets, including replaced files. The offsets must ascend, and
+    /// number at most a few hundred. The bytes of small files are read straight away. [`FileError::NoFile`] and
+    /// [`FileError::Mismatch`] are final.
     pub async fn files_at(&self, offsets: &[Offset]) -> Result<Vec<Result<File, FileError>>, FileError> {
         self.allow(PartnerOperation::Read)?;
         self.log.unread.tried(offsets.last().map_or(0, |last| last + 1), self.log.org()).await;
@@ -168,7 +174,8 @@ impl FileTopic {
         entry.dropped.is_some_and(|reason| !(self.is_for_sink && waits_for_sinks(reason)))
     }
 
-    /// Whether two organisations claim the file's name. The owner drops the files of one.
+    /// Whether two organisations claim the file's name. The topic's owner settles that by dropping the files of one of
+    /// them.
     fn is_contested(&self, file: &File) -> bool {
         let mut catalogue = self.log.catalogue.upgradable_read();
         if catalogue.get(file.id()).is_some_and(|version| version.named.is_none()) {
@@ -178,13 +185,14 @@ impl FileTopic {
         catalogue.repeated.contains(name) && !catalogue.history(name).refused.is_empty()
     }
 
-    /// Asks the gate, each time, so that a revocation also ends a transfer that is under way.
+    /// Authorises an operation. It asks the gate afresh each time, so that a revocation also ends a transfer that is
+    /// under way.
     pub(super) fn allow(&self, operation: PartnerOperation) -> Result<Partition, FileError> {
         let (acl, verb) = match operation {
             PartnerOperation::Read => (AclOperation::Read, "read"),
             PartnerOperation::Write => (AclOperation::Write, "write to"),
         };
-        // The node checks partners' files without a name for their topic.
+        // The topic's name is empty when the node itself checks partners' files.
         let named =
             (!self.name.is_empty()).then(|| self.files.find(self.session.as_deref(), &self.name, acl)).transpose()?;
         if named.is_some_and(|named| named.topic.id != self.ledger().topic) || self.is_closed() {
@@ -201,7 +209,8 @@ impl FileTopic {
         Ok(partition)
     }
 
-    /// The only sender whose manifests the user may see, unless it may read.
+    /// Returns `None` if the user may read, and so may see every manifest. A user that may only write gets our
+    /// organisation, as the only sender whose manifests it may see.
     fn visible_sender(&self) -> Result<Option<&OrgId>, FileError> {
         let may_read = match &self.session {
             Some(session) => session.may_read(&self.files.find(Some(session), &self.name, AclOperation::Describe)?),

@@ -1,4 +1,5 @@
-//! Drops what is abandoned, replaced or expired. Only the owner can read every name, so all but the first is its work.
+//! This module drops abandoned uploads, and replaced or expired files. Only the topic's owner drops replaced and
+//! expired files, because only the owner can read every name.
 
 use super::catalogue::Version;
 use super::log::Log;
@@ -18,7 +19,7 @@ use waybill_types::entry::Retention;
 use waybill_types::files::DropReason;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Names with several versions take turns.
+/// How many names with several versions are examined in each round. The next round continues with the following names.
 const NAMES_PER_LOOK: usize = 1024;
 /// An upload that began without a note cannot be continued, so it is abandoned after this long.
 const NAMELESS_MS: u64 = 4 * TIMEOUT.as_millis() as u64;
@@ -72,7 +73,8 @@ async fn abandon(log: &Log, Partition { topic, replica }: &Partition) -> Result<
             UploadStage::Quarantined(_) => false,
             UploadStage::Rejected => true,
             UploadStage::Open if idle_ms >= timeout_ms || file < reader.log_start_offset() => true,
-            // Only for a while, so that idle uploads cost no lookups.
+            // Look up the first batch only during one window of idle time, so that uploads which stay idle cause no
+            // further lookups.
             UploadStage::Open => {
                 idle_ms / NAMELESS_MS == 1 && reader.entry_at(file)?.is_some_and(|first| first.chunk().is_some())
             }
@@ -82,7 +84,7 @@ async fn abandon(log: &Log, Partition { topic, replica }: &Partition) -> Result<
     log.drop_files(due, DropReason::Abandoned, None).await.map(drop)
 }
 
-/// Leaves each name one version, as far as readers have the others.
+/// Drops superseded versions, so that each name is left with one. A replaced version stays until its readers have it.
 async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Arc<str>>) -> Result<(), FileError> {
     let from = (after.take().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
     let names: Vec<_> = log.catalogue.read().repeated.range(from).take(NAMES_PER_LOOK).cloned().collect();
@@ -91,7 +93,7 @@ async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Ar
     }
     *after = names.get(NAMES_PER_LOOK - 1).cloned();
     log.settle().await?;
-    // Somebody may be reading it.
+    // A replaced version is kept for a delay, because somebody may still be reading it.
     let old_ms =
         log.ledgers().removal_ms().saturating_sub(delete_delay(&partition.topic.policy.settings).as_millis() as u64);
     let mut refused = Vec::new();
@@ -101,6 +103,7 @@ async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Ar
         let history = catalogue.history(&name);
         let Some(current) = history.current else { continue };
         let is_taken = |version: &&Version| version.sender == *log.org() || checking::is_signed(log, version.manifest);
+        // If we have sent or signed for a refused version and for none of the others, drop the others instead.
         // Otherwise a partner could displace a file by disclosing an earlier manifest of its own late.
         if history.refused.iter().any(is_taken) && !history.replaced.iter().chain([&current]).any(is_taken) {
             refused.extend(history.replaced.iter().chain([&current]).map(|version| version.file));
@@ -115,7 +118,7 @@ async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Ar
             }
         }
     }
-    // In this order, or a refused version could become the oldest, and so get the name.
+    // Drop the refused versions first. Otherwise a refused version could become the oldest, and so get the name.
     log.drop_files(refused, DropReason::Refused, None).await?;
     log.drop_files(replaced, DropReason::Replaced, None).await.map(drop)
 }
@@ -126,8 +129,8 @@ async fn expire(log: &Log, Partition { topic, replica }: &Partition) -> Result<(
     };
     let reader = &replica.reader;
     let now_ms = log.ledgers().removal_ms();
-    // Read in this order, each file is behind `end`, an upload, or in the catalogue. Manifests of dropped files stay as long as
-    // records would.
+    // Reading in this order ensures that no file is missed: each is beyond `end`, among the uploads, or in the
+    // catalogue. The manifests of dropped files stay for as long as records would.
     let end = reader.tail_start(retention, now_ms)?;
     let uploads = reader.uploads();
     log.settle().await?;
@@ -142,8 +145,8 @@ async fn expire(log: &Log, Partition { topic, replica }: &Partition) -> Result<(
     Ok(())
 }
 
-/// The first and last offsets of the files that have expired, and the first offset of all others. As with Kafka's segments, a
-/// file goes for its size only if the newer ones fill the limit.
+/// Returns the first and last offsets of each expired file, and the lowest offset of the files that are kept. As with
+/// Kafka's segments, a file expires by size only if the newer files alone fill the limit.
 fn split<'a>(
     versions: impl Iterator<Item = &'a Version>,
     retention: Retention,

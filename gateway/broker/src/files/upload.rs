@@ -1,4 +1,5 @@
-//! Begins and completes files. An upload's state is in its own batches, so any of the organisation's nodes can continue it.
+//! This module begins and completes uploads. An upload's state is stored in its own batches, so any of the
+//! organisation's nodes can continue it.
 
 use super::file::{CHUNKS_AT_ONCE, chunks, hash};
 use super::layout::{Layout, Note, Run};
@@ -14,12 +15,12 @@ use waybill_types::digest::Hasher;
 use waybill_types::files::{CHUNK_BYTES, DropReason};
 use waybill_types::{Digest, Height, Offset, Outcome};
 
-/// What is known of a file after its bytes.
+/// The facts about a file that are supplied after its bytes have been written.
 #[derive(Clone, Debug, Default)]
 pub struct Commit {
-    /// What its name must be.
+    /// The state that the file's name must be in for the file to appear.
     pub condition: Condition,
-    /// The SHA-256 that its client has computed. If the bytes have another, the upload is dropped.
+    /// The SHA-256 that the client has computed. If the bytes have a different hash, the upload is dropped.
     pub sha256: Option<Digest>,
     /// S3's ETag, without quotes.
     pub etag: Option<String>,
@@ -32,16 +33,16 @@ pub struct Commit {
 pub struct Upload {
     /// The offset of its first batch.
     pub id: Offset,
-    /// What it was begun with.
+    /// The description that the upload was begun with.
     pub description: Description,
-    /// When, in milliseconds since 1970.
+    /// When the upload was begun, in milliseconds since 1970.
     pub begun_ms: u64,
     topic: FileTopic,
 }
 
 /// All of these need `Write`.
 impl FileTopic {
-    /// Writes a file in one go. Nothing is left if the writer is dropped.
+    /// Returns a writer for a file that is written in one go. Dropping the writer abandons the upload.
     pub async fn put(&self, description: Description) -> Result<Writer, FileError> {
         self.admit(&description).await.map(|()| Writer::new(self.clone(), description, None))
     }
@@ -81,7 +82,8 @@ impl FileTopic {
         Ok(found.collect())
     }
 
-    /// Refuses before the first byte what would be refused after the last.
+    /// Checks the permission, the name and the limits up front, so that an upload is not refused only after its last
+    /// byte.
     async fn admit(&self, Description { name, metadata, attributes }: &Description) -> Result<(), FileError> {
         Box::pin(self.writable()).await?;
         manifest::check(name, metadata).and(manifest::check(name, attributes))?;
@@ -91,7 +93,7 @@ impl FileTopic {
         Box::pin(self.guard(name, &Condition::None)).await.map(drop)
     }
 
-    /// Makes the manifest. Without a `hasher` the chunks are read back.
+    /// Builds the manifest. Without a `hasher`, the chunks are read back to compute the file's hash.
     pub(super) async fn prepare(
         &self,
         file: Option<Offset>,
@@ -117,7 +119,8 @@ impl FileTopic {
         let size = found.size();
         let chunks = found.chunks.len() as u64;
         let Layout { root, in_place, .. } = found;
-        // An empty or a copied file has no chunk to say so.
+        // An empty or copied file has no chunk that is marked as in place, so the manifest must record that it has an
+        // original.
         let in_place = in_place || self.has_originals;
         let manifest = Manifest { name, size, sha256, metadata, chunks, root, layout, etag: commit.etag, in_place };
         let guard = self.guard(&manifest.name, &commit.condition).await?;
@@ -135,8 +138,8 @@ impl FileTopic {
 }
 
 impl Upload {
-    /// A writer at the [position](Writer::position) where the last one stopped, for an upload without parts. The bytes before it
-    /// are read back for their hash.
+    /// Returns a writer at the [position](Writer::position) where the last writer stopped, for an upload without parts.
+    /// The bytes before that position are read back to rebuild the hash.
     pub async fn resume(&self) -> Result<Writer, FileError> {
         let reader = self.topic.log.reader()?;
         let mut runs = Vec::<Run>::new();
@@ -202,7 +205,7 @@ impl Upload {
             .await
     }
 
-    /// Drops it, and has its bytes destroyed.
+    /// Drops the upload, which causes its bytes to be destroyed.
     pub async fn abort(&self) -> Result<(), FileError> {
         match self.topic.log.drop_files(vec![self.id], DropReason::Abandoned, None).await? {
             Outcome::Rejected(rejection) => Err(rejected(rejection)),

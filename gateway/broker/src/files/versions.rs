@@ -1,4 +1,5 @@
-//! Every version that a topic has had. The catalogue forgets dropped files, so these are read from their manifests.
+//! This module lists every version of a file that a topic has had. The catalogue forgets dropped files, so the versions
+//! are read from their manifests.
 
 use super::log::AT_ONCE;
 use super::{File, FileError, FileTopic};
@@ -20,13 +21,13 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Which versions to list.
 #[derive(Clone, Copy, Debug)]
 pub struct Search<'a> {
-    /// How their names begin.
+    /// Only versions whose names begin with this prefix are listed.
     pub prefix: &'a str,
     /// The first offset to look at.
     pub from: Offset,
     /// Whether to go on towards lower offsets.
     pub newest_first: bool,
-    /// The most versions.
+    /// The maximum number of versions on the page.
     pub limit: usize,
 }
 
@@ -54,7 +55,7 @@ impl FileTopic {
         let deadline = Instant::now() + SEARCH_FOR;
         let mut page = Versions::default();
         while !left.is_empty() && page.files.len() < limit && Instant::now() < deadline {
-            // The gap after a takeover is one entry with billions of offsets.
+            // Jump over gaps. The gap after a takeover is a single entry that spans billions of offsets.
             if !newest_first {
                 left.start = reader.after_gaps(left.start)?.min(left.end);
             } else if let Some(last) = reader.entry_at(left.end - 1)? {
@@ -106,7 +107,7 @@ impl FileTopic {
         Ok(self.log.seen.borrow().1)
     }
 
-    /// Authorises a list of names, and returns the only sender whose files it may have.
+    /// Authorises a listing of names. Returns the only sender whose files may be listed, or `None` if all may be.
     pub(super) fn listed_sender(&self) -> Result<Option<&OrgId>, FileError> {
         self.check_own_acls(AclOperation::Read)?;
         let org = self.log.org();
@@ -118,7 +119,8 @@ impl FileTopic {
         self.allow(PartnerOperation::Read).map(|_| None)
     }
 
-    /// Authorises what concerns only this organisation, so that the topic's owner has no say.
+    /// Checks our own ACLs alone, for an operation that concerns only this organisation and in which the topic's owner
+    /// has no say.
     pub(super) fn check_own_acls(&self, operation: AclOperation) -> Result<(), FileError> {
         let Some(session) = &self.session else { return Ok(()) };
         let named = self.files.find(Some(session), &self.name, AclOperation::Describe)?;

@@ -1,4 +1,4 @@
-//! Cuts bytes into chunks, and publishes the pieces of a file.
+//! This module cuts a file's bytes into chunks, and publishes the file's pieces.
 
 use super::file::compute;
 use super::layout::{Note, Run};
@@ -25,7 +25,8 @@ use waybill_types::digest::Hasher;
 use waybill_types::files::{CHUNK_BYTES, Chunk, DropReason, Piece, PieceKind};
 use waybill_types::{Offset, Outcome, Rejection};
 
-/// How many of a writer's chunks may be stored and not yet ordered. They take no memory, and cover a long round trip.
+/// How many of a writer's chunks may be stored but not yet sequenced. Such chunks take no memory, so the limit can be
+/// high enough to cover a long round trip.
 const ORDERING_MAX: usize = 256;
 /// How long a piece waits for a partition that has yet to apply a permission, or to find its quorum.
 const WRITABLE_WITHIN: Duration = Duration::from_secs(5);
@@ -46,15 +47,16 @@ pub struct Writer {
     pub(super) description: Description,
     /// `None` before the file's first batch.
     pub(super) file: Option<Offset>,
-    /// Whether the upload ends with this writer.
+    /// Whether this is the upload's only writer, so that dropping it abandons the upload.
     pub(super) is_alone: bool,
-    /// The chunks of earlier writers that it continues.
+    /// The chunks that earlier writers wrote, if this writer resumes an upload.
     pub(super) earlier: Vec<Run>,
     pub(super) run: Run,
-    /// Of all bytes so far. A part has none.
+    /// The hash of all bytes so far, or `None` if the writer writes a part.
     pub(super) hasher: Option<Hasher>,
     pub(super) position: u64,
-    /// A full chunk waits here until more comes, so that a file of one chunk needs no note.
+    /// The chunk that is being filled. A full chunk is sent only when more bytes arrive, so that a file of one chunk
+    /// needs no opening note.
     buffer: Bytes,
     ordering: VecDeque<Ordering>,
 }
@@ -67,12 +69,13 @@ impl Writer {
         Writer { topic, description, file, is_alone, earlier, run, hasher, position: 0, buffer, ordering }
     }
 
-    /// How many bytes it has, with those from before it [resumed](super::Upload::resume).
+    /// Returns the number of bytes written, including those from before the upload was
+    /// [resumed](super::Upload::resume).
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// Its upload's id, once the first batch is ordered.
+    /// Returns the upload's id, which is known once the file's first batch has been sequenced.
     pub fn id(&self) -> Option<Offset> {
         self.file
     }
@@ -106,9 +109,11 @@ impl Writer {
         self.prepare(commit).await?.submit().await?.file().await
     }
 
-    /// The first step of a [commit](Self::commit), for a caller that decides in which order files appear. All chunks are then ordered.
+    /// Performs the first step of a [commit](Self::commit), for a caller that decides in which order files appear. When
+    /// it returns, all chunks have been sequenced.
     ///
-    /// A file of one chunk that was not [begun](FileTopic::begin) is abandoned unless it is submitted within two minutes.
+    /// A file of one chunk that was not [begun](FileTopic::begin) is abandoned unless it is submitted within two
+    /// minutes.
     pub async fn prepare(mut self, commit: Commit) -> Result<Prepared, FileError> {
         Box::pin(self.flush()).await?;
         let runs: Vec<_> = self.earlier.iter().copied().chain([self.run]).filter(|run| run.count > 0).collect();
@@ -212,7 +217,7 @@ impl FileTopic {
         let in_place = match (piece.kind, self.original.clone()) {
             (PieceKind::Chunk(Chunk { index, size_bytes, .. }), Some(original)) => {
                 let extent = Extent { original, position: u64::from(index) * u64::from(CHUNK_BYTES), size_bytes };
-                // A record ends with the number of its headers.
+                // One byte follows the value, because a record ends with the number of its headers.
                 Some(Box::new(InPlace { extent, tail_bytes: 1 }))
             }
             _ => None,
@@ -220,7 +225,8 @@ impl FileTopic {
         let batch = Batch { canonical, acks, txn_number: None, declaration, piece: Some(Box::new(piece)), in_place };
         let publication = exchange.publisher(&partition)?.publish(batch, room)?;
         metrics::counter!("waybill_produced_bytes_total").increment(size_bytes.into());
-        // A job of its own, since erasures wait for undecided batches, and a client may pause for long.
+        // Await the outcome in a separate job. Erasures wait for undecided batches, and the client may pause for a long
+        // time before it asks for the outcome.
         Ok(Ordering(self.log.exchange.tasks.job("file-piece", async move {
             let since = Instant::now();
             let deadline = Instant::now() + TIMEOUT;
@@ -258,7 +264,7 @@ impl FileTopic {
         loop {
             let partition = self.allow(PartnerOperation::Write)?;
             let writable = self.log.exchange.check_writable(&partition, &*partition.config()?, arrived_at).await;
-            // A new organisation first agrees on the key of its slots.
+            // A new organisation must first agree on the secret from which names' slots are computed.
             match writable.and(self.log.ledgers().organisation().secret().ok_or(Refusal::NotLeader.into())) {
                 Err(Failure { refusal: Refusal::NotLeader | Refusal::QuorumUnavailable, .. })
                     if arrived_at.elapsed() < WRITABLE_WITHIN =>

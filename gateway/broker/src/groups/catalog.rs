@@ -1,4 +1,4 @@
-//! The topics that a member's subscription resolves to, as its user may see them.
+//! This module resolves a member's subscription to topics, as the member's user may see them.
 
 use crate::access::Session;
 use waybill_groups::subscriptions::{Catalog, Topic};

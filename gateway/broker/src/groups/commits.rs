@@ -1,8 +1,10 @@
-//! Puts consumer groups' commits on the partitions' ledgers as evidence. They are batched, and only the newest offset
-//! of each group and partition is sent, once the partition's evidence is due.
+//! This module puts consumer groups' commits on the partitions' ledgers as evidence.
+//!
+//! Commits are batched. Only the newest offset of each group and partition is sent, once the partition's evidence is
+//! due.
 //!
 //! The organisation's own ledger is the source of truth. If a coordinator stops before its commits are on the
-//! partitions' ledgers, the next one finds and submits them.
+//! partitions' ledgers, the next coordinator finds and submits them.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -35,7 +37,7 @@ pub struct Commits {
 }
 
 impl Commits {
-    /// A group has committed `offset`.
+    /// Notes that a group has committed `offset`, so that the commit goes on the partition's ledger.
     pub fn passed(&self, group: &str, topic: TopicId, partition: u32, offset: Offset) {
         if topic == events_topic::ID {
             return;
@@ -70,7 +72,8 @@ impl Commits {
                 }
                 Ok(()) = coordinator_state.changed() => {
                     if let CoordinatorState::Active(_) = *coordinator_state.borrow_and_update() {
-                        // It reads partners' ledgers, which must not be able to end the process.
+                        // Contain any panic: the scan reads partners' ledgers, which must not be able to end the
+                        // process.
                         let _ = contain_now("commits", || self.remember_unledgered(&node));
                     }
                 }
@@ -112,7 +115,8 @@ impl Commits {
         }
     }
 
-    /// A commit may have reached the organisation's ledger and not the partition's before its coordinator stopped.
+    /// Queues the commits that are on the organisation's ledger but not on their partition's. An earlier coordinator
+    /// may have stopped between the two.
     fn remember_unledgered(&self, node: &Node) {
         let organisation = node.organisation();
         for group in organisation.groups() {
@@ -133,12 +137,13 @@ impl Commits {
 #[derive(Default)]
 struct Deferred {
     offsets: HashMap<LedgerId, BTreeMap<String, Offset>>,
-    /// One for each of those ledgers.
+    /// One future for each ledger in `offsets`, which resolves when that ledger's evidence is due.
     waits: FuturesUnordered<BoxFuture<'static, (LedgerId, Deferral)>>,
 }
 
 impl Deferred {
-    /// Keeps a commit, and returns whether it did. One that moves a group backwards does not replace its evidence.
+    /// Defers a commit if its partition allows that, and returns whether it did. A commit that moves a group backwards
+    /// does not replace a higher offset that is already deferred.
     fn offer(&mut self, node: &Node, ledger: LedgerId, group: &str, offset: Offset) -> bool {
         let replica = node.replica(ledger).filter(|replica| offset <= replica.reader.log_end_offset());
         let Some(deferral) = replica.and_then(|it| it.upkeep.defer(offset.saturating_sub(1))) else { return false };

@@ -1,9 +1,10 @@
-//! The shell around groups: one task per group, its timers, and its persisted form in the organisation's own ledger.
+//! This module runs groups: it gives each group a task and timers, and persists the group in the organisation's own
+//! ledger.
 //!
-//! One of the organisation's nodes coordinates all its groups ([`appointment`]). Requests complete out of order, since
-//! joins and syncs wait for other members. Writes are persisted one at a time and in order, while the group keeps
-//! running ([`task`]). A task ends when its group has no members, timers or requests. The ledger keeps the group, so
-//! another node can take over if this one fails.
+//! One of the organisation's nodes coordinates all its groups ([`appointment`]). Requests complete out of order,
+//! because joins and syncs wait for other members. Writes are persisted one at a time and in order, while the group
+//! keeps running ([`task`]). A task ends when its group has no members, timers or requests. The ledger keeps the group,
+//! so another node can take over if this one fails.
 
 mod appointment;
 mod expiry;
@@ -68,13 +69,13 @@ pub struct Coordinator {
     tasks: Tasks,
 }
 
-/// The tasks that run, by their group's name.
+/// The request queue of each running group task, keyed by the group's name.
 type Running = DashMap<String, mpsc::Sender<Request>>;
 
 /// A group as ListGroups shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name.
+    /// The group's id.
     pub name: String,
     /// Kafka's name for its state.
     pub state: &'static str,
@@ -87,13 +88,13 @@ pub struct Listed {
 /// A member of a group's last completed generation.
 #[derive(Clone, Debug)]
 pub struct SavedMember {
-    /// Its `group.instance.id`, or else its member id.
+    /// The member's `group.instance.id` or, if it has none, its member id.
     pub name: String,
-    /// From its requests.
+    /// The client id in the member's requests.
     pub client_id: String,
-    /// Its address.
+    /// The address from which the member has connected.
     pub client_host: String,
-    /// Its partitions of each topic. Empty unless it is a consumer.
+    /// The partitions of each topic that are assigned to the member. It is empty unless the member is a consumer.
     pub assigned: Vec<(String, Vec<i32>)>,
 }
 
@@ -110,7 +111,7 @@ pub async fn forget_deleted_topics(node: Node) {
         for deleted in gone.filter(|id| *id != events_topic::ID).collect::<Vec<_>>() {
             let command = Command::ForgetTopic(deleted).to_bytes();
             if let Err(error) = node.write_organisation(command, ORGANISATION_TIMEOUT).await {
-                // They only waste space: topic ids are never reused, so no request finds them.
+                // Leftover offsets only waste space: topic ids are never reused, so no request finds them.
                 tracing::warn!(topic = %deleted, %error, "failed to delete the offsets of a deleted topic");
             }
         }
@@ -129,7 +130,7 @@ enum Request {
     Heartbeat(Heartbeat, oneshot::Sender<Result<(), GroupError>>),
     Leave(Leave, oneshot::Sender<Result<Vec<Left>, GroupError>>),
     Commit(Commit, oneshot::Sender<Result<(), GroupError>>),
-    /// A topic, and how many partitions it has.
+    /// Asks whether the members' assignments cover a topic, given by its name and its number of partitions.
     Cover(String, usize, oneshot::Sender<bool>),
     Describe(oneshot::Sender<Description>),
     Delete(oneshot::Sender<Deleted>),
@@ -144,7 +145,8 @@ type Deleted = Result<Result<bool, GroupError>, Refusal>;
 pub const NO_TOKEN: Token = Token(0);
 
 impl Coordinator {
-    /// Coordinates whenever it is this node's turn, until the node stops. `reached` says whether clients reach it.
+    /// Starts the coordinator, which serves groups whenever this node is appointed. `reached` says whether clients can
+    /// reach this node.
     pub fn start(
         node: Node,
         (me, reached): (NodeId, bool),
@@ -231,7 +233,8 @@ impl Coordinator {
         }
     }
 
-    /// Stores what is new about a group's topics. If that fails, the group's next join or commit brings the note again.
+    /// Stores any news about a group's topics. If that fails, the group's next join or commit brings the same note
+    /// again.
     pub async fn note(&self, note: NoteTopics) {
         let is_new = self.ledger().group_topics(&note.group).is_changed_by(&note);
         if is_new && self.node.global().system().rules().know_acceptance() {
@@ -242,7 +245,8 @@ impl Coordinator {
         }
     }
 
-    /// Rebalances a group whose members lack partitions of a topic. False if it is rebalancing, so that this is not known.
+    /// Rebalances a group whose members lack some of a topic's partitions. Returns `false` if the group is already
+    /// rebalancing, because its assignments are then unknown.
     pub async fn cover(&self, group: &Authorised<GroupId>, named: &NamedTopic) -> Result<bool, Refusal> {
         self.ask(group, |answer| Request::Cover(named.name.clone(), named.topic.partitions.len(), answer)).await
     }
@@ -417,7 +421,7 @@ impl Coordinator {
             let task = self.task(group, epoch)?;
             match task.send(request).await {
                 Ok(()) => break,
-                // The task has failed: the next one takes over.
+                // The group's task has ended. Remove it, so that the next attempt starts a new one.
                 Err(returned) => {
                     request = returned.0;
                     self.groups.remove_if(group, |_, task| task.is_closed());

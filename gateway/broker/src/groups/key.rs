@@ -1,6 +1,6 @@
-//! The secret key that pseudonymises an organisation's group names on ledgers.
+//! This module manages the secret key that pseudonymises an organisation's group names on ledgers.
 //!
-//! Each node has one in a file. The first key that any node offers is used by all, until an operator replaces it.
+//! Each node keeps a key in a file. All nodes use the first key that any of them offers, until an operator replaces it.
 
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -21,7 +21,7 @@ impl GroupKey {
         GroupKey { path: dir.join("keys").join("groups.key") }
     }
 
-    /// The file.
+    /// Returns the path of the key file.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -1,5 +1,8 @@
-//! Consumer groups: the node that runs the state machines of `waybill-groups` ([`coordinator`]), and the evidence of their
-//! commits ([`commits`]), which partners see under pseudonyms ([`key`]).
+//! This module serves consumer groups and share groups.
+//!
+//! The [`coordinator`] runs the state machines of `waybill-groups` on one of the organisation's nodes. The groups'
+//! commits go on the partitions' ledgers as evidence ([`commits`]), where partners see the groups only under pseudonyms
+//! ([`key`]).
 
 mod catalog;
 pub mod commits;

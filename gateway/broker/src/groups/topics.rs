@@ -1,8 +1,10 @@
-//! What a group calls its topics, and how one that starts before a grant gets all of its records.
+//! This module records the names that a group uses for its topics. It also ensures that a group which starts before a
+//! grant still gets all of the topic's records.
 //!
-//! Such a group has divided up an empty placeholder, or nothing. Its members would find the real partitions minutes later
-//! (kafka-go never), and with `auto.offset.reset=latest` skip what those have by then. So the group is noted as early. It
-//! rebalances when the topic arrives, and begins at the start of each partition for which it has committed nothing.
+//! Such a group has been assigned an empty placeholder, or nothing. Its members would find the real partitions only
+//! minutes later (kafka-go never would), and with `auto.offset.reset=latest` they would skip the records written by
+//! then. So the group is noted as *early*. It rebalances when the topic arrives, and begins at the start of each
+//! partition for which it has committed nothing.
 
 use super::coordinator::Coordinator;
 use crate::access::{Authorised, Session};
@@ -73,8 +75,9 @@ pub fn first_offset(ledgers: &Ledgers, noted: &GroupTopics, named: &NamedTopic, 
     (is_partners && named.has(index) && noted.early.contains_key(&named.name)).then(start)
 }
 
-/// Gives the names under which a group's offsets in a visible topic are listed: those of its members, or else that of its last
-/// commit, or else the topic's usual one. Tools match offsets with members by these. Each topic can be asked for once.
+/// Returns a function that gives the names under which a group's offsets in a visible topic are listed. These are the
+/// names that its members use or, failing that, the name in its last commit or, failing that, the topic's usual name.
+/// Tools match offsets with members by these names. The function may be called only once for each topic.
 pub fn listed_names<'a>(
     session: &'a Session,
     groups: &Coordinator,
@@ -91,7 +94,8 @@ pub fn listed_names<'a>(
             used.entry(*topic).or_insert_with(|| vec![named]);
         }
     }
-    // A placeholder's id leads to the topic that has taken its place, which has offsets of its own.
+    // Check the id, because a placeholder's id resolves to the topic that has replaced it, and that topic has offsets
+    // of its own.
     move |id| {
         used.remove(&id).unwrap_or_else(|| Vec::from_iter(session.visible_topic(id).filter(|it| it.topic.id == id)))
     }

@@ -1,6 +1,7 @@
-//! Assigns leaders, on the node that coordinates the organisation's groups.
+//! This module assigns leaders. It runs on the node that coordinates the organisation's groups.
 //!
-//! Nothing here has to survive: assignments are on the ledger, and a new coordinator has fresh measurements within a second.
+//! None of its state needs to survive a restart: assignments are on the ledger, and a new coordinator has fresh
+//! measurements within a second.
 
 use super::cost::Signals;
 use super::judge::{self, Candidate, Judge, Reason, Situation};
@@ -20,14 +21,15 @@ use waybill_types::{LedgerId, NodeId};
 
 /// How often busy partitions are looked at.
 const ROUND: Duration = Duration::from_millis(500);
-/// How often all are, besides when a gateway comes or goes.
+/// How often all partitions are looked at. That also happens whenever a gateway comes or goes.
 const ALL_EVERY: Duration = Duration::from_secs(10);
 /// How long a partition counts as busy after the last report that lists it.
 const BUSY_FOR: Duration = Duration::from_secs(10);
-/// Moves for load in one round. The first ones may be relief enough.
+/// The maximum number of moves for load in one round. The first few moves may already relieve the gateway enough.
 const LOAD_MOVES_MAX: usize = 32;
 
-/// Assigns leaders whenever this node coordinates and its organisation has several, until the node stops.
+/// Assigns leaders whenever this node is the coordinator and its organisation has several nodes. It runs until the node
+/// stops.
 pub async fn follow(ledgers: Ledgers, policy: Policy, mut coordinator: watch::Receiver<CoordinatorState>) {
     let mut system = ledgers.consensus.system_changed();
     loop {
@@ -75,7 +77,7 @@ impl<'a> Assigner<'a> {
     async fn drive(mut self) {
         while self.ledgers.consensus.organisation_size() > 1 {
             tokio::time::sleep(ROUND).await;
-            // What is not written is decided anew.
+            // A change that fails to be written is decided again in a later round.
             write(self.ledgers, Some(self.epoch), self.round()).await;
         }
     }
@@ -157,7 +159,8 @@ impl<'a> Assigner<'a> {
         }
     }
 
-    /// None for a partition that our clients cannot use.
+    /// Gathers the facts that the judge needs about a partition. Returns `None` if our clients cannot use the
+    /// partition.
     fn situation(&self, ledger: LedgerId) -> Option<Situation> {
         let ledgers = self.ledgers;
         let replica = ledgers.system().topic(ledger.topic).and(ledgers.consensus.replica(ledger))?;
@@ -181,7 +184,8 @@ impl<'a> Assigner<'a> {
         Some(Situation { ledger, assignment, preferred, candidates, is_busy: busy.is_some() })
     }
 
-    /// The connector of the newest batch, if a partner sent that. Each of our nodes has a copy of our own.
+    /// Returns the connector that holds the newest batch, if a partner sent that batch. Our own batches do not matter
+    /// here, because each of our nodes has a copy.
     fn partners_connector(&self, replica: &ReplicaHandle) -> Option<NodeId> {
         let last = Some(replica.reader.high_watermark() - 1).filter(|last| *last >= 0)?;
         let newest = replica.reader.entry_at(last).or_log("a leader is chosen without regard to the sender")??;

@@ -1,4 +1,4 @@
-//! The policies that the others are measured against.
+//! This module has the simple policies against which benchmarks compare the cost policy.
 
 use super::judge::{Candidate, Situation};
 use std::collections::BTreeMap;
@@ -15,8 +15,9 @@ pub(super) fn round_robin(situation: &Situation) -> Option<NodeId> {
     nodes.get(super::turn(situation.ledger).checked_rem(nodes.len())?).copied()
 }
 
-/// The better of two random gateways, with the load of `tower::load::PeakEwma`: latency times one more than the pending work, which here is
-/// the busy partitions that a gateway leads. That type wraps a service and times its calls, so it cannot take latencies measured elsewhere.
+/// Picks the better of two random gateways, measuring load as `tower::load::PeakEwma` does: the latency multiplied by
+/// one more than the pending work. Here the pending work is the number of busy partitions that a gateway leads. Tower's
+/// type is not used because it wraps a service and times its calls, so it cannot take latencies measured elsewhere.
 #[derive(Default)]
 pub(super) struct TwoChoices {
     /// Each gateway's estimate, and when it was made.
@@ -25,12 +26,13 @@ pub(super) struct TwoChoices {
 }
 
 impl TwoChoices {
-    /// A latency above the estimate replaces it. A lower one counts by the time since the last.
+    /// Updates a gateway's estimate. A higher latency replaces the estimate, and a lower one is weighted by the time
+    /// since the last observation.
     pub(super) fn observe(&mut self, node: NodeId, latency_ms: f64, now_ms: u64) {
         self.peaks.insert(node, (self.estimate_ms(node, latency_ms, now_ms), now_ms));
     }
 
-    /// None unless the better of the two has less load than the leader.
+    /// Returns the better of two random gateways, if it has less load than the leader.
     pub(super) fn choose(&self, situation: &Situation, leader: &Candidate, now_ms: u64) -> Option<NodeId> {
         let candidates = &situation.candidates;
         let random = self.random.hash_one((situation.ledger, now_ms)) as usize;

@@ -1,7 +1,8 @@
-//! When a partition moves, and where to.
+//! This module decides when a partition moves to another gateway, and to which one.
 //!
-//! Three things keep it from moving back and forth: the gain must be clear, it must be [`LASTING`], and each move is followed by a
-//! stay that doubles while moves keep coming. Only a leader that is away, and an operator, override the stay.
+//! Three rules keep a partition from moving back and forth: the gain must be clear, the gain must be [`LASTING`], and
+//! each move is followed by a *stay* during which the partition does not move. The stay doubles while moves keep
+//! coming. Only an absent leader or an operator overrides it.
 
 use super::Policy;
 use super::baselines::{TwoChoices, round_robin};
@@ -11,22 +12,22 @@ use waybill_consensus::load::{LASTING, is_clearly_worse};
 use waybill_ledger::organisation::Assignment;
 use waybill_types::{LedgerId, NodeId};
 
-/// For how long any other reason than load must have held.
+/// How long a reason other than load must have held before the partition moves.
 const CONFIRM_MS: u64 = 1_000;
 const STAY_MS_MIN: u64 = 5_000;
 const STAY_MS_MAX: u64 = 300_000;
 /// The stay after an operator's move.
 const STAY_MS_BY_HAND: u64 = 60_000;
-/// A partition returns to the gateway that it has left only after so many stays.
+/// A partition returns to the gateway that it has just left only after this many stays.
 const STAYS_BEFORE_RETURN: u64 = 6;
-/// After so many stays without a move, the next stay is the shortest again.
+/// After this many stays without a move, the next stay has the minimum length again.
 const STAYS_BEFORE_RESET: u64 = 20;
 
 /// Why a partition moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub(super) enum Reason {
-    /// Its leader does not serve clients.
+    /// The partition's leader no longer serves clients.
     Away,
     /// Another gateway is better.
     Load,
@@ -130,7 +131,7 @@ impl Judge {
             return Some((*preferred, Reason::Reassigned));
         }
         let Some(leader) = situation.candidate(assignment.leader) else {
-            // Gateways send clients to the first candidate already.
+            // Favour the first candidate, because gateways already send clients there while the leader is away.
             let first = candidates.first()?;
             return Some((better_than(first, candidates.iter()).unwrap_or(first.node), Reason::Away));
         };
@@ -153,7 +154,8 @@ impl Judge {
     }
 }
 
-/// One of the cheapest gateways, if it is clearly better than `leader`. Among them, the one that leads the fewest partitions.
+/// Returns one of the cheapest gateways, if it is clearly better than `leader`. Among equally cheap gateways, it picks
+/// the one that leads the fewest partitions.
 fn better_than<'a>(leader: &Candidate, others: impl Iterator<Item = &'a Candidate>) -> Option<NodeId> {
     let leader_ms = leader.cost_ms()?;
     let costs = others.filter_map(|candidate| Some((candidate, candidate.cost_ms()?)));
@@ -163,7 +165,8 @@ fn better_than<'a>(leader: &Candidate, others: impl Iterator<Item = &'a Candidat
     cheapest.min_by_key(|(candidate, _)| candidate.others_led).map(|(candidate, _)| candidate.node)
 }
 
-/// Narrower than [`is_clearly_worse`]: between the two, a partition stays where it is.
+/// Whether a cost is about as low as another. The margin is narrower than that of [`is_clearly_worse`], and between the
+/// two margins a partition stays where it is.
 fn is_as_good(cost_ms: f64, other_ms: f64) -> bool {
     cost_ms <= 1.2 * other_ms + 10.0
 }

@@ -1,13 +1,14 @@
-//! Which of an organisation's gateways leads each partition for its clients.
+//! This module decides which of an organisation's gateways leads each partition for its clients.
 //!
 //! ```text
 //! each node measures and reports -> the groups' coordinator decides -> the organisation's ledger -> Metadata at every gateway
 //!                                                                                                -> the old leader redirects its clients
 //! ```
 //!
-//! A leader is only where clients go. Order comes from the partition's ledger, and any gateway serves any partition correctly, so two
-//! gateways that disagree for a moment lose nothing. For the same reason a move does not change the leader epoch, which is stamped into
-//! batches and must be the same at all organisations. Java's clients and librdkafka take a new leader with an unchanged epoch.
+//! A leader is only the place to which clients are sent. The partition's ledger sequences the batches, and any gateway
+//! serves any partition correctly, so nothing is lost if two gateways disagree for a moment. For the same reason a move
+//! does not change the leader epoch, which is stamped into batches and must be the same at all organisations. Java's
+//! clients and librdkafka accept a new leader with an unchanged epoch.
 //!
 //! | module | holds |
 //! |---|---|
@@ -73,7 +74,8 @@ pub fn eligible(ledgers: &Ledgers, ledger: LedgerId, registered: &[Registration]
     if !preferred.is_empty() {
         return preferred;
     }
-    // The connector is a process of its own, which lets no clients in: its gateways take turns.
+    // The connector runs as a separate process that accepts no clients, so the partitions are spread over its gateways
+    // in turn.
     let system = ledgers.system();
     gateways.retain(|node| system.node(*node).is_some());
     let start = turn(ledger) % gateways.len().max(1);
@@ -92,8 +94,9 @@ pub async fn elect(ledgers: &Ledgers, preferred: BTreeMap<LedgerId, NodeId>) -> 
     write(ledgers, None, changes).await
 }
 
-/// Writes changes, those that are moves with their reasons, and returns the partitions for which that has worked. With an epoch, nothing
-/// changes once another node coordinates.
+/// Writes leader changes to the organisation's ledger, and returns the partitions whose change was applied. A change
+/// that is a move comes with its reason. If `epoch` is given, the write has no effect once another node has become the
+/// coordinator.
 async fn write(
     ledgers: &Ledgers,
     epoch: Option<u64>,

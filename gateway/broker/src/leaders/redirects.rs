@@ -1,4 +1,4 @@
-//! What clients are told after a partition has moved.
+//! This module redirects clients after a partition has moved to another gateway.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -12,13 +12,15 @@ use waybill_node::listener::Listener;
 use waybill_protocol::error::Refusal;
 use waybill_types::{LedgerId, Offset};
 
-/// For how long the old leader refuses, from the first request on. A client that still comes cannot reach the new one, and is served.
+/// How long the old leader refuses requests, counted from the first one. A client that still comes after that evidently
+/// cannot reach the new leader, and is served.
 const REDIRECT_FOR: Duration = Duration::from_secs(5);
 /// For how long after a move requests may be under way at both gateways.
 const OVERLAP_MS: u64 = 15_000;
 /// How long this node gets to reach an offset that a consumer may know from another gateway.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
-/// The same if it [may trail](Redirects::may_trail). Refusing too early makes the consumer repeat or skip records.
+/// How long this node gets to reach such an offset if it [may trail](Redirects::may_trail). Refusing too early makes
+/// the consumer repeat or skip records.
 const TRAILING_CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 /// The most entries of each kind that are remembered. Forgetting one makes its wait begin again.
 const REMEMBERED_MAX: usize = 65_536;
@@ -35,13 +37,13 @@ pub enum Traffic {
 /// One gateway's part in the moves of partitions.
 pub struct Redirects {
     ledgers: Ledgers,
-    /// By the assignment's version.
+    /// When requests were first refused, keyed by the partition, the assignment's version and the kind of traffic.
     refused: FirstSeen<(LedgerId, u64, Traffic)>,
     beyond_end: FirstSeen<(LedgerId, Offset)>,
 }
 
 impl Redirects {
-    /// For this node.
+    /// Creates the redirects for this node.
     pub fn new(ledgers: Ledgers) -> Self {
         Redirects { ledgers, refused: FirstSeen(Mutex::default()), beyond_end: FirstSeen(Mutex::default()) }
     }
@@ -60,7 +62,8 @@ impl Redirects {
         if redirects { Err(Refusal::NotLeader) } else { Ok(()) }
     }
 
-    /// Whether clients may come from a gateway that is further than this one. For a learner that stays so: they can come much later.
+    /// Whether clients may come from a gateway that is further ahead than this one. For a learner that remains true
+    /// long after the move, because clients can arrive much later.
     pub fn may_trail(&self, partition: &Partition) -> bool {
         let node = &self.ledgers.consensus;
         let ledger = partition.replica.ledger;
@@ -85,7 +88,8 @@ impl Redirects {
     }
 }
 
-/// Whether a producer may have batches under way at two gateways, of which the later can be ordered first.
+/// Whether the partition has moved so recently that a producer may have batches under way at two gateways. The later
+/// batch could then be sequenced first.
 pub fn has_just_moved(node: &Node, ledger: LedgerId) -> bool {
     last_move(node, ledger).is_some_and(|moved| node.clock().now_ms().abs_diff(moved.since_ms) < OVERLAP_MS)
 }

@@ -1,7 +1,9 @@
-//! One schema topic at this node. Each batch is one record: its value is a [`Schema`], and its key is `key` or `value` if records name
-//! it in that part, or `reference`.
+//! This module indexes, reads and appends to one schema topic at this node.
 //!
-//! The index is in memory only, and is built at the first use after a start.
+//! Each batch holds one record, whose value is a [`Schema`]. The record's key says how the schema is used: `key` or
+//! `value` if the topic's records name it in that part, and otherwise `reference`.
+//!
+//! The index is kept only in memory, and is built at the first use after a start.
 
 use super::schema::{SUBJECT_BYTES_MAX, Schema};
 use crate::exchange::publish::{Batch, acknowledge};
@@ -33,21 +35,21 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Listed {
     /// The part of the topic's records that names it. `None` for a reference.
     pub part: Option<RecordPart>,
-    /// Its subject in the sender's registry.
+    /// The schema's subject in the sender's registry.
     pub subject: String,
-    /// Its version there.
+    /// The schema's version within that subject.
     pub version: i32,
-    /// Its id there.
+    /// The schema's id in the sender's registry.
     pub id: u32,
-    /// Its GUID, if the registry has such.
+    /// The schema's GUID, if the registry assigns GUIDs.
     pub guid: Option<Uuid>,
-    /// Of its type, text and references.
+    /// The SHA-256 of the schema's type, text and references.
     pub digest: [u8; 32],
     offset: Offset,
 }
 
 impl Listed {
-    /// Whether a record that names this means it.
+    /// Whether `id` is this schema's number or GUID.
     pub fn has(&self, id: SchemaId) -> bool {
         self.ids().any(|own| own == id)
     }
@@ -67,11 +69,12 @@ impl Listed {
 struct Index {
     listed: BTreeMap<Offset, Arc<Listed>>,
     named: HashSet<(RecordPart, SchemaId)>,
-    /// Where the ledger's entries were looked at up to.
+    /// The offset up to which the ledger's entries have been examined.
     end: Offset,
-    /// How many those were. Offsets do not tell, since a takeover skips billions.
+    /// The number of entries examined. It cannot be derived from offsets, because a takeover skips billions of them.
     seen: usize,
-    /// Those before `end` whose payloads are still to be read. One that is lost must not hide the later ones.
+    /// The entries before `end` whose payloads are still to be read. They are tracked singly, so that a lost payload
+    /// does not hide the later ones.
     unread: BTreeMap<Offset, Arc<BatchEntry>>,
 }
 
@@ -80,7 +83,8 @@ pub(super) struct Log {
     id: TopicId,
     pub registry: OrgId,
     index: RwLock<Index>,
-    /// Held by whoever asks the registry for this topic. It has the earliest time for the next question.
+    /// The lock that a task holds while it asks the registry about this topic. It guards the earliest time for the next
+    /// request.
     pub turn: Arc<tokio::sync::Mutex<Instant>>,
     /// When the registry last had no subject for the topic's keys.
     pub plain_keys_at: Mutex<Option<Instant>>,
@@ -111,7 +115,8 @@ impl Log {
         let partition = self.partition().ok_or_else(behind)?;
         let node = &self.exchange.ledgers.consensus;
         let replica = &partition.replica;
-        // Schemas stay readable while their replicas are away.
+        // If the replicas do not answer, do not wait for any height, so that schemas stay readable while the replicas
+        // are unreachable.
         let believed = node.height_of_replicas(replica).await.unwrap_or(0);
         let mut progress = replica.progress();
         let lacks_grant = || self.exchange.check_readable(&partition) == Err(Refusal::GatewayBehind);
@@ -124,7 +129,8 @@ impl Log {
         timeout(READ_TIMEOUT, reached).await.ok().flatten().ok_or_else(behind)
     }
 
-    /// Brings the index up to our replica. Fails if a payload cannot be had now, and lists the others.
+    /// Brings the index up to date with our replica. If a payload is unavailable, it still indexes the other schemas,
+    /// and then fails.
     pub async fn catch_up(&self) -> Result<(), Failure> {
         let partition = self.partition().ok_or_else(behind)?;
         let unread = self.note_entries(&partition)?;
@@ -195,7 +201,7 @@ impl Log {
         };
         match found {
             Some((part, schema)) if Listed::of(part, &schema, listed.offset) == *listed => Ok(schema),
-            // Its sender or the owner has removed or rewritten it.
+            // The schema's sender or the topic's owner has removed or rewritten it, so the index must be rebuilt.
             _ => {
                 *self.index.write() = Index::default();
                 Err(behind())
@@ -203,7 +209,8 @@ impl Log {
         }
     }
 
-    /// Returns when the schema is ordered and listed. Does nothing if it is there.
+    /// Appends a schema, and returns once it is sequenced and indexed. It does nothing if the topic already has the
+    /// schema.
     pub async fn append(&self, part: Option<RecordPart>, schema: &Schema) -> Result<(), Failure> {
         let new = Listed::of(part, schema, 0);
         let is_same = |it: &Arc<Listed>| Listed { part: part.and(it.part), offset: 0, ..(**it).clone() } == new;
@@ -255,7 +262,7 @@ fn behind() -> Failure {
     Failure::new(Refusal::QuorumUnavailable, "this node has not caught up with the topic's schemas yet")
 }
 
-/// `None` for what no honest gateway writes.
+/// Parses a batch of a schema topic. Returns `None` for anything that an honest gateway would not write.
 fn parse(batch: &Canonical) -> Option<(Option<RecordPart>, Schema)> {
     let (key, json) = batch.as_single()?;
     let part = match &key[..] {

@@ -1,22 +1,26 @@
-//! Schemas that travel with records. The sender's gateway copies them from its company's registry to the topic's
-//! [schema topic](waybill_node::policy::schema_topics), and each reader's gateway finds them there.
+//! This module makes schemas travel with records. The sender's gateway copies them from its company's registry to the
+//! topic's [schema topic](waybill_node::policy::schema_topics), and each reader's gateway finds them there.
 //!
 //! ```text
 //! Produce -> ids in the batch -> all shared? -- no --> the registry -> references, then the schema, ordered -> the batch goes on
 //! ```
 //!
 //! # Invariants
-//! - **A schema is ordered before a batch that names it is stored**, and its references before it.
-//! - **A schema is fetched only after the registry has listed it under one of the topic's subjects**, or as a reference of one that is.
-//! - **Only the batches of the organisation whose registry serves the topic count**, whoever else got one onto the ledger.
-//! - **Texts are not kept in memory.** Each is read through the fetch path, so a revocation or a hold takes effect at once.
+//! - **A schema is sequenced before any batch that names it is stored**, and a schema's references are sequenced before
+//!   the schema.
+//! - **A schema is fetched only after the registry has listed it under one of the topic's subjects**, or as a reference
+//!   of such a schema.
+//! - **Only batches from the organisation whose registry serves the topic count**, even if another organisation has got
+//!   one onto the ledger.
+//! - **Schemas' texts are not kept in memory.** Each is read through the fetch path, so a revocation or a hold takes
+//!   effect at once.
 //!
 //! # Layout
-//! A module uses only those below it.
+//! A module uses only the modules below it in this table.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `sharing` | the check of a produced batch, and the copying |
+//! | `sharing` | checking a produced batch, and copying the schemas that it names |
 //! | `subjects` | which subjects a topic may disclose |
 //! | `log` | one schema topic at this node: its index, reading and appending |
 //! | `source` | the client of the company's registry |
@@ -57,7 +61,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Schemas {
     exchange: Arc<Exchange>,
     source: Option<Source>,
-    /// By the id of the schema topic, for those that were used since the start.
+    /// The schema topics that have been used since the node started, keyed by their ids.
     logs: DashMap<TopicId, Arc<Log>>,
     refusals: LogLimiter<(TopicId, Refusal)>,
 }
@@ -65,7 +69,7 @@ pub struct Schemas {
 /// The schemas of one topic that a client may read.
 #[derive(Clone)]
 pub struct TopicSchemas {
-    /// The topic.
+    /// The topic whose records the schemas describe.
     pub topic: Authorised<NamedTopic>,
     /// The organisation whose registry they are from.
     pub registry: OrgId,
@@ -73,7 +77,8 @@ pub struct TopicSchemas {
 }
 
 impl Schemas {
-    /// Without a `source` the node shares no new schemas, and serves all others.
+    /// Creates the service. Without a `source` the node cannot share new schemas, but still serves those that are
+    /// already shared.
     pub fn new(exchange: Arc<Exchange>, source: Option<Source>) -> Arc<Self> {
         Arc::new(Schemas { exchange, source, logs: DashMap::new(), refusals: LogLimiter::default() })
     }
@@ -84,8 +89,9 @@ impl Schemas {
         fixed.or_else(|| registry_in(&topic.policy.settings))
     }
 
-    /// The organisations whose ids our clients may have met: those that serve the topics [in use](Self::is_in_use). Before the first use,
-    /// those that serve any topic which is shared with us.
+    /// Returns the organisations whose schema ids our clients may have met, which are the organisations whose
+    /// registries serve the topics [in use](Self::is_in_use). While no such topic is in use, every topic that is shared
+    /// with us counts.
     pub async fn registries(&self) -> BTreeSet<OrgId> {
         let ledgers = &self.exchange.ledgers;
         let all =
@@ -109,7 +115,8 @@ impl Schemas {
             || !are_uses_recorded && topic.parties().any(|party| *party == ledgers.org)
     }
 
-    /// A client has got a schema of this topic by its id, and relies on getting the same again.
+    /// Marks the topic as in use, because a client has got one of its schemas by id and relies on that id keeping its
+    /// meaning.
     pub fn note_use(&self, topic: &TopicSchemas) {
         self.exchange.uses.note(&self.exchange.ledgers, &topic.topic.topic);
     }
@@ -147,12 +154,13 @@ impl Schemas {
 }
 
 impl TopicSchemas {
-    /// Those that this node has read so far, oldest first.
+    /// Returns the schemas that this node has read so far, oldest first.
     pub fn listed(&self) -> Vec<Arc<Listed>> {
         self.log().map(|log| log.listed()).unwrap_or_default()
     }
 
-    /// Reads all that the schema topic's replicas have ordered. After a failure, [`Self::listed`] has those that could be read.
+    /// Reads every schema that the schema topic's replicas have sequenced. After a failure, [`Self::listed`] still has
+    /// the schemas that could be read.
     pub fn catch_up(&self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async {
             let log = self.schemas.begun_log(&self.topic.topic, Instant::now() + BEGIN_TIMEOUT).await?;
@@ -161,7 +169,7 @@ impl TopicSchemas {
         })
     }
 
-    /// Reads one of them.
+    /// Reads the whole of a listed schema.
     pub fn read<'a>(&'a self, listed: &'a Listed) -> BoxFuture<'a, Result<Schema, Failure>> {
         Box::pin(async { self.log().ok_or_else(no_schema_topic)?.read(listed).await })
     }

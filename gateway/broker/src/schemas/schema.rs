@@ -1,4 +1,5 @@
-//! One version of a subject, as the value of one record of a schema topic: JSON with the field names of Confluent's API.
+//! This module defines how one version of a subject is stored in a schema topic: as the value of one record, in JSON
+//! with the field names of Confluent's API.
 
 use ring::digest::{SHA256, digest};
 use serde::de::{Error, SeqAccess, Visitor};
@@ -7,31 +8,33 @@ use std::fmt;
 
 /// The longest subject, in bytes. Confluent's registry takes 255 characters by default.
 pub(super) const SUBJECT_BYTES_MAX: usize = 1024;
-/// The most schemas that one needs, directly or through others.
+/// The maximum number of schemas that one schema may refer to, directly or through others.
 pub const REFERENCES_MAX: usize = 1000;
 
-/// A schema. Its metadata and rules stay behind: deserialisers execute rules, and a partner must not choose what they run.
+/// A schema. Its metadata and rules are not copied, because deserialisers execute rules, and a partner must not choose
+/// what they run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Schema {
-    /// Its subject in the sender's registry.
+    /// The schema's subject in the sender's registry.
     #[serde(default)]
     pub subject: String,
-    /// Its version there.
+    /// The schema's version within that subject.
     #[serde(default)]
     pub version: i32,
-    /// Its id there.
+    /// The schema's id in the sender's registry.
     #[serde(default)]
     pub id: u32,
-    /// Its GUID, if the registry has such.
+    /// The schema's GUID, if the registry assigns GUIDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guid: Option<String>,
     /// `PROTOBUF` or `JSON`. Registries leave it out for Avro.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_type: Option<String>,
-    /// Its text.
+    /// The schema's text, as the registry returns it.
     pub schema: String,
-    /// Of a Protobuf schema, the file descriptor in Base64, if that is not the text itself and the registry could make it.
+    /// A Protobuf schema's file descriptor, in Base64. It is `None` if the text is itself the descriptor, or if the
+    /// registry could not produce one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serialized: Option<String>,
     /// The schemas that it needs.
@@ -39,7 +42,7 @@ pub struct Schema {
     pub references: Option<Vec<Reference>>,
 }
 
-/// One schema's need of another.
+/// A reference from one schema to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reference {
     /// What the schema's text calls the other.
@@ -62,12 +65,12 @@ impl Schema {
         self.serialized.as_deref().or_else(|| self.schema.bytes().all(is_base64).then_some(&self.schema))
     }
 
-    /// Its references.
+    /// Returns the schema's direct references, which may be none.
     pub fn references(&self) -> &[Reference] {
         self.references.as_deref().unwrap_or_default()
     }
 
-    /// Equal for two schemas of one registry that read a record in the same way.
+    /// Returns a hash that is equal for two schemas of one registry if they read a record in the same way.
     pub(super) fn digest(&self) -> [u8; 32] {
         let content = (self.schema_type.as_deref().unwrap_or("AVRO"), &self.schema, self.references());
         let mut bytes = [0; 32];

@@ -1,7 +1,9 @@
-//! Lets a produced batch pass only when every schema that it names is shared, and shares those that are not.
+//! This module lets a produced batch pass only once every schema that it names is shared, and shares any that are
+//! missing.
 //!
-//! One question about a topic is open at the registry at a time, and one that fails is followed by a pause. That bounds what producers
-//! can make the node ask, without remembering a refusal that the next registration would outdate.
+//! Each topic has at most one lookup open at the registry, and a failed lookup is followed by a pause. That bounds the
+//! requests that producers can cause. Refusals therefore need not be cached, where the next registration would make
+//! them stale.
 
 use super::log::{Log, SCHEMAS_MAX};
 use super::schema::{REFERENCES_MAX, Schema};
@@ -20,10 +22,11 @@ use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::BoxFuture;
 use waybill_types::OrgId;
 
-/// How long a batch waits for its schemas. Nothing else on its connection moves meanwhile. The copying goes on after that.
+/// How long a batch waits for its schemas, during which its whole connection waits too. The copying continues after the
+/// batch has given up.
 const PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(200);
-/// How long it counts that the registry has no subject for a topic's keys.
+/// How long we rely on the registry's answer that it has no subject for a topic's keys.
 const PLAIN_KEYS_FOR: Duration = Duration::from_secs(10);
 
 type Named = (RecordPart, SchemaId);
@@ -38,13 +41,13 @@ impl Schemas {
         let registry = registry_in(&topic.topic.policy.settings)?;
         Some(Box::pin(async move {
             let Err(failure) = self.check(topic, &registry, batch).await else { return Ok(()) };
-            // Only a record's own fault is final.
+            // Only a fault of the record itself is final. Any other failure becomes an error that clients retry.
             let refusal = Some(failure.refusal).filter(|it| *it == Refusal::InvalidRecord);
             let refusal = refusal.unwrap_or(Refusal::QuorumUnavailable);
             let reason = failure.into_parts().1;
             let kind = if refusal == Refusal::InvalidRecord { "invalid" } else { "unavailable" };
             metrics::counter!("waybill_schema_refusals_total", "reason" => kind).increment(1);
-            // librdkafka shows its users only the code.
+            // Log the reason, because librdkafka shows its users only the error code.
             if let Some(count) = self.refusals.due((topic.topic.id, refusal), Instant::now()) {
                 tracing::warn!(topic = %topic.name, reason, count, "batches are refused for their schemas");
             }
@@ -57,10 +60,11 @@ impl Schemas {
         let settings = &topic.topic.policy.settings;
         let mut parts = vec![RecordPart::Key, RecordPart::Value];
         parts.retain(|part| subjects::are_wanted(settings, *part));
-        // With more than a topic can have, one of those that are returned is unknown.
+        // Collect one id more than a topic can have. If the batch names that many, at least one of them is sure to be
+        // unknown.
         let named = with_records(batch, move |batch| schema_ids(batch, &parts, SCHEMAS_MAX + 1)).await?;
         let mut named = named.map_err(|error| Failure::new(Refusal::InvalidRecord, error))?;
-        // Small numbers begin so, and no registry gives out this id.
+        // A key that is a small number looks like schema id 0, which no registry gives out.
         named.remove(&(RecordPart::Key, SchemaId::Number(0)));
         let Some((part, id)) = named.last().copied() else { return Ok(()) };
         let deadline = Instant::now() + PATIENCE;
@@ -77,7 +81,7 @@ impl Schemas {
         }
         // Another of our nodes may have shared them. What cannot be read is shared again.
         let _ = log.catch_up().await;
-        // While the registry is down, keys stay what they were.
+        // While the registry is down, keys that were last found to be plain are still treated as plain.
         let mut plain_for = PLAIN_KEYS_FOR;
         for named in named {
             if log.is_named(named) || has_plain_key(&log, named, plain_for) {
@@ -111,7 +115,8 @@ impl Schemas {
         };
         let allowed = (topic.topic.owner != ledgers.org).then_some(&*source.partner_subjects);
         let subjects = subjects::of(&topic.name, &topic.topic.policy.settings, part, allowed);
-        // Batches with known schemas may be behind this one on its connection.
+        // Do not wait for a registry that is down, because batches with known schemas may be queued behind this one on
+        // its connection.
         let (deadline, why) = match source.is_down() {
             true => (Instant::now(), "it did not answer the last request"),
             false => (deadline, "that takes longer than a batch may wait"),
@@ -133,7 +138,8 @@ impl Schemas {
     }
 }
 
-/// Whether this is a key that only happens to begin with a zero, by what the registry said within this time.
+/// Whether a key only looks like a schema id because it happens to begin with a zero. That is assumed if the registry
+/// has said, within `within`, that it has no subject for the topic's keys.
 fn has_plain_key(log: &Log, (part, id): Named, within: Duration) -> bool {
     part == RecordPart::Key
         && matches!(id, SchemaId::Number(_))
@@ -163,7 +169,7 @@ async fn share(source: &Source, log: &Log, (part, id): Named, subjects: &[String
     log.append(Some(part), &schema).await
 }
 
-/// Each is appended as it arrives, so that only one is in memory.
+/// Shares the schemas that a schema refers to. Each is appended as it arrives, so that only one is in memory at a time.
 async fn share_references(source: &Source, log: &Log, schema: &Schema) -> Result<(), Failure> {
     let mut seen = BTreeSet::new();
     let mut due = Vec::new();

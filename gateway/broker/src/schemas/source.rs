@@ -1,4 +1,4 @@
-//! The client of the company's own registry, through the reading part of Confluent's API.
+//! This module is the client of the company's own schema registry. It uses only the reading part of Confluent's API.
 
 use super::schema::{SUBJECT_BYTES_MAX, Schema};
 use rustls::pki_types::CertificateDer;
@@ -29,7 +29,7 @@ pub enum Credentials {
     /// A user and a password.
     #[debug("Basic")]
     Basic(String, String),
-    /// A token.
+    /// A bearer token.
     #[debug("Bearer")]
     Bearer(String),
 }
@@ -41,7 +41,7 @@ pub struct SourceSettings {
     pub urls: Vec<Url>,
     /// The login, if it needs one.
     pub credentials: Option<Credentials>,
-    /// Without any, the system's are trusted.
+    /// The certificate authorities to trust. If the list is empty, the system's authorities are trusted.
     pub authorities: Vec<CertificateDer<'static>>,
     /// A client certificate with its key.
     pub identity: Option<Identity>,
@@ -58,7 +58,7 @@ pub struct Source {
     credentials: Option<Credentials>,
     pub(super) partner_subjects: Arc<[String]>,
     client: Client,
-    /// Whether the environment has a proxy for it that it was not told to use.
+    /// Whether the environment names a proxy for the registry that the client was not told to use.
     skips_proxy: bool,
     state: Arc<State>,
 }
@@ -125,7 +125,7 @@ impl Source {
         let versions: Vec<Version> = self.get(&path, &[("deleted", "true")]).await?.unwrap_or_default();
         let ours = versions.iter().filter(|it| subjects.iter().any(|subject| subject == self.unqualified(&it.subject)));
         let Some(Version { subject, version }) = ours.max_by_key(|it| it.version) else { return Ok(None) };
-        // By its id, since Apicurio does not serve a deleted version by its number.
+        // Fetch the schema by its id, because Apicurio does not serve a deleted version by its number.
         let found = self.schema(&path[..3], ("subject", subject)).await?;
         Ok(found.map(|found| Schema { subject: self.unqualified(subject).into(), version: *version, id, ..found }))
     }
@@ -138,7 +138,7 @@ impl Source {
         versions.sort_unstable();
         for ((_, version), subject) in versions.into_iter().take(GUID_VERSIONS_MAX) {
             let Some(found) = self.version(subject, version).await? else { continue };
-            // A registry that has none for one version has none at all.
+            // A registry that gives no GUID for one version has no GUIDs at all.
             let Some(its) = &found.guid else { break };
             if its.parse() == Ok(guid) {
                 return Ok(Some(found));
@@ -147,7 +147,8 @@ impl Source {
         Ok(None)
     }
 
-    /// In ascending order, with the deleted ones. None for a subject that does not exist.
+    /// Returns a subject's versions in ascending order, including deleted ones. The list is empty if the subject does
+    /// not exist.
     pub(super) async fn versions(&self, subject: &str) -> Result<Vec<i32>, Failure> {
         let found = self.get(&["subjects", subject, "versions"], &[("deleted", "true")]).await?;
         let mut versions: Vec<i32> = found.unwrap_or_default();
@@ -178,7 +179,7 @@ impl Source {
     async fn get<T: DeserializeOwned>(&self, path: &[&str], query: &[(&str, &str)]) -> Result<Option<T>, Failure> {
         let (status, body) = self.ask(path, query).await?;
         let parsed = match status {
-            // Without a code it is the answer of something else, such as a proxy or a wrong path.
+            // A 404 without the registry's error code comes from something else, such as a proxy or a wrong path.
             StatusCode::NOT_FOUND if is_registry_error(&body) => return Ok(None),
             StatusCode::OK => serde_json::from_slice(&body).ok(),
             _ => None,

@@ -1,4 +1,5 @@
-//! Which subjects a topic may disclose. They are whole names: a prefix such as `orders-` would match other topics' subjects too.
+//! This module decides which subjects a topic may disclose. Subjects are matched by their whole names, because a prefix
+//! such as `orders-` would match other topics' subjects too.
 
 use waybill_node::policy::settings::{KEY_SUBJECTS, VALUE_SUBJECTS, items};
 use waybill_protocol::batch::RecordPart;
@@ -19,9 +20,11 @@ pub(super) fn are_wanted(settings: &[(String, String)], part: RecordPart) -> boo
     given(settings, part) != [NONE]
 }
 
-/// `name` is what the producer calls the topic, as its serialiser does.
+/// Returns the subjects that may be disclosed for one part of a topic's records. `name` is the name by which the
+/// producer, and so its serialiser, knows the topic.
 ///
-/// The settings of a partner's topic are the partner's choice, so they may name only the usual subject and those `allowed`.
+/// The settings of a partner's topic are the partner's choice, so they may name only the usual subject and the subjects
+/// in `allowed`.
 pub(super) fn of(
     name: &str,
     settings: &[(String, String)],

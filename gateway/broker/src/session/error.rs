@@ -1,4 +1,4 @@
-//! Why connections end.
+//! This module defines why the gateway closes a connection, and logs the reason with a remedy where one is known.
 
 use rustls::{AlertDescription, InvalidMessage};
 use std::net::SocketAddr;
@@ -68,7 +68,7 @@ impl ConnectionError {
     pub fn report(&self, client: SocketAddr, listener: &Listener) {
         match self {
             Self::Socket(reason) => return tracing::debug!(%client, %reason, "connection broke"),
-            // A failed login has had its line.
+            // A failed login has already been logged, so it gets no second warning.
             Self::Idle | Self::Authentication(_) | Self::Certificate => {
                 return tracing::debug!(%client, "connection closed: {self}");
             }

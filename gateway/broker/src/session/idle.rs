@@ -1,6 +1,8 @@
-//! The partitions at whose end a connection's consumer waits. Its next fetch need not resolve, authorise and look at them again.
+//! This module remembers the partitions at whose end a connection's consumer is waiting, so that its next fetch need
+//! not resolve, authorise and read them again.
 //!
-//! Only the answer that there is nothing new comes from here, so no batch is ever served on an earlier permission.
+//! The cache only ever answers that there is nothing new, so no batch is served on the strength of an earlier
+//! permission.
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -28,12 +30,14 @@ pub struct IdlePartitions(Arc<Mutex<Option<Watched>>>);
 /// The partitions of one fetch and of those before it.
 #[derive(Debug)]
 pub struct Watched {
-    /// Of the system ledger, and of access on the organisation's.
+    /// The revisions of the system ledger, and of the access rules on the organisation's ledger. A change in either
+    /// empties the cache.
     revisions: (u64, u64),
     since: Instant,
-    /// Those that have not changed since they were looked at, with what was found if that was nothing.
+    /// The partitions that have not changed since a fetch last read them. The value is set if that fetch found nothing
+    /// new.
     unchanged: HashMap<Key, Option<Idle>>,
-    /// One for each of those.
+    /// One future for each partition in `unchanged`, which resolves when that partition changes.
     changes: FuturesUnordered<BoxFuture<'static, Key>>,
 }
 
@@ -45,7 +49,8 @@ struct Idle {
 }
 
 impl IdlePartitions {
-    /// What the last fetch has left, unless it is older than this. A second fetch at the same time begins with nothing.
+    /// Takes the state that the last fetch has left, unless it is older than `age_max`. A second, concurrent fetch
+    /// starts with an empty state.
     pub fn take(&self, age_max: Duration) -> Watched {
         self.0.lock().take().filter(|watched| watched.since.elapsed() < age_max).unwrap_or_else(|| Watched::new((0, 0)))
     }
@@ -77,7 +82,7 @@ impl Watched {
         (idle.asked == (wanted.fetch_offset, wanted.current_leader_epoch)).then_some(idle.ends)
     }
 
-    /// Must come before the look at a partition, so that no change is missed.
+    /// Starts watching a partition for changes. Call this before reading the partition, so that no change is missed.
     pub fn watch(&mut self, topic: &FetchTopic, wanted: &FetchPartition, replica: &ReplicaHandle) {
         let mut progress = replica.progress();
         if self.unchanged.contains_key(&key(topic, wanted)) || progress.has_changed().is_err() {
@@ -95,7 +100,7 @@ impl Watched {
         })));
     }
 
-    /// The look has found nothing at the wanted offset.
+    /// Records that the fetch has found nothing at the wanted offset.
     pub fn note_idle(&mut self, topic: &FetchTopic, wanted: &FetchPartition, ends: Ends) {
         if let Some(found) = self.unchanged.get_mut(&key(topic, wanted)) {
             *found = Some(Idle { asked: (wanted.fetch_offset, wanted.current_leader_epoch), ends });

@@ -1,4 +1,5 @@
-//! What is known of a client's connection and of each of its requests, and why connections end.
+//! This module holds the context of a client's connection and of each of its requests, and the reasons why connections
+//! end.
 
 mod error;
 mod idle;
@@ -145,7 +146,8 @@ impl Context {
     }
 }
 
-/// Lasts for as long as any clone does: those of a connection, and of its requests.
+/// A handle that shows whether a connection is still alive. The connection and its requests each hold a clone, and the
+/// lifetime ends when all are dropped.
 #[derive(Clone, Debug, Default)]
 pub struct Lifetime(watch::Sender<()>);
 

@@ -1,4 +1,5 @@
-//! Whether a connection still fetches or writes by the metadata of an awaited topic, after a real one has taken its place.
+//! This module detects a connection that still uses a placeholder's metadata to fetch or write, after the real topic
+//! has replaced the placeholder.
 
 use kafka_protocol::messages::fetch_request::FetchTopic;
 use parking_lot::Mutex;
@@ -6,9 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_node::names::NamedTopic;
 
-/// A client learns of further topics when it renews its metadata by itself.
+/// The limit on the topics that are tracked for one connection. For any further topic, the client has to wait until it
+/// refreshes its metadata on its own.
 const NAMES_MAX: usize = 1000;
-/// Java drops an error that comes during a rebalance. A client that never sends leader epochs must get through in the end.
+/// How often a client is prompted to refresh its metadata. Once is not enough, because the Java client drops an error
+/// that arrives during a rebalance. There is a limit because a client that never sends leader epochs must get through
+/// in the end.
 const REMINDERS_MAX: u8 = 3;
 
 /// What is known of a connection's topics, by their names. Clones share it.
@@ -33,7 +37,8 @@ impl Placeholders {
         }
     }
 
-    /// True for the next write after that, if the topic has more partitions than the producer knows.
+    /// Returns `true` once, for the first write after a refused write, if the topic has more partitions than the
+    /// producer knows of.
     pub fn is_write_outdated(&self, named: &NamedTopic) -> bool {
         named.topic.partitions.len() > 1
             && self.0.lock().get_mut(&named.name).is_some_and(|seen| std::mem::take(&mut seen.is_write_refused))

@@ -1,7 +1,9 @@
-//! What a gateway asks of the groups' coordinator, and how that gets there from another node.
+//! This module defines a gateway's requests to the groups' coordinator, and forwards them when another node
+//! coordinates.
 //!
-//! A link answers few calls at a time, and further ones hold up its votes and the Raft messages that acknowledgements wait for.
-//! So requests travel together in at most [`CALLS_MAX`] calls, and none waits for records to arrive.
+//! A link answers only a few calls at a time. Further calls would hold up the link's votes, and the Raft messages that
+//! acknowledgements wait for. So requests are bundled into at most [`CALLS_MAX`] concurrent calls, and no request waits
+//! for records to arrive.
 
 use super::Shares;
 use futures_util::future::join_all;
@@ -19,7 +21,8 @@ use waybill_types::{Codec, LedgerId, Offset, codec_enum, codec_struct};
 const CALLS_MAX: usize = 4;
 /// The most requests in one call.
 const TOGETHER_MAX: usize = 64;
-/// How long the coordinator has for a request. The caller waits longer, so that it never has more calls there than it counts.
+/// How long the coordinator has to answer a request. The caller waits longer than this, so that it never starts a new
+/// call while the coordinator is still working on one that it has given up.
 const ANSWER_WITHIN: Duration = Duration::from_secs(4);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -46,7 +49,7 @@ pub(super) enum Reply {
     Acknowledged(Vec<Option<LockError>>),
     Done,
     NoGroup,
-    /// A change may have been made all the same.
+    /// The coordinator did not answer. The requested change may still have been made.
     Unavailable,
 }
 codec_enum!(Reply { 1 => Acquired(it), 2 => Acknowledged(it), 3 => Done, 4 => NoGroup, 5 => Unavailable });
@@ -54,9 +57,9 @@ codec_enum!(Reply { 1 => Acquired(it), 2 => Acknowledged(it), 3 => Done, 4 => No
 /// What one fetch wants.
 #[derive(Clone, Debug)]
 pub struct Demand {
-    /// In the order in which they get the budget.
+    /// The partitions, in the order in which they may use the budget.
     pub partitions: Vec<Wanted>,
-    /// For all of them together.
+    /// The limit for all the partitions together.
     pub budget: Budget,
     /// Nothing is acquired unless about this much is available.
     pub bytes_min: u64,
@@ -68,13 +71,13 @@ codec_struct!(Demand { partitions, budget, bytes_min, reads_committed });
 /// A partition, and the offsets that the gateway could serve of it.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
-    /// The partition.
+    /// The partition's ledger.
     pub ledger: LedgerId,
     /// The number of partitions in its topic.
     pub partition_count: u32,
     /// The log start.
     pub start: Offset,
-    /// Where it ends for the group.
+    /// The offset at which the partition ends for the group.
     pub end: Offset,
     /// Whether the group has subscribed before the topic was there, and so begins at its start.
     pub is_early: bool,
@@ -84,9 +87,9 @@ codec_struct!(Wanted { ledger, partition_count, start, end, is_early });
 /// The answer to a [`Demand`].
 #[derive(Clone, Debug, Default)]
 pub struct Acquisition {
-    /// For each of its partitions.
+    /// The acquired records, for each partition of the demand.
     pub partitions: Vec<Vec<Acquired>>,
-    /// Whether the coordinator's node has not got as far as the gateway's in one of them.
+    /// Whether the coordinator's node is behind the gateway's node in any of the partitions.
     pub is_behind: bool,
 }
 codec_struct!(Acquisition { partitions, is_behind });

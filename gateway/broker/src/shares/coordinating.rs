@@ -1,4 +1,5 @@
-//! The coordinator's answers to its own gateway and to the others.
+//! This module answers gateways' requests about share groups. It runs on the coordinator, for its own gateway and for
+//! the others.
 
 use super::Shares;
 use super::calls::{Acquisition, Call, Demand, Reply, Step};
@@ -26,7 +27,8 @@ impl Shares {
                     move |group: &mut ShareGroup, now_ms| acquire(group, now_ms, &ledgers, &holder, demand, settings);
                 let acquisition = groups.change_locks(&name, acquire).await?;
                 if acquisition.partitions.iter().any(|acquired| !acquired.is_empty()) {
-                    // A coordinator that was replaced would deliver records that its successor has confirmed as accepted.
+                    // Confirm that we are still the coordinator. One that has been replaced would deliver records that
+                    // its successor has already confirmed as accepted.
                     groups.confirm_appointment().await?;
                 }
                 Ok(Reply::Acquired(acquisition))

@@ -1,7 +1,8 @@
-//! Writes the records that share groups reject or give up to their dead-letter topics (KIP-1191).
+//! This module writes the records that share groups reject or give up to their dead-letter topics (KIP-1191).
 //!
-//! A letter is on the organisation's ledger first, and leaves it once the topic has it. So none is lost, and after a crash one can
-//! be written twice. Kafka drops a letter after five attempts; here it waits for the operator.
+//! A dead letter is first recorded on the organisation's ledger, and is removed from there once the topic has it. So no
+//! letter is lost, but one can be written twice after a crash. Kafka drops a letter after five attempts, whereas here
+//! it waits for the operator.
 
 use super::reading::{self, Source};
 use crate::exchange::Exchange;
@@ -38,7 +39,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const PARTITIONS_AT_ONCE: usize = 16;
 /// The most letters of one partition in a round.
 const LETTERS_MAX: usize = 1000;
-/// Fewer if their records have to be read, each perhaps from another batch.
+/// The lower limit on letters that applies if their records are copied, because each record may have to be read from a
+/// different batch.
 const COPIES_MAX: usize = 64;
 /// What a record takes besides its key, value and headers, and a header besides its name and value.
 const OVERHEAD_BYTES: usize = 32;
@@ -96,7 +98,8 @@ async fn write(
         offsets.filter_map(|offset| Some(Letter { offset, deliveries: it.deliveries, cause: it.dead_letter? }))
     });
     let mut end = Offset::MAX;
-    // Without the setting, the operator no longer wants them. A group that reads its own dead-letter topic would loop.
+    // The letters are discarded if the group has no dead-letter topic any more, since the operator no longer wants
+    // them. They are also discarded if they come from that topic itself, because the group would loop.
     let is_source = |name| naming.names().find(name).is_ok_and(|named| named.topic.id == ledger.topic);
     if let Some(DeadLetters { topic, copies_records }) = DeadLetters::of(&settings).filter(|it| !is_source(it.topic)) {
         let destination = destination(exchange, naming, topic, ledger.partition)?;
@@ -115,7 +118,7 @@ async fn write(
         metrics::counter!("waybill_share_dead_letters_total").increment(count as u64);
         end = letters[count - 1].offset + 1;
     }
-    // Not one range, since a record between these may have become a dead letter meanwhile.
+    // Remove each run separately, because a record between two runs may have become a dead letter in the meantime.
     let done: Vec<_> = records.iter().map(|it| it.first..end.min(it.first + Offset::from(it.count))).collect();
     let remove = move |group: &mut ShareGroup, _| {
         done.into_iter().for_each(|offsets| group.remove_dead_letters(ledger, offsets))
@@ -132,7 +135,7 @@ fn destination(exchange: &Exchange, naming: &Naming, name: &str, index: u32) -> 
     if topic.owner != exchange.ledgers.org {
         return Err(unfit("be one of your own"));
     }
-    // Nobody's ACLs are checked, so the topic itself has to agree.
+    // No user's ACLs are checked for this write, so the topic's own settings must allow it.
     if !topic.policy.settings.iter().any(|(name, value)| name == DEAD_LETTERS && value.eq_ignore_ascii_case("true")) {
         return Err(unfit(&format!("have {DEAD_LETTERS}=true")));
     }
@@ -144,7 +147,8 @@ fn destination(exchange: &Exchange, naming: &Naming, name: &str, index: u32) -> 
     Ok(partition)
 }
 
-/// The records that we still have and may read. Fails if waiting may bring more.
+/// Reads the keys and values of the letters' records, as far as we still have them and may read them. It fails if a
+/// later attempt might find more.
 async fn contents(
     exchange: &Exchange,
     named: &NamedTopic,
@@ -178,7 +182,8 @@ async fn contents(
         let (header, records) = stamped.into_parts();
         let select = move |batch: &Canonical| {
             let mut found = Vec::new();
-            // What cannot be read may well be why the record has failed. Its letter then has no content.
+            // Ignore a batch that cannot be decoded: that may well be why the record has failed. Its letter then has no
+            // content.
             let _ = read_each(batch, |record| {
                 let offset = base_offset + record.offset;
                 if wanted.binary_search_by_key(&offset, |it| it.start).is_ok() {
@@ -200,7 +205,8 @@ struct Origin<'a> {
 }
 
 impl Origin<'_> {
-    /// A batch of the first letters that fit, and their number. One whose record could never fit goes without it.
+    /// Builds a batch of the first letters that fit, and returns it with their number. A letter whose record could
+    /// never fit is written without that record's key and value.
     fn batch(
         &self,
         letters: &[Letter],

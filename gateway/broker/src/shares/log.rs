@@ -1,4 +1,4 @@
-//! A partition's ledger, or the event log, as the state machine of a share group sees it.
+//! This module presents a partition's ledger, or the event log, as the log that a share group's state machine reads.
 
 use super::Wanted;
 use crate::exchange::deliver::{self, Isolation};
@@ -33,7 +33,7 @@ struct PartitionLog {
     replica: ReplicaHandle,
     offsets: Range<Offset>,
     reads_committed: bool,
-    /// All that have some of the offsets `looked_up`.
+    /// Every batch that overlaps `looked_up`.
     batches: Vec<Batch>,
     looked_up: Range<Offset>,
 }
@@ -65,7 +65,8 @@ impl Log for PartitionLog {
         self.batches.get(self.batches.partition_point(|batch| batch.offsets.end <= offset)).cloned()
     }
 
-    /// The start of the record's batch: to find the record itself we would have to pull it.
+    /// Returns the start of the batch that holds the first record of this time or later. Finding the record itself
+    /// would mean pulling the batch.
     fn offset_at(&mut self, time_ms: u64) -> Option<Offset> {
         let found = self.replica.reader.entry_for_timestamp(time_ms as i64).or_log("a share group cannot begin yet")?;
         Some(found.map_or(self.end(), |entry| entry.base_offset.min(self.end())))

@@ -1,20 +1,21 @@
-//! How members of share groups (KIP-932) get and acknowledge records.
+//! This module lets members of share groups (KIP-932) get and acknowledge records.
 //!
 //! ```text
 //! ShareFetch at any gateway -> the coordinator locks offsets, by its ledger's entries -> the gateway reads their batches
 //! acknowledgements          -> the coordinator -> the organisation's ledger -> confirmed
 //! ```
 //!
-//! Kafka keeps the locks at a partition's leader. Here a leader is only where clients go, and two gateways can both serve a partition,
-//! so all locks are with the groups' coordinator. They outlast a move of the leader.
+//! Kafka keeps the locks at a partition's leader. Here a leader is only the place to which clients are sent, and two
+//! gateways can serve the same partition. So the groups' coordinator holds all locks, and they survive a move of the
+//! leader.
 //!
 //! | module | holds |
 //! |---|---|
 //! | [`sessions`] | which partitions each member fetches from at this gateway |
-//! | `calls` | what a gateway asks of the coordinator, and how it gets there |
+//! | `calls` | a gateway's requests to the coordinator, and how they travel there |
 //! | `coordinating` | the coordinator's answers |
 //! | `log` | a partition's ledger, as the state machine sees it |
-//! | [`dead_letters`] | writes what groups reject or give up to their topics for that |
+//! | [`dead_letters`] | writing the records that groups reject or give up to their dead-letter topics |
 //! | [`reading`] | the batches of acquired records |
 
 mod calls;
@@ -51,7 +52,7 @@ pub struct Shares {
 /// A member of a group that the client may read with.
 #[derive(Clone)]
 pub struct Member {
-    /// The group.
+    /// The share group, which the client is authorised to use.
     pub group: Authorised<GroupId>,
     /// The id that the member has made for itself.
     pub id: Arc<String>,
@@ -66,7 +67,7 @@ impl Shares {
         shares
     }
 
-    /// Locks records for a member. It does not wait for any.
+    /// Locks records for a member. It does not wait for records to arrive.
     pub async fn acquire(&self, member: &Member, demand: Demand) -> Result<Acquisition, Refusal> {
         match self.call(member, Step::Acquire(demand)).await? {
             Reply::Acquired(acquisition) => Ok(acquisition),
@@ -86,7 +87,7 @@ impl Shares {
         }
     }
 
-    /// Gives back what was acquired and is not delivered. If that fails, the locks expire.
+    /// Gives back the records that were acquired but not delivered. If that fails, their locks expire.
     pub async fn report(&self, member: &Member, partitions: Vec<(LedgerId, Unserved)>) {
         if let Err(refusal) = self.call(member, Step::Report(partitions)).await {
             tracing::debug!(group = member.group.as_str(), ?refusal, "undelivered records stay locked");

@@ -1,4 +1,4 @@
-//! Reads the batches of acquired records, and finds out which of these the member really gets.
+//! This module reads the batches of acquired records, and works out which of those records the member really gets.
 
 use crate::exchange::Exchange;
 use crate::exchange::deliver::{self, Isolation};
@@ -24,7 +24,7 @@ const EVENTS_BYTES_MAX: usize = 64 << 10;
 /// Where a partition's batches come from.
 #[derive(Clone)]
 pub enum Source {
-    /// Its ledger and the connectors.
+    /// A partition, whose entries come from its ledger and whose payloads come from the connectors.
     Partition(Partition),
     /// The organisation's event log.
     Events,
@@ -44,7 +44,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// None of these records.
+    /// Returns a delivery in which none of the acquired records is delivered.
     pub fn refused(acquired: &[Acquired], refusal: Refusal) -> Self {
         Delivery { refusal: Some(refusal), ..divide(acquired, &[], Offset::MIN) }
     }
@@ -126,7 +126,8 @@ impl Source {
     }
 }
 
-/// Which of a batch's offsets have a record. Only one that compaction or an erasure has thinned is opened.
+/// Returns the ranges of a batch's offsets that have a record. The batch is decoded only if compaction or an erasure
+/// has removed some of its records.
 async fn records_of(batch: &Stamped, offsets: Range<Offset>) -> Vec<Range<Offset>> {
     let header = batch.header();
     if header.is_control() || !batch.has_records() {

@@ -1,6 +1,8 @@
-//! Share sessions: the partitions that a member fetches from at this gateway. Each request names only the changes.
+//! This module keeps share sessions, which record the partitions that a member fetches from at this gateway. Each
+//! request then names only the changes.
 //!
-//! A session ends when its member closes it, or with the connection that opened it. Its records are then released.
+//! A session ends when its member closes it, or when the connection that opened it ends. The session's records are then
+//! released.
 
 use super::{Member, Shares};
 use crate::session::Lifetime;
@@ -28,7 +30,7 @@ pub(super) struct Sessions {
 }
 
 struct ShareSession {
-    /// Of the next request.
+    /// The epoch that the next request must have.
     epoch: i32,
     partitions: BTreeSet<Key>,
     /// Dropped with the session, which ends the wait for its connection.

@@ -1,4 +1,5 @@
-//! Changes that owners make to their topics: adding and moving partitions, altering settings, and deletion.
+//! This module carries out the changes that owners make to their topics: adding and moving partitions, altering
+//! settings, and deletion.
 
 use super::Topics;
 use crate::access::Authorised;
@@ -21,10 +22,12 @@ use waybill_types::access::AlterSettings;
 use waybill_types::entry::{AddPartitions, MovePartitions, SystemChange};
 use waybill_types::{NodeId, OrgId, Outcome, Rejection, Rules, TopicId};
 
-/// How long a change of `waybill.ordering` waits for the new replicas to take over. It succeeds without that too.
+/// How long a change of `waybill.ordering` waits for the new replicas to take over. The change succeeds even if they
+/// take longer.
 const MOVE_WAIT: Duration = Duration::from_secs(10);
 
-/// Says who has yet to agree that a topic's owner orders it, and how.
+/// Builds the error that names the partners who have yet to agree that the topic's owner sequences it alone, and says
+/// how they can agree.
 fn without_consent(refusal: Refusal, topic: &Topic, partners: &BTreeSet<&OrgId>) -> Failure {
     let partners = Vec::from_iter(partners.iter().map(|org| org.as_str())).join(", ");
     let owner = &topic.owner;
@@ -144,7 +147,8 @@ impl Topics {
         let deadline = Instant::now() + timeout;
         let id = planned.topic.id;
         let count = planned.topic.partitions.len();
-        // With three nodes, only an operator gives a partition one.
+        // Once the organisation has three nodes, only an operator places a partition on a single node. Record that
+        // choice, so that the partition does not grow to three replicas.
         if let Some(topic) = self.ledgers.system().topic(id).filter(|_| self.ledgers.consensus.organisation_size() >= 3)
         {
             let added: Vec<_> = (0..).zip(planned.topic.partitions.clone()).skip(topic.partitions.len()).collect();
@@ -174,8 +178,8 @@ impl Topics {
         Ok(())
     }
 
-    /// Moves partitions of a topic of ours to other nodes. Returns once the move is ordered, without waiting for those
-    /// nodes to copy the ledgers.
+    /// Moves partitions of a topic of ours to other nodes. Returns once the move is sequenced, without waiting for
+    /// those nodes to copy the ledgers.
     pub async fn relocate(
         &self,
         topic: &Authorised<NamedTopic>,

@@ -1,4 +1,5 @@
-//! Topics that clients have asked for, and that are created when somebody writes to them.
+//! This module handles *awaited* topics: names that clients have asked for, which appear as empty topics and are
+//! created only when somebody writes to them.
 
 use super::Topics;
 use crate::access::{Authorised, Session};
@@ -31,13 +32,15 @@ impl Topics {
     pub(super) async fn await_topic(&self, name: &str, timeout: Duration) -> Result<bool, Failure> {
         self.check_new_name(name)?;
         let deadline = Instant::now() + timeout;
-        // A partner's topic may have fewer than our default, and some clients do not cope with partitions that vanish.
+        // A full name gets only one partition. The partner's topic may have fewer than our default, and some clients
+        // cannot cope with partitions that vanish.
         let partitions =
             if self.naming.names().is_full_name(name) { 1 } else { self.settings.default_partitions as u32 };
         let topic = AwaitedTopic { id: random_id()?, partitions };
         let Some(change) = self.naming.names().begin_awaiting(name, topic) else { return Ok(false) };
         self.naming.alter(vec![change]).await?;
-        // A topic that has taken the name meanwhile may not have reached this node.
+        // Wait until the name resolves, because a topic that has just taken the name may not have reached this node
+        // yet.
         Ok(self.ledgers.wait_for(deadline, || self.naming.names().find(name).ok().map(|_| true)).await?)
     }
 

@@ -1,4 +1,5 @@
-//! Creates topics by entries on the system ledger, or on the organisation's. A topic is usable once this node's replicas have started.
+//! This module creates topics, with an entry on the system ledger or, for a private topic, on the organisation's
+//! ledger. A topic is usable once this node's replicas of it have started.
 
 use super::Topics;
 use crate::access::Session;
@@ -28,7 +29,8 @@ impl Topics {
         self.plan_with(new, true).map(|(create, _)| create)
     }
 
-    /// Without the system ledger, a topic that may be private begins so. The second value then has the readers that it lacks.
+    /// Plans a topic. If the system ledger cannot be reached, a topic that may be private starts out as a private
+    /// topic. The second value then lists the readers that still have to be granted access.
     fn plan_with(&self, new: &NewTopic, reaches_system: bool) -> Result<(CreateTopic, Option<Vec<OrgId>>), Failure> {
         self.check_new_name(&new.name)?;
         self.naming.names().check_free(&new.name, use_of(new))?;
@@ -56,7 +58,7 @@ impl Topics {
             if is_own_state(&new.name, &new.settings) { Vec::new() } else { self.default_readers(&new.name).collect() };
         let system = self.ledgers.system();
         let mut settings = settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force());
-        // An assignment to other organisations' nodes says more than our default does.
+        // An explicit assignment to other organisations' nodes overrides our default ordering.
         let is_ours = new.assigned.iter().flatten().all(|nodes| system.are_own(&self.ledgers.org, nodes));
         let usual = if system.roster().is_alone() { Ordering::Auto } else { self.settings.default_ordering };
         let default = Some(usual).filter(|_| is_ours && system.rules().know_owner_ordering());
@@ -105,7 +107,7 @@ impl Topics {
         Ok(outcome)
     }
 
-    /// Those of `default.readers` that are in the network, and could pull this topic's batches.
+    /// Returns the organisations in `default.readers` that are in the network and could pull this topic's batches.
     fn default_readers(&self, topic: &str) -> impl Iterator<Item = OrgId> {
         let system = self.ledgers.system();
         let own = &self.ledgers.org;
@@ -208,7 +210,8 @@ impl Topics {
             }
             Outcome::Rejected(Rejection::NotAuthorised) => return Err(Refusal::ClusterDenied.into()),
             Outcome::Rejected(_) => {
-                // Its name may collide with one that was ordered a moment before.
+                // Catch up and check the name again, because it may collide with a topic that was sequenced a moment
+                // earlier.
                 self.ledgers.system_loaded(deadline).await?;
                 self.check_new_name(&new.name)?;
                 let reason = "the system ledger refused it: see the topic's settings and the limits of partitions";
@@ -225,7 +228,7 @@ impl Topics {
         Ok(topic)
     }
 
-    /// Like [`create`](Self::create), at the request of a user who may.
+    /// Like [`create`](Self::create), but for a user who has been authorised. The creation is written to the audit log.
     pub async fn create_for(
         &self,
         session: &Session,
@@ -248,7 +251,7 @@ impl Topics {
         self.naming.names().check_free(name, Use::Write)?;
         match self.create_for(session, &NewTopic::named(name), timeout).await {
             Err(Failure { refusal: Refusal::TopicExists, .. }) => {
-                // Ordered before ours, and perhaps not known here yet.
+                // Another creation was sequenced before ours, and this node may not know that topic yet.
                 let found = || self.naming.names().find(name).ok().map(|found| found.topic);
                 let topic = self.ledgers.wait_for(deadline, found).await?;
                 self.wait_until_started(&topic, deadline).await?;

@@ -1,4 +1,5 @@
-//! Installs a module, and binds topics to it. One that is for private topics stays at home until a topic of the system ledger names it.
+//! This module installs a contract's WebAssembly module, and binds topics to it. A module that is meant for private
+//! topics stays within the organisation until a topic on the system ledger names it.
 
 use crate::topics::Topics;
 use bytes::Bytes;

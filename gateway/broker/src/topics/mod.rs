@@ -1,4 +1,4 @@
-//! The organisation's topics: creating, altering and deleting them, and binding them to contracts.
+//! This module creates, alters and deletes the organisation's topics, and binds them to contracts.
 
 mod alter;
 mod awaited;
@@ -31,14 +31,16 @@ pub fn clamp_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(timeout_ms.clamp(1_000, 120_000) as u64)
 }
 
-/// One ledger orders all changes of a topic's names, which makes conditional writes atomic.
+/// Returns the error for a topic of files with several partitions. A single ledger must sequence all changes to the
+/// files' names, so that conditional writes are atomic.
 fn one_partition() -> Failure {
     Failure::new(Refusal::InvalidPartitions, "a topic of files has one partition")
 }
 
-/// Refuses a request whose topics have more partitions than an organisation may. Each would be planned before the ledger refused it.
+/// Refuses a request whose topics together have more partitions than an organisation may have. Without this check,
+/// every partition would be planned before the ledger refused it.
 pub fn check_total(counts: impl Iterator<Item = i32>) -> Result<(), Failure> {
-    // A count that is too high by itself is refused for its topic alone.
+    // A count that is out of range counts as 1 here, so that only its own topic is refused.
     let total: usize = counts.map(|count| if (1..=PARTITIONS_MAX).contains(&count) { count as usize } else { 1 }).sum();
     if total <= PARTITIONS_PER_ORGANISATION_MAX {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Puts a transaction's marker on a partition.
+//! This module writes a transaction's marker to a partition, and lets a node wait until its replica has all our
+//! markers.
 
 use std::time::Duration;
 use waybill_consensus::replica::ReplicaHandle;
@@ -27,7 +28,7 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
         {
             return;
         }
-        // A transaction can name a partition and never write to it.
+        // Start a dormant partition, because a transaction can name a partition without ever writing to it.
         if ledgers.consensus.following().is_dormant(ledger)
             && let Err(error) = budgets::change(&ledgers.consensus, PartnerChange::Use([ledger.topic].into())).await
         {
@@ -63,7 +64,8 @@ pub async fn catch_up(ledgers: &Ledgers, replica: &ReplicaHandle) -> bool {
     let may_have_some = super::are_in_use(ledgers)
         && reader.rules().is_some_and(Rules::know_txns)
         && reader.config().is_some_and(|config| may_write(&config, org) && may_read(&config, org));
-    // A barrier: it executes after everything decided before.
+    // This entry names no transaction. It serves as a barrier, because it executes after everything that was decided
+    // before it.
     let question = LedgerEntry::Expired(TxnId::none_of(org.clone()));
     !may_have_some || is_executed(replica, "a barrier", question).await
 }

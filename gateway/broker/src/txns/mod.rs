@@ -1,5 +1,5 @@
-//! Kafka's transactions. The organisation's ledger decides their outcome. This module submits the steps to it, and
-//! carries its decisions to the partitions.
+//! This module implements Kafka's transactions. The organisation's ledger decides their outcome. This module submits
+//! each step to that ledger, and carries its decisions to the partitions.
 //!
 //! ```text
 //! Produce:  the organisation's ledger has the partition in an open transaction -> Send with that transaction's number
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Any node can repeat any step, so a node can be killed at any point. The group coordinator [finishes](upkeep)
-//! prepared transactions, and aborts those that have timed out.
+//! prepared transactions, and aborts transactions that have timed out.
 
 pub mod markers;
 pub mod upkeep;
@@ -102,7 +102,8 @@ impl TxnCoordinator {
         }
     }
 
-    /// Decides a transaction's end. Waiting a moment for its markers lets the producer read its own records, and begin the next one at once.
+    /// Decides whether a transaction commits or aborts. It then waits briefly for the markers, so that the producer can
+    /// read its own records and begin its next transaction at once.
     pub async fn end(
         self: &Arc<Self>,
         id: &Authorised<TransactionalId>,

@@ -1,4 +1,5 @@
-//! Ends abandoned transactions: our own at their time-out, and partners' when the partition's state machine allows it.
+//! This module ends abandoned transactions. Our own are aborted when they time out, and partners' transactions when the
+//! partition's state machine allows it.
 
 use super::TxnCoordinator;
 use futures_util::stream::{self, StreamExt};
@@ -64,7 +65,8 @@ impl TxnCoordinator {
     }
 
     fn expired<'a>(&self, txns: impl Iterator<Item = (&'a String, &'a Txn)>) -> Vec<(String, TxnStep)> {
-        // An open transaction holds up consumers, so its timeout does not wait for a doubt about the clock. Forgetting an idle id does.
+        // An open transaction holds up consumers, so it times out even while the clock is in doubt. An idle id is
+        // forgotten only when the clock is trusted.
         let now_ms =
             |txn: &Txn| if txn.phase == TxnPhase::Ongoing { self.ledgers.now_ms() } else { self.ledgers.removal_ms() };
         txns.filter(|(_, txn)| txn.has_expired(now_ms(txn)))
@@ -99,7 +101,8 @@ impl TxnCoordinator {
     }
 }
 
-/// On an idle ledger the first block only moves the clock, and the second records the abort.
+/// Asks a partition's ledger to abort an overdue transaction. It may have to ask twice: on an idle ledger the first
+/// block only advances the clock, and the second records the abort.
 async fn record_expiry(replica: ReplicaHandle, txn: TxnId) {
     let ask = || ledgers::order(&replica, LedgerEntry::Expired(txn.clone()));
     let outcome = match ask().await {

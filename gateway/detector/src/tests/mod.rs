@@ -1,4 +1,6 @@
-//! A partner pulls 10 MB in each office hour, from Monday to Friday, and then behaves differently.
+//! These tests teach the detector a regular pattern, and then check what it reports when the pattern changes.
+//!
+//! In that pattern, a partner pulls 10 MB in each office hour from Monday to Friday.
 
 mod replay;
 mod shortfalls;

@@ -1,4 +1,4 @@
-//! A partner's feed runs for five weeks, and then stops or shrinks.
+//! These tests check which shortfalls are reported when a partner's feed runs for five weeks and then stops or shrinks.
 
 use super::replay::Random;
 use super::{DAY, MB, WEEK, office, series};

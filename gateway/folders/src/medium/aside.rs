@@ -1,7 +1,8 @@
-//! A delivered original on its way out of a folder. All calls block.
+//! Moves or deletes a delivered original in two steps. All calls block.
 //!
-//! It is first renamed to `.waybill-aside-SIZE_TIME_HASH/NAME` beside its place, so that a new file of its name cannot be taken for it.
-//! That path says what was delivered, so the work goes on after a crash or a restore without any state.
+//! The original is first renamed to `.waybill-aside-SIZE_TIME_HASH/NAME` in its own folder, so that a new file of the
+//! same name cannot be mistaken for it. That path identifies the delivered file, so the work can continue after a crash
+//! or a restore without any stored state.
 
 use super::folder::{move_to, read, unchanged};
 use super::{Stamp, changed, unless_absent};
@@ -16,7 +17,7 @@ use waybill_types::hex;
 
 const PREFIX: &str = ".waybill-aside-";
 
-/// The folder that has one such original.
+/// The temporary folder that holds one original which has been set aside.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Aside {
     /// The path of the original's own folder.
@@ -24,7 +25,7 @@ pub(crate) struct Aside {
     step: String,
 }
 
-/// What has become of an original that lay aside.
+/// The result of trying to clear an original that was set aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cleared {
     /// It is moved or deleted.
@@ -47,7 +48,8 @@ impl Aside {
         entry.starts_with(PREFIX).then(|| Aside { parent: parent.to_owned(), step: entry.to_owned() })
     }
 
-    /// Takes an original aside, unless it has changed or is open. Says what is known of its writers afterwards.
+    /// Sets an original aside, unless it has changed or is open for writing. Returns what is known of its writers after
+    /// the rename.
     pub fn take(root: &Root, name: &str, stamp: Stamp) -> io::Result<Writers> {
         let aside = Aside::of(name, stamp);
         let from = unchanged(root, name, stamp)?;
@@ -64,7 +66,8 @@ impl Aside {
         read(&root.descend(&parent)?.enter(&step)?, &name[parent.len()..], range)
     }
 
-    /// Whether an attempt to clear it is worthwhile now: the original has changed, is not there, or is known to be closed.
+    /// Whether it is worth trying to clear the original now, because it has changed, is missing, or is known to be
+    /// closed.
     pub(super) fn is_due(&self, parent: &Root) -> io::Result<bool> {
         let folder = parent.enter(&self.step)?;
         let Some((leaf, stamp)) = self.original(&folder)? else { return Ok(true) };
@@ -77,12 +80,13 @@ impl Aside {
         let Some(parent) = unless_absent(root.descend(&self.parent))? else { return Ok(Cleared::Absent) };
         let Some(folder) = unless_absent(parent.enter(&self.step))? else { return Ok(Cleared::Absent) };
         let Some((leaf, _)) = self.original(&folder)? else {
-            // Its original may be arriving just now.
+            // The removal may fail, because the original may be arriving in this folder just now.
             let _ = parent.remove_folder(&self.step);
             return Ok(Cleared::Absent);
         };
         let place = folder.find(&leaf)?;
-        // In this order, a writer that is gone has left its mark. Opening also has network file systems ask their servers.
+        // Check for writers before taking the stamp, so that the stamp shows the changes of a writer that has just
+        // finished. Opening the file also makes network file systems ask their servers.
         let writers = system::writers(place.open()?);
         let stamp = Stamp::of_file(&place.open()?.metadata()?)?;
 
@@ -93,12 +97,13 @@ impl Aside {
             Some(destination) => move_to(&place, &format!("{}{leaf}", self.parent), stamp, destination)?,
             None => place.remove()?,
         }
-        // A later scan finds what this leaves.
+        // If this fails, a later scan finds the empty folder.
         let _ = parent.remove_folder(&self.step);
         Ok(Cleared::Gone)
     }
 
-    /// Gives the original its name again. Fails with [`io::ErrorKind::AlreadyExists`] while another file has that.
+    /// Renames the original back to its own name. Fails with [`io::ErrorKind::AlreadyExists`] while another file has
+    /// that name.
     pub fn put_back(&self, root: &Root) -> io::Result<()> {
         let parent = root.descend(&self.parent)?;
         let folder = parent.enter(&self.step)?;
@@ -108,7 +113,8 @@ impl Aside {
         parent.remove_folder(&self.step)
     }
 
-    /// The hash tells it from what a file server may leave there, such as `.nfs0001`.
+    /// Finds the original in the temporary folder. The hash of its name distinguishes it from files that a file server
+    /// may leave there, such as `.nfs0001`.
     fn original(&self, folder: &Root) -> io::Result<Option<(String, Stamp)>> {
         let Some(leaf) = folder.entries()?.into_iter().find(|leaf| self.step.ends_with(&hash(leaf))) else {
             return Ok(None);
@@ -118,7 +124,7 @@ impl Aside {
     }
 }
 
-/// Renaming changes a stamp's mark, so that is left out.
+/// Returns the name of the temporary folder for a file. It leaves out the stamp's mark, which a rename changes.
 fn step(leaf: &str, stamp: Stamp) -> String {
     format!("{PREFIX}{}_{}_{}", stamp.size, stamp.modified_ns, hash(leaf))
 }

@@ -1,4 +1,4 @@
-//! The objects below a prefix.
+//! Lists, reads, moves and deletes the objects below a prefix in a bucket.
 
 use super::{Met, Stamp, changed, unless_absent};
 use crate::root::{check_name, is_temporary};
@@ -14,9 +14,9 @@ use tokio::sync::Semaphore;
 use waybill_connector::store::object::{BucketAddress, BucketClient};
 use waybill_types::digest::Hasher;
 
-/// Each takes a connection.
+/// The maximum number of concurrent requests to one bucket. Each takes a connection.
 pub(crate) const REQUESTS_MAX: usize = 32;
-/// S3's limit, which counts the prefix.
+/// S3's limit on the length of a key, which includes the prefix.
 const KEY_BYTES_MAX: usize = 1024;
 const PAGE_KEYS_MAX: usize = 1000;
 const ODD_NAME: &str = "a name has `//`, `..` or a control character: rename that object";
@@ -26,7 +26,7 @@ const ODD_NAME: &str = "a name has `//`, `..` or a control character: rename tha
 #[display("{name}/{prefix}")]
 #[debug("{self}")]
 pub struct Bucket {
-    /// With its scheme.
+    /// The bucket's name with its scheme, such as `s3://accounting`.
     pub(super) name: String,
     pub(super) address: BucketAddress,
     pub(crate) store: Arc<dyn BucketClient>,
@@ -54,14 +54,14 @@ impl Bucket {
         })
     }
 
-    /// Makes a request when its turn has come.
+    /// Makes a request once fewer than `REQUESTS_MAX` are in flight, and removes object keys from its error.
     pub(crate) async fn ask<T>(&self, request: impl Future<Output = Result<T, Error>>) -> io::Result<T> {
         let _turn = self.requests.acquire().await;
         request.await.map_err(without_key)
     }
 
-    /// The client fails a whole page for one key that it cannot represent. So pages shrink until that key is alone, and the listing goes on
-    /// after it.
+    /// Lists all objects below the prefix. The client fails a whole page if it cannot represent one key, so we shrink
+    /// the page until that key is alone, and continue after it.
     pub(crate) async fn list(&self, mut meet: impl FnMut(Met)) -> io::Result<()> {
         let prefix = if self.prefix.as_ref().is_empty() { String::new() } else { format!("{}/", self.prefix) };
         let mut position = PaginatedListOptions::default();
@@ -88,7 +88,8 @@ impl Bucket {
                     source: PathError::EmptySegment { path } | PathError::BadSegment { path, .. },
                 }) if last_odd.as_ref() < Some(&path) => {
                     meet(Met::Odd(path.strip_prefix(&prefix).unwrap_or(&path), ODD_NAME));
-                    // Azure's listings include the key at which they begin. No valid key sorts between these two.
+                    // Azure's listings include the key at which they begin, so append a tab to get past it. No valid
+                    // key sorts between the key and this offset.
                     position = PaginatedListOptions { offset: Some(format!("{path}\t")), ..Default::default() };
                     last_odd = Some(path);
                 }
@@ -97,7 +98,8 @@ impl Bucket {
         }
     }
 
-    /// The last parts of the names of the objects and prefixes directly below a folder, which is the root if it is empty.
+    /// Returns the last name components of the objects and prefixes directly below a folder. An empty `folder` means
+    /// the root.
     pub(crate) async fn children(&self, folder: &str) -> io::Result<Vec<String>> {
         let prefix = if folder.is_empty() { self.prefix.clone() } else { self.key(folder)? };
         let listed = self.ask(self.store.list_with_delimiter(Some(&prefix))).await?;
@@ -130,7 +132,7 @@ impl Bucket {
     }
 
     pub(crate) async fn delete(&self, name: &str, stamp: Stamp) -> io::Result<()> {
-        // One turn for both requests keeps the time between them short.
+        // Hold one permit for both requests, to keep the time between the check and the deletion short.
         let key = self.key(name)?;
         let _turn = self.requests.acquire().await;
         stamp.check(stamp_of(&self.store.head(&key).await.map_err(without_key)?))?;
@@ -156,7 +158,8 @@ fn stamp_of(object: &ObjectMeta) -> Stamp {
     Stamp { size: object.size, modified_ns: object.last_modified.timestamp_nanos_opt().unwrap_or_default(), mark }
 }
 
-/// The client's messages quote keys, so only their gist is kept.
+/// Converts the client's error into a message of our own, because the client's messages quote keys, which must not be
+/// logged.
 fn without_key(error: Error) -> io::Error {
     match error {
         Error::NotFound { .. } => io::Error::new(ErrorKind::NotFound, "there is no such bucket or object"),

@@ -1,4 +1,5 @@
-//! The regular files below a folder. The root is opened anew each time, so it can be unmounted or replaced.
+//! Lists, reads and moves the regular files below a folder. The root is opened again for each operation, so it can be
+//! unmounted or replaced while the node runs.
 
 use super::aside::Aside;
 use super::{Inspected, Met, SECOND_NS, Stamp, changed, unless_absent};
@@ -17,7 +18,7 @@ use waybill_ledger::manifest::NAME_BYTES_MAX;
 use waybill_tasks::blocking;
 use waybill_types::digest::Hasher;
 
-/// A mount that hangs takes no more threads than this.
+/// The maximum number of threads that work in one folder, so that a hanging mount cannot block more.
 const THREADS_MAX: usize = 16;
 
 /// A folder by its path.
@@ -35,7 +36,7 @@ impl Folder {
         Folder { path, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
     }
 
-    /// Its path without links, as far as it exists.
+    /// Returns the folder's path with links resolved, as far as the path exists.
     pub(crate) fn resolved(&self) -> PathBuf {
         let resolve = |above: &Path| Some(above.canonicalize().ok()?.join(self.path.strip_prefix(above).ok()?));
         self.path.ancestors().find_map(resolve).unwrap_or_else(|| self.path.clone())
@@ -66,7 +67,7 @@ impl Folder {
 impl Stamp {
     fn of_times(size: u64, modified: (i64, i64), changed: (i64, i64)) -> Self {
         let ns = |(seconds, ns): (i64, i64)| seconds.wrapping_mul(SECOND_NS).wrapping_add(ns);
-        // Some network file systems keep no time of change.
+        // The mark includes the modification time, because some network file systems keep no change time.
         Stamp { size, modified_ns: ns(modified), mark: Some(ns(changed).wrapping_add(ns(modified))) }
     }
 
@@ -84,8 +85,8 @@ impl Stamp {
     }
 }
 
-/// Goes through all that is below the root, except links and temporary files. `enters` is asked before each folder is listed, with a
-/// path that is empty or ends in `/`. Fails only if the root cannot be listed.
+/// Visits everything below the root, without following links and except for temporary files. `enters` is asked before
+/// each folder is listed, with a path that is empty or ends in `/`. Fails only if the root cannot be listed.
 pub(crate) fn walk(root: &Root, enters: &dyn Fn(&str) -> bool, meet: &mut dyn FnMut(Met)) -> io::Result<()> {
     let mut left = vec![String::new()];
     while let Some(prefix) = left.pop() {
@@ -157,7 +158,7 @@ pub(super) fn move_to(from: &Place, name: &str, stamp: Stamp, destination: &Root
     let mut to = destination.make_way(name)?;
     let second = stamp.second_name(name);
     let mut repeats = 0;
-    // A file that is sent again may have the same time.
+    // The second name may be taken too, since a file that is sent again may have the same modification time.
     while unless_absent(to.metadata())?.is_some() {
         to = destination.find(&if repeats == 0 { second.clone() } else { format!("{second}.{repeats}") })?;
         repeats += 1;

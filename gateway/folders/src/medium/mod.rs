@@ -1,7 +1,7 @@
-//! Folders and buckets, read in one way.
+//! Reads folders and buckets through one interface.
 //!
-//! [`ErrorKind::NotFound`] says that a name has no file, and never that the root is missing. [`ErrorKind::Interrupted`] says that a
-//! file is not as it was seen.
+//! [`ErrorKind::NotFound`] means that there is no file of that name, and never that the root is missing.
+//! [`ErrorKind::Interrupted`] means that a file has changed since it was last seen.
 
 pub(crate) mod aside;
 pub(crate) mod bucket;
@@ -30,9 +30,9 @@ const SECOND_NS: i64 = 1_000_000_000;
 /// A folder, or a prefix in a bucket.
 #[derive(Clone, Debug, derive_more::Display)]
 pub enum Medium {
-    /// Local or mounted.
+    /// A folder on a local disk or a network mount.
     Folder(Arc<Folder>),
-    /// In S3, Google Cloud Storage or Azure Blob Storage.
+    /// A prefix in S3, Google Cloud Storage or Azure Blob Storage.
     Bucket(Arc<Bucket>),
 }
 
@@ -46,41 +46,43 @@ impl PartialEq for Medium {
     }
 }
 
-/// What a listing comes across.
+/// One entry that a listing finds.
 pub(crate) enum Met<'a> {
     File(&'a str, Stamp),
     /// A link, a pipe or a device.
     Special(&'a str),
-    /// An original that lies [aside], and whether it needs attention now.
+    /// An original that has been set [aside], and whether to try clearing it now.
     Aside(aside::Aside, bool),
-    /// A name that cannot be sent, as far as it can be shown, and why.
+    /// A name that cannot be sent, in a printable form, and the reason.
     Odd(&'a str, &'a str),
-    /// Something that may be or hold files.
+    /// An entry that could not be read, and that may be a file or contain files.
     Unreadable(&'a str, io::Error),
 }
 
-/// What a closer look shows of a file.
+/// The facts about a file that are only known once it is opened.
 #[derive(Clone, Copy)]
 pub(crate) struct Inspected {
     pub writers: Writers,
-    /// Its owner, group, mode and link count, whose changes also change its [`Stamp`].
+    /// The file's owner, group, mode and link count. A change to any of them also changes the file's [`Stamp`].
     pub attributes: Attributes,
 }
 
 pub(crate) type Attributes = ((u32, u32), (u32, u64));
 
-/// What shows that a file may have changed, without reading it.
+/// The metadata that shows, without reading a file, whether it may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub size: u64,
     pub modified_ns: i64,
-    /// The time of the inode's last change, which no program can put back, or a hash of the ETag.
+    /// In a folder, the inode's change time, which no program can set back, plus the modification time. In a bucket, a
+    /// hash of the ETag.
     pub mark: Option<i64>,
 }
 codec_struct!(Stamp { size, modified_ns, mark });
 
 impl Stamp {
-    /// Fails unless both describe one state of a file. A bucket's listing may have no ETags, and finer times than its headers.
+    /// Fails unless both stamps describe the same state of a file. A bucket's listing may lack ETags, and its times may
+    /// be finer than those in headers, so without marks only whole seconds are compared.
     pub fn check(self, now: Stamp) -> io::Result<()> {
         let is_same = match self.mark.zip(now.mark) {
             Some((before, after)) => before == after,
@@ -89,7 +91,7 @@ impl Stamp {
         if is_same && self.size == now.size { Ok(()) } else { Err(changed()) }
     }
 
-    /// The name that a moved original gets if its own is taken.
+    /// Returns the name that a moved original gets if its own name is taken at the destination.
     pub fn second_name(self, name: &str) -> String {
         format!("{name}.{}", self.modified_ns)
     }
@@ -120,7 +122,7 @@ impl Medium {
         }
     }
 
-    /// Whether the other is the same, or is within this one.
+    /// Whether `other` is this folder or prefix, or lies within it.
     pub fn contains(&self, other: &Medium) -> bool {
         match (self, other) {
             (Medium::Folder(outer), Medium::Folder(inner)) => inner.resolved().starts_with(outer.resolved()),
@@ -129,7 +131,7 @@ impl Medium {
         }
     }
 
-    /// Whether originals can be moved from here to there.
+    /// Whether originals can be moved from this medium to `other`.
     pub fn can_move_to(&self, other: &Medium) -> bool {
         match (self, other) {
             (Medium::Folder(_), Medium::Folder(_)) => true,
@@ -153,7 +155,8 @@ impl Medium {
         changed_ns.filter(|ns| *ns != 0).unwrap_or(stamp.modified_ns)
     }
 
-    /// In a folder, fails unless the file still has this stamp.
+    /// Opens a file to find its writers and attributes, and fails unless it still has this stamp. An object in a bucket
+    /// has neither, and is not checked.
     pub(crate) async fn inspect(&self, name: &Arc<str>, stamp: Stamp) -> io::Result<Inspected> {
         let name = name.clone();
         match self {
@@ -162,7 +165,7 @@ impl Medium {
         }
     }
 
-    /// Exactly these bytes, and the file's stamp after they were read.
+    /// Reads exactly this range of a file. Also returns the file's stamp after the read.
     pub(crate) async fn read(self, name: Arc<str>, range: Range<u64>) -> io::Result<(Bytes, Stamp)> {
         match self {
             Medium::Folder(folder) => folder.with_root(move |root| folder::read(root, &name, range)).await,
@@ -170,7 +173,8 @@ impl Medium {
         }
     }
 
-    /// A file's chunks from a position on, as long as it has this stamp. There is at least one, which may be empty.
+    /// Streams a file's chunks from a position on, and fails once the file no longer has this stamp. There is at least
+    /// one chunk, which may be empty.
     pub(crate) fn content(&self, name: &Arc<str>, stamp: Stamp, from: u64) -> BoxStream<'static, io::Result<Bytes>> {
         let medium = self.clone();
         let name = name.clone();

@@ -1,7 +1,7 @@
-//! Finds the records that compaction has removed from a partner's batch before the archive has reached it.
+//! Finds the records that compaction removed from a partner's batch before the archive reached it.
 //!
-//! Consumers may have got them, at this node or at another. Each node keeps its earlier copy until the archive has
-//! written the batch, beside the compacted one that a plain read prefers.
+//! Consumers may have read those records, at this node or at another. Each node therefore keeps its earlier copy until
+//! the archive has written the batch, beside the compacted copy that an ordinary read prefers.
 
 use super::setbacks::{Place, Setback};
 use super::writing::{Openings, READ_TIMEOUT};
@@ -19,7 +19,7 @@ pub(super) async fn take_earlier_forms(place: Place<'_>, openings: &mut Openings
     for (offset, opening) in openings {
         if let Some(holder) = take_earlier_form(place, *offset, opening).await? {
             doubtful.push((*offset, holder));
-            // One node that hangs would otherwise cost a time-out for each batch of each attempt.
+            // Stop at the first silent node, which would otherwise cost a time-out for each batch of each attempt.
             if place.is_patient() {
                 break;
             }
@@ -31,7 +31,8 @@ pub(super) async fn take_earlier_forms(place: Place<'_>, openings: &mut Openings
     place.wait_or_go_on(&reason, *offset, doubtful.len()).await
 }
 
-/// Returns a node that may have a still earlier form, and has not answered.
+/// Replaces one batch with the earliest form that our nodes have. Returns a node that has not answered and may have a
+/// still earlier form.
 async fn take_earlier_form(place: Place<'_>, offset: Offset, opening: &mut Opening) -> Result<Option<NodeId>, Setback> {
     let exchange = &place.archive.broker.exchange;
     let node = &place.archive.broker.ledgers.consensus;
@@ -70,7 +71,7 @@ async fn take_earlier_form(place: Place<'_>, offset: Offset, opening: &mut Openi
     Ok(silent.filter(|_| best > earliest))
 }
 
-/// How often a batch had been rewritten when it was as in this copy.
+/// Returns how many times the batch had been rewritten when it had this copy's content.
 fn revision(entry: &BatchEntry, copy: &Opening) -> usize {
     let commitment = copy.commitment();
     entry.all_versions().take_while(|version| version.commitment != commitment).count()

@@ -1,6 +1,7 @@
-//! Each node writes into one folder a day. Afterwards the day is closed with a list of checksums, and gets no further file.
+//! Gives each node one folder per day, and closes past days.
 //!
-//! The list is made from what the folder has, so it also covers what was written just before a crash, or by a node that is lost.
+//! A day is closed with a list of checksums, and gets no further files. The list is made from the folder's contents, so
+//! it also covers files written just before a crash, or by a node that has since been lost.
 
 use super::Archive;
 use super::destination::GENESIS_FILE;
@@ -15,12 +16,13 @@ pub(super) const CHECKSUMS: &str = ".sha256";
 pub(super) struct Days {
     /// The date, and its folder.
     today: Option<(String, String)>,
-    /// The folder that was today's when the others were last closed, and the network's revision then.
+    /// Today's folder and the roster's revision, as they were when past days were last closed.
     closed_at: Option<(String, u64)>,
 }
 
 impl Days {
-    /// The folder for new files. If the clock has gone back to a day that is closed, that day gets a further one.
+    /// Returns the folder for new files. If the clock has gone back to a day that is closed, that day gets an
+    /// additional folder.
     pub async fn today(&mut self, archive: &Archive) -> io::Result<String> {
         let ledgers = &archive.broker.ledgers;
         let now = utc(ledgers.now_ms());
@@ -41,7 +43,7 @@ impl Days {
         Ok(folder)
     }
 
-    /// Closes the days into which nobody writes any more.
+    /// Closes the past days of this node, and the days of nodes that have left the organisation.
     pub async fn close_past(&mut self, archive: &Archive) -> io::Result<()> {
         let now = (self.today(archive).await?, archive.broker.ledgers.system().roster().revision());
         if self.closed_at.as_ref() == Some(&now) {
@@ -59,7 +61,7 @@ impl Days {
     }
 }
 
-/// Whether it is a day of this node, or of one that has left the organisation.
+/// Whether a day's folder belongs to this node, or to a node that has left the organisation.
 pub(super) fn is_ours(archive: &Archive, day: &str) -> bool {
     let ledgers = &archive.broker.ledgers;
     writer_of(day).is_some_and(|node| {
@@ -74,11 +76,11 @@ fn writer_of(day: &str) -> Option<NodeId> {
     parse_utc(date).and(number.parse::<u32>().ok()).and(node.parse().ok()).map(NodeId)
 }
 
-/// Writes the list as `sha256sum` does.
+/// Writes a day's list of checksums, in the format of `sha256sum`.
 async fn close(archive: &Archive, day: &str) -> io::Result<()> {
     let destination = &archive.destination;
     let mut names = destination.list(day).await?;
-    // Desktops and file servers add files of their own, and change them.
+    // List only our own kinds of file. Desktops and file servers add files of their own, and change them later.
     names.retain(|name| [".receipt", ".csv", ".file"].iter().any(|end| name.ends_with(end)) && !name.starts_with('.'));
     let paths = Vec::from_iter(names.iter().map(|name| format!("{day}/{name}")).chain([GENESIS_FILE.to_owned()]));
     let mut list = String::new();

@@ -1,6 +1,7 @@
-//! The archive's folder or bucket. A file appears whole, and is durable when its write returns.
+//! Writes to the archive's folder or bucket. A file appears whole, and is durable when its write returns.
 //!
-//! The archive is known by its `genesis.json`. Without that it counts as away, so nothing is written below an empty mount point.
+//! The archive is recognised by its `genesis.json`. If that file is missing, the archive counts as unavailable, so
+//! nothing is written below an empty mount point.
 
 use crate::medium::bucket::Bucket;
 use crate::medium::folder::Folder;
@@ -27,7 +28,8 @@ use waybill_types::{Digest, NetworkId, NodeId};
 pub(super) const GENESIS_FILE: &str = "genesis.json";
 const README: &str = include_str!("README.txt");
 const PART_BYTES_MIN: u64 = 8 << 20;
-/// On the disk of `data.dir`, the archive leaves a tenth to the node, up to this much.
+/// If the archive shares the disk of `data.dir`, it leaves a tenth of that disk free for the node, up to this many
+/// bytes.
 const LEFT_FREE_BYTES_MAX: u64 = 2 << 30;
 
 pub(super) struct Destination {
@@ -69,7 +71,7 @@ impl Destination {
         }
     }
 
-    /// Whether an archive is there. Creates the folder, unless its disk is away.
+    /// Whether the destination already holds an archive. Creates the folder, unless its disk is not mounted.
     pub async fn is_begun(&self) -> io::Result<bool> {
         if let Medium::Folder(folder) = &self.medium {
             let folder = folder.clone();
@@ -84,7 +86,7 @@ impl Destination {
         }
     }
 
-    /// Writes what a reader needs besides the receipts.
+    /// Starts a new archive, by writing its README and the genesis file.
     pub async fn begin(&self) -> io::Result<()> {
         let path = self.genesis.clone();
         let genesis = blocking(move || Agreement::load(&path)).await.map_err(io::Error::other)?.to_json();
@@ -104,7 +106,7 @@ impl Destination {
         unless_absent(self.medium.stamp(&GENESIS_FILE.into()).await)?.map(drop).ok_or_else(away)
     }
 
-    /// The names of the files and folders in a folder, which is the root if it is empty. They are sorted.
+    /// Returns the sorted names of the files and folders in a folder. An empty `folder` means the root.
     pub async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         let mut names = match &self.medium {
             Medium::Folder(root) => {
@@ -154,7 +156,8 @@ impl Destination {
                 });
             }
         };
-        // At most one file of each kind is unfinished, so the next replaces what a crash has left.
+        // At most one file of each kind is unfinished at a time, so the next file can reuse the temporary name and
+        // replace whatever a crash has left.
         let tag = format!("node{}.{}", self.node, name.rsplit('.').next().unwrap_or_default());
         let name = name.to_owned();
         let data_dir = self.data_dir.clone();
@@ -221,7 +224,8 @@ impl NewFile {
         }
     }
 
-    /// What this leaves is replaced by the next file, or removed by the bucket's lifecycle rules.
+    /// Discards an unfinished file. If that fails, the next file replaces the remains, or the bucket's lifecycle rules
+    /// remove them.
     pub async fn abandon(self) {
         let abandoned = match self {
             NewFile::InFolder { temporary, .. } => blocking(move || temporary.remove()).await,
@@ -236,12 +240,13 @@ impl NewFile {
 
 fn create(folder: &Folder, mount: Option<PathBuf>) -> io::Result<()> {
     mount.or_else(|| mounts::missing_above(&folder.resolved())).iter().try_for_each(|point| mounts::require(point))?;
-    // It may get content, which is not for every user of the machine.
+    // The archive may hold records' content, which other users of the machine must not read.
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o770).create(&folder.path);
     created.map_err(|error| io::Error::other(format!("{folder} cannot be created: {error}")))
 }
 
-/// Partners decide how fast the archive grows, and must not take the node's own room that way.
+/// Fails if the file would leave too little space on the disk of `data.dir`. Partners decide how fast the archive
+/// grows, and must not be able to fill the node's disk that way.
 fn check_room(root: &Root, data_dir: &Path, size: u64) -> io::Result<()> {
     if root.0.metadata()?.dev() != data_dir.metadata()?.dev() {
         return Ok(());

@@ -1,22 +1,24 @@
-//! The receipt archive: the receipts of all that the organisation sends or receives, in a folder or a bucket.
+//! Writes the receipt archive to a folder or a bucket.
+//!
+//! The archive holds the receipts of everything that the organisation sends or receives. It works in rounds:
 //!
 //! ```text
 //! mark each ledger -> let signatures arrive -> write what is due before the marks -> sync the cursors -> report the marks
 //! ```
 //!
-//! Our nodes [keep](waybill_node::unarchived) what lies behind the last report. So a crash at any point can repeat a receipt, and
-//! cannot leave one out. No file is ever changed or removed.
+//! Our nodes [keep](waybill_node::unarchived) everything that the last report does not cover. A crash at any point can
+//! therefore repeat a receipt, but cannot leave one out. No file is ever changed or removed.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `writing` | one receipt, with its index and its files |
-//! | `rewrites` | waiting for the neighbours of erased records |
-//! | `compacted` | finding the records that compaction has removed meanwhile |
-//! | `unsigned` | finding what is stored without our signature on the ledger |
-//! | `setbacks` | waiting for what is missing, and the alert when the archive goes on without it |
+//! | `rewrites` | waiting for a batch with erased records to be rewritten, to archive its other records |
+//! | `compacted` | finding the records that compaction removed before the archive reached them |
+//! | `unsigned` | finding stored batches that lack our signature on the ledger |
+//! | `setbacks` | waiting for missing data, and the alert when the archive continues without it |
 //! | `days` | each day's folder, and its list of checksums |
 //! | `time_stamps` | asking an authority to sign those lists |
-//! | `destination` | writing whole files, and noticing that the archive is away |
+//! | `destination` | writing whole files, and noticing that the archive's disk or bucket is unavailable |
 
 mod compacted;
 mod days;
@@ -59,13 +61,14 @@ use waybill_types::{LedgerId, NodeId, Offset};
 use writing::Receipt;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// By this age a batch usually has its readers' signatures and a countersignature, so that one receipt will do.
+/// How long a round waits after taking its marks. By then a batch usually has its readers' signatures and a
+/// countersignature, so one receipt is enough.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
-/// A partition that still cannot go on after this long raises an alert.
+/// A partition that has been stalled for this long raises an alert.
 const ALERT_AFTER: Duration = Duration::from_secs(15);
 const MARKS_PER_REPORT: usize = 1024;
 
-/// Runs until it is cancelled.
+/// Runs the receipt archive until it is cancelled, and starts a new session after each failure.
 pub(crate) async fn drive(broker: Arc<Broker>, settings: ReceiptArchiveSettings) {
     let archive = Archive {
         status: Status::new(broker.clone(), Check::ReceiptArchivePaused, "", &settings.medium),
@@ -91,7 +94,7 @@ pub(crate) async fn drive(broker: Arc<Broker>, settings: ReceiptArchiveSettings)
     }
 }
 
-/// One archive, over all its sessions.
+/// The parts of a receipt archive that outlive its sessions.
 struct Archive {
     broker: Arc<Broker>,
     settings: ReceiptArchiveSettings,
@@ -102,30 +105,31 @@ struct Archive {
     absences: Absences,
 }
 
-/// From opening the destination until it fails.
+/// One session of the archive, which lasts from opening the destination until the destination fails.
 struct Session<'a> {
     archive: &'a Archive,
     state: Arc<State>,
     days: Days,
-    /// All before these marks is written.
+    /// For each ledger, the mark before which everything has been written.
     passed: BTreeMap<LedgerId, Mark>,
     /// The ledgers with receipts that are written again when a witness has signed, or a rewritten batch has arrived.
     waiting: BTreeSet<LedgerId>,
-    /// The ledgers that are unable to go on.
+    /// The ledgers in which the archive cannot make progress.
     stalled: HashMap<LedgerId, Stall>,
 }
 
-/// Why a ledger is unable to go on.
+/// The reason why the archive cannot make progress in a ledger, and since when.
 struct Stall {
     since: Instant,
-    /// When that becomes an alert.
+    /// When the stall raises an alert.
     alert_at: Instant,
     reason: String,
 }
 
 impl Archive {
     async fn follow(&self) -> io::Result<Infallible> {
-        // First of all, so that payloads are kept while the destination is away.
+        // Announce the archive before opening it, so that our nodes keep payloads even while the destination is
+        // unavailable.
         self.report(&BTreeMap::new()).await;
         let state = self.open().await?;
         let (days, passed, waiting, stalled) = Default::default();
@@ -141,7 +145,8 @@ impl Archive {
             let ledgers = global.ledgers().into_iter().map(|(ledger, _)| ledger).chain(deleted.iter().copied());
             let mut marks: BTreeMap<_, _> = ledgers.map(|ledger| (ledger, self.mark(ledger))).collect();
             marks.retain(|ledger, mark| session.passed.get(ledger) != Some(&*mark) || session.waiting.contains(ledger));
-            // A deleted topic's last blocks may be late, so it is looked at until it has stood still for a round.
+            // A deleted topic's last blocks may arrive late, so keep checking its ledgers until their marks have not
+            // changed for a round.
             deleted.retain(|ledger| marks.get(ledger).is_some_and(|mark| session.passed.get(ledger) != Some(mark)));
             sleep(settled_after).await;
             session.round(marks).await?;
@@ -149,7 +154,8 @@ impl Archive {
         }
     }
 
-    /// Opens the state and the destination. One that an earlier node has written is continued.
+    /// Opens the state and the destination. If an earlier node has already written to the destination, the archive
+    /// continues from that node's marks.
     async fn open(&self) -> io::Result<Arc<State>> {
         let node = &self.broker.ledgers.consensus;
         let state = open_state(self.broker.dir.join("folders").join(format!("receipts-{:016x}", self.id.1))).await?;
@@ -173,14 +179,15 @@ impl Archive {
         Ok(state)
     }
 
-    /// Whether that is the same archive at a node which this one replaces.
+    /// Whether `other` is this same archive, run by a node that has been dismissed or that this node replaces.
     fn succeeds(&self, other: &SinkId) -> bool {
         let is_gone = self.broker.restore_catch_up.predecessor() == Some(other.0)
             || unarchived::is_dismissed(&self.broker.ledgers.consensus, other.0);
         other.1 == self.id.1 && is_gone
     }
 
-    /// Tells our nodes of the archive, and of the marks that they do not know. What fails is repeated with the next round.
+    /// Tells our nodes that the archive exists, and reports the marks that they do not know yet. Returns false if a
+    /// report fails; the next round repeats it.
     async fn report(&self, passed: &BTreeMap<LedgerId, Mark>) -> bool {
         let node = &self.broker.ledgers.consensus;
         let has_content = self.settings.has_content;
@@ -212,22 +219,23 @@ impl Archive {
         finding.await.map_err(Setback::unavailable)
     }
 
-    /// Gets the last blocks of a deleted topic from our other nodes, whose consumers may have read on while this one
-    /// was away. Returns a node that may have more than it has supplied.
+    /// Copies the last blocks of a deleted topic from our other nodes, whose consumers may have read further while this
+    /// node was down. Returns a node that may have more blocks than it has supplied.
     async fn copy_deleted_ledger(&self, ledger: LedgerId) -> Result<Option<NodeId>, Setback> {
         let node = &self.broker.ledgers.consensus;
         let mut silent = None;
         for sibling in siblings::connectors(node) {
             let has_answered = node.responds(sibling)
                 && node.copy_deleted_ledger(sibling, ledger).await.map_err(Setback::unavailable)?;
-            // An earlier release does not say that it has no more blocks.
+            // A node of an earlier release never confirms that it has no more blocks, so we do not wait for it.
             let can_answer = node.links().about(sibling).is_none_or(|about| about.rules.serve_deleted_ledgers());
             silent = silent.or((!has_answered && can_answer).then_some(sibling));
         }
         Ok(silent)
     }
 
-    /// The system ledger has no topic, and a private one no receipts.
+    /// Returns a ledger's topic, unless there are no receipts to write: the system ledger has no topic, and a private
+    /// topic has no receipts.
     fn shared_topic(&self, ledger: LedgerId) -> Option<Arc<KnownTopic>> {
         self.broker.ledgers.consensus.global().topic_by_id(ledger.topic).filter(|known| !known.topic.is_at_home())
     }
@@ -239,7 +247,7 @@ impl Archive {
 }
 
 impl<'a> Session<'a> {
-    /// Writes what is due before these marks. A ledger that cannot go on does not hold up the others.
+    /// Writes the receipts that are due before these marks. A stalled ledger does not hold up the others.
     async fn round(&mut self, marks: BTreeMap<LedgerId, Mark>) -> io::Result<()> {
         let archive = self.archive;
         let node = &archive.broker.ledgers.consensus;
@@ -251,7 +259,8 @@ impl<'a> Session<'a> {
                 if archive.takes(&known.topic) { self.pass(&known.topic, ledger, mark).await } else { Ok(()) };
             match outcome {
                 Ok(()) => {
-                    // A deleted topic's last blocks can come after its deletion, and their payloads must stay until the next round.
+                    // A deleted topic's last blocks can arrive after its deletion. If the mark has moved, do not report
+                    // it, so that their payloads stay until the next round.
                     let is_overtaken = mark.deleted_before == Mark::DELETED && archive.mark(ledger) != mark;
                     if !is_overtaken {
                         self.passed.insert(ledger, mark);
@@ -260,7 +269,7 @@ impl<'a> Session<'a> {
                 }
                 Err(Setback::Destination(error)) => return Err(error),
                 Err(Setback::Unavailable(reason)) => self.note_stall(&known.topic, ledger, &reason, ALERT_AFTER),
-                // Partners and single nodes are away for a while in ordinary use.
+                // It is normal for a partner or a single node to be down for a while, so this alert comes later.
                 Err(Setback::Waiting(reason)) => self.note_stall(&known.topic, ledger, &reason, PATIENCE / 2),
             }
         }
@@ -300,17 +309,18 @@ impl<'a> Session<'a> {
         Place { archive: self.archive, topic, ledger, waited }
     }
 
-    /// Writes all that is due in one ledger before a mark.
+    /// Writes all receipts that are due in one ledger before a mark.
     async fn pass(&mut self, topic: &Topic, ledger: LedgerId, mark: Mark) -> Result<(), Setback> {
         let archive = self.archive;
         let node = &archive.broker.ledgers.consensus;
         let org = &archive.broker.ledgers.org;
-        // A mark takes a deleted topic whose rows are damaged for an empty one.
+        // Check the rows first, because a mark would mistake a deleted topic with damaged rows for an empty topic.
         node.global().check_readable(ledger.topic).map_err(Setback::unavailable)?;
         let stored = self.state.read::<Cursor>(Row::Archived(ledger))?;
         let reported =
             node.organisation().receipt_archives().get(&archive.id).and_then(|it| it.marks.get(&ledger).copied());
-        // A mark counts all as deleted during a revocation, which takes no payload away.
+        // During a revocation a mark counts everything as deleted, although no payload is removed. The ledger's own
+        // deletion point therefore limits `kept_from`.
         let released = archiving::released_before(node.global(), ledger, org, reported.unwrap_or(mark));
         let kept_from = released.min(node.global().deleted_before(ledger));
         let has_new_deletion = mark.deleted_before == Mark::DELETED && reported != Some(mark);
@@ -344,7 +354,8 @@ impl<'a> Session<'a> {
         self.place(topic, ledger).wait_or_go_on(&reason, mark.next_offset, 1).await
     }
 
-    /// Writes one receipt for those of the batches that we have sent and one for the others, and then saves the cursor.
+    /// Writes one receipt for the due batches that we have sent and one for those that we have received, and then saves
+    /// the cursor.
     async fn write(
         &mut self,
         topic: &Topic,

@@ -1,5 +1,7 @@
-//! A batch with an erased record has no content to archive until its sender has rewritten it, which can take as long as the sender is
-//! away. Its other records are written then.
+//! Waits for batches with erased records to be rewritten.
+//!
+//! Such a batch has no content to archive until its sender has rewritten it, which can take as long as the sender is
+//! down. The archive writes the batch's remaining records once the rewrite has arrived.
 
 use super::Archive;
 use super::setbacks::Setback;
@@ -9,7 +11,8 @@ use waybill_ledger::organisation::sinks::Mark;
 use waybill_node::own_batches::{self, Erased};
 use waybill_types::{LedgerId, Offset};
 
-/// Whether some of the records of the batch at this offset are erased, and others may be left. Files go whole.
+/// Whether a rewrite is expected for the batch at this offset, because only some of its records are erased. A file is
+/// always erased whole.
 pub(super) fn is_expected(archive: &Archive, ledger: LedgerId, offset: Offset) -> Result<bool, Setback> {
     let node = &archive.broker.ledgers.consensus;
     let Some(entry) = own_batches::entry_at(node, ledger, offset).map_err(Setback::unavailable)? else {
@@ -19,7 +22,8 @@ pub(super) fn is_expected(archive: &Archive, ledger: LedgerId, offset: Offset) -
     Ok(!erased.is_empty() && !erased.covers(&entry) && entry.file().is_none())
 }
 
-/// Makes the batches due whose rewrites have arrived, and stops waiting for those that are deleted or erased whole.
+/// Marks the batches whose rewrites have arrived as due, and stops waiting for batches that are deleted or erased
+/// whole.
 pub(super) async fn look_for(
     archive: &Archive,
     ledger: LedgerId,

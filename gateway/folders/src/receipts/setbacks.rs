@@ -1,4 +1,5 @@
-//! What keeps the archive from going on in a ledger. It waits for a while, and never gives up without an alert.
+//! Defines the setbacks that stall the archive in a ledger. The archive waits for a while, and never skips anything
+//! without raising an alert.
 
 use super::Archive;
 use std::fmt::Display;
@@ -8,7 +9,7 @@ use waybill_ledger::findings::Check;
 use waybill_ledger::state_machine::Topic;
 use waybill_types::{LedgerId, Offset};
 
-/// How long a partition waits for evidence, or for a node that is down. Then the archive goes on without.
+/// How long a partition waits for evidence, or for a node that is down. After that the archive continues without it.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3600);
 
 /// Why a receipt is not written now.
@@ -33,13 +34,13 @@ impl From<io::Error> for Setback {
     }
 }
 
-/// The ledger that the archive is at.
+/// The ledger that the archive is working on, with its topic.
 #[derive(Clone, Copy)]
 pub(super) struct Place<'a> {
     pub archive: &'a Archive,
     pub topic: &'a Topic,
     pub ledger: LedgerId,
-    /// How long the ledger has been unable to go on.
+    /// How long the archive has been stalled in this ledger.
     pub waited: Duration,
 }
 
@@ -49,7 +50,8 @@ impl Place<'_> {
         self.waited < PATIENCE
     }
 
-    /// Waits for a node that may have something of these batches. After [`PATIENCE`] it raises the alert instead.
+    /// Stalls the ledger, to wait for a node that may hold some of these batches' data. After [`PATIENCE`] it raises an
+    /// alert instead, and lets the archive continue.
     pub async fn wait_or_go_on(self, reason: &str, first: Offset, batches: usize) -> Result<(), Setback> {
         if self.is_patient() {
             return Err(Setback::Waiting(reason.to_owned()));
@@ -58,7 +60,7 @@ impl Place<'_> {
         Ok(())
     }
 
-    /// Says that the archive goes on without something of these batches.
+    /// Raises the alert that the archive continues without some of these batches' data.
     pub async fn alert(self, reason: &str, first: Offset, batches: usize) {
         let reason = format!("{}.{}-{}: {reason}", self.topic.owner, self.topic.name, self.ledger.partition);
         let offset = Some(("offset", first.unsigned_abs()));

@@ -1,7 +1,8 @@
-//! Has an authority sign the time at which each closed day's checksums existed (RFC 3161).
+//! Asks an authority for a time stamp on each closed day's checksums (RFC 3161).
 //!
-//! It works beside the writing, from what the archive has, so an authority that is down delays nothing else. The answer is stored as
-//! it came. Whether its signer deserves trust is decided by whoever verifies it, with the authority's root certificate.
+//! This runs beside the writing of receipts, and finds its work by listing the archive, so an authority that is down
+//! delays nothing else. The response is stored unchanged. Whether its signer is trustworthy is for the verifier to
+//! decide, with the authority's root certificate.
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -24,14 +25,14 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 const ALERT_EVERY: Duration = Duration::from_secs(3600);
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// An answer has a few certificates.
+/// The size limit of a response, which contains only a few certificates.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 const SHA_256: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.1");
 const SIGNED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.2");
 const TST_INFO: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.16.1.4");
 
-/// Runs until it is cancelled.
+/// Gets time stamps for days as they are closed, and retries after failures. Runs until it is cancelled.
 pub(super) async fn follow(archive: &Archive) {
     let Some(authority) = &archive.settings.authority else { return std::future::pending().await };
     let mut alerted_at = None::<Instant>;
@@ -65,7 +66,8 @@ async fn stamp_closed_days(archive: &Archive, authority: &Url) -> io::Result<()>
     Ok(())
 }
 
-/// Section 3.4. Authorities differ in the media type of their answers, so only the bytes count.
+/// Sends the query over HTTP (RFC 3161, section 3.4). Authorities differ in the media type of their responses, so we
+/// ignore it.
 async fn ask(authority: &Url, query: &Query) -> Result<Vec<u8>, String> {
     let settings = Settings::new(std::slice::from_ref(authority), Proxies::of_process(), TIMEOUT);
     let client = blocking(move || settings.build()).await?;
@@ -83,7 +85,7 @@ async fn ask(authority: &Url, query: &Query) -> Result<Vec<u8>, String> {
 
 struct Query {
     sha256: Digest,
-    /// Tells the answer from a replayed one.
+    /// A random number that distinguishes the response from a replayed one.
     nonce: u64,
 }
 
@@ -93,7 +95,8 @@ impl Query {
         Ok(Query { sha256, nonce: u64::from_be_bytes(nonce) })
     }
 
-    /// `TimeStampReq` of section 2.4.1. It asks for the signer's certificate, so that the root's alone verifies the answer.
+    /// Encodes the `TimeStampReq` of section 2.4.1. It asks for the signer's certificate to be included, so that the
+    /// root certificate is enough to verify the response.
     fn to_der(&self) -> der::Result<Vec<u8>> {
         let sequence = |fields: &[Vec<u8>]| AnyRef::new(Tag::Sequence, &fields.concat())?.to_der();
         let algorithm = sequence(&[SHA_256.to_der()?, AnyRef::NULL.to_der()?])?;
@@ -132,7 +135,7 @@ impl Query {
     }
 }
 
-/// The field at these places of nested values.
+/// Returns a nested field, following one index for each level.
 fn at<'a>(value: AnyRef<'a>, places: &[usize]) -> der::Result<AnyRef<'a>> {
     places.iter().try_fold(value, |outer, place| fields(outer)?.get(*place).copied().ok_or(ErrorKind::Failed.into()))
 }

@@ -1,8 +1,7 @@
-//! Finds the partners' batches that our nodes have stored without a signature on the ledger, before they go out of
-//! reach.
+//! Finds partners' batches that our nodes have stored without our signature on the ledger, before they go out of reach.
 //!
-//! A consumer may have got them. Their signature may still be owed when retention passes, can no longer be recorded
-//! once the topic is deleted, and may be in a block that we do not get after a revocation.
+//! A consumer may have read such a batch. Our signature may still be owed when retention passes, can no longer be
+//! recorded once the topic is deleted, and may be in a block that we do not get after a revocation.
 
 use super::Archive;
 use super::setbacks::{Place, Setback};
@@ -25,8 +24,8 @@ pub(super) fn offsets(archive: &Archive, ledger: LedgerId, before: Mark, now: Ma
     if could_read { before.out_of_reach_before()..now.out_of_reach_before() } else { 0..0 }
 }
 
-/// Takes the first offsets out of a range, and returns those of their batches that are stored, and were unsigned at the
-/// mark.
+/// Removes the first offsets from the range, and returns their batches that our nodes have stored and that were
+/// unsigned at the mark.
 pub(super) async fn take(place: Place<'_>, offsets: &mut Range<Offset>, mark: Mark) -> Result<Vec<Due>, Setback> {
     let Place { archive, ledger, .. } = place;
     let ledgers = &archive.broker.ledgers;

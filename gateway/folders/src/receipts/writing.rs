@@ -1,4 +1,4 @@
-//! Writes one receipt, the files whose manifests it has, and an index by which a clerk finds it.
+//! Writes one receipt, the files whose manifests it contains, and a CSV index by which a clerk can find it.
 
 use super::days::Days;
 use super::setbacks::{Place, Setback};
@@ -26,10 +26,11 @@ use waybill_types::digest::Hasher;
 use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long it asks again for content that another of our nodes may be about to serve.
+/// How long the archive keeps asking for content that another of our nodes may be about to serve.
 const ASKED_AGAIN_FOR: Duration = Duration::from_secs(5);
 const INDEX_COLUMNS: [&str; 6] = ["first_offset", "last_offset", "sent_utc", "sender", "key", "file"];
-/// A batch's rows in the index take at most this many times its own size: a small one can unpack to millions of records.
+/// A batch's rows in the index take at most this many times the batch's own size, since a small batch can decompress to
+/// millions of records.
 const INDEX_GROWTH_MAX: usize = 32;
 const KEY_BYTES_MAX: usize = 1024;
 
@@ -37,7 +38,7 @@ const KEY_BYTES_MAX: usize = 1024;
 pub(super) struct Receipt<'a> {
     pub place: Place<'a>,
     pub direction: Direction,
-    /// In the order of their offsets.
+    /// The batches, in the order of their offsets.
     pub due: Vec<Due>,
     /// Payloads before this offset were deleted before the archive could keep them.
     pub kept_from: Offset,
@@ -47,7 +48,7 @@ pub(super) struct Receipt<'a> {
 pub(super) type Openings = BTreeMap<Offset, Opening>;
 
 impl Receipt<'_> {
-    /// Writes it, and notes in the cursor what it still lacks.
+    /// Writes the receipt, and notes in the cursor which rewrites and countersignatures it still lacks.
     pub async fn write(&self, days: &mut Days, cursor: &mut Cursor) -> Result<(), Setback> {
         let node = &self.place.archive.broker.ledgers.consensus;
         let wanted = Vec::from_iter(self.due.iter().filter(|due| self.takes_content(due)));
@@ -137,12 +138,12 @@ impl Receipt<'_> {
         settings.has_content && due.wants_content() && (settings.has_sealed || due.batch.send.sealing().is_none())
     }
 
-    /// Whether an earlier receipt was the one for its content.
+    /// Whether the batch's content belonged in an earlier receipt.
     fn has_had_content(&self, due: &Due) -> bool {
         due.cause == Cause::TxnEnded || due.cause == Cause::Signed && self.direction == Direction::Sent
     }
 
-    /// Returns the receipt with the batches that are in it.
+    /// Builds the receipt, and returns it with the batches whose content it includes.
     async fn export(&self, openings: Openings) -> Result<(Vec<u8>, Exported, Openings), ExportError> {
         let ledgers = &self.place.archive.broker.ledgers;
         let partition = self.place.ledger.partition;
@@ -159,8 +160,8 @@ impl Receipt<'_> {
         blocking(move || export(&global, (id, &selection), extent, openings)).await
     }
 
-    /// The replicas of a topic that exists are waited for without limit. Those of a deleted one may have no link to us
-    /// any more.
+    /// Whether to keep waiting for a node that knows what was erased. We wait without limit while the topic exists. The
+    /// replicas of a deleted topic may no longer have a link to us.
     fn can_learn_of_erasures(&self) -> bool {
         self.place.is_patient() || !self.place.archive.broker.ledgers.system().is_deleted(self.place.ledger.topic)
     }
@@ -185,8 +186,8 @@ impl Receipt<'_> {
             if let Some(sibling) = siblings.into_iter().find(|sibling| !node.responds(*sibling)) {
                 return Err(Setback::Unavailable(format!("offset {first} may be at node {sibling}, which is down")));
             }
-            // A node that is up can still fail to serve its copy, as when its store is down or its clock and ours
-            // differ.
+            // A node that is up can still fail to serve its copy, for example when its store is down or its clock
+            // differs from ours.
             for (offset, found) in
                 offsets.iter().zip(self.place.archive.whereabouts(self.place.ledger, &offsets).await?)
             {
@@ -201,8 +202,8 @@ impl Receipt<'_> {
         Ok(missed)
     }
 
-    /// A batch's manifest, if the file's bytes are due with it: once, and of a partner's file after we have checked it,
-    /// or when it goes out of reach.
+    /// Returns a batch's manifest if the file's bytes are to be archived with this receipt. Each file is archived once.
+    /// A partner's file is due after we have checked it, or when it goes out of reach.
     fn manifest_to_follow(&self, Due { batch, cause }: &Due, openings: &Openings) -> Result<Option<Manifest>, Setback> {
         let ledgers = &self.place.archive.broker.ledgers;
         let opening = openings.get(&batch.base_offset).filter(|_| batch.send.is_manifest() && *cause >= Cause::Checked);
@@ -225,7 +226,7 @@ impl Receipt<'_> {
         }
     }
 
-    /// False if our nodes do not have all of the file.
+    /// Copies a file into the archive. Returns false if our nodes do not have all of it.
     async fn write_file(&self, batch: &SentBatch, manifest: &Manifest, name: &str) -> Result<bool, Setback> {
         let opening =
             Box::pin(OwnContent::open(&self.place.archive.broker.exchange, self.place.ledger, batch, manifest));
@@ -254,7 +255,7 @@ impl Receipt<'_> {
     }
 }
 
-/// Those of the batches at these ascending offsets that our nodes have.
+/// Reads the batches at these ascending offsets from our nodes, leaving out batches that none of them has.
 pub(super) async fn read_own(archive: &Archive, ledger: LedgerId, offsets: &[Offset]) -> Result<Openings, Setback> {
     let mut openings = Openings::new();
     let mut next = 0;
@@ -278,7 +279,8 @@ pub(super) async fn read_first_own(
     read.await.map_err(|refusal| Setback::Unavailable(format!("our store: {refusal:?}")))
 }
 
-/// A batch that its sender has made unreadable gets only its evidence.
+/// Exports a receipt with as much content as possible. A batch that its sender has made unreadable is included with its
+/// evidence only.
 fn export(
     global: &GlobalLedger,
     (id, selection): (TopicId, &Selection),
@@ -288,7 +290,7 @@ fn export(
     while !openings.is_empty() {
         match export_content_in_memory(global, id, selection, extent, read_for_receipt, &openings) {
             Ok((receipt, exported)) => return Ok((receipt, exported, openings)),
-            // Compaction has left no record in them.
+            // Compaction has left no record in these batches, so export only the evidence.
             Err(ExportError::NoContent) => break,
             Err(ExportError::DoesNotVerify(VerifyError::Content { offset, .. })) => {
                 let unreadable = openings.range(..=offset).next_back().map(|(first, _)| *first);
@@ -305,7 +307,8 @@ fn export(
     Ok((receipt, exported, openings))
 }
 
-/// A row for each record with a key that the receipt shows, and for each batch without any. A file's key is its name.
+/// Builds the CSV index. It has a row for each keyed record that the receipt shows, and one for each batch without such
+/// records. A file's key is its name.
 fn index(batches: &[SentBatch], openings: &Openings, files: &BTreeMap<Offset, String>) -> String {
     let mut index = csv::header(&INDEX_COLUMNS);
     for batch in batches {
@@ -315,7 +318,7 @@ fn index(batches: &[SentBatch], openings: &Openings, files: &BTreeMap<Offset, St
         let row = |first: Offset, last: Offset, key: &str| {
             csv::row(&[first.to_string().as_str(), &last.to_string(), &sent, batch.sender.as_str(), key, file])
         };
-        // The export has read it, so this does not fail.
+        // This cannot fail, because the export has already read the batch.
         let records =
             openings.get(&first).and_then(|opening| read_for_receipt(&opening.batch).ok()).unwrap_or_default();
         let start = index.len();

@@ -1,15 +1,16 @@
-//! Where a sink begins. It ignores files that were dropped before that, unless its predecessor on another node had yet to write them.
+//! Decides which files a new sink takes. It ignores files that were dropped before it was configured, unless its
+//! predecessor on another node had yet to write them.
 
 use waybill_ledger::organisation::sinks::Unwritten;
 use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_types::{Offset, codec_struct};
 
-/// Times are in milliseconds since 1970.
+/// When a sink began, and what it inherited. Times are in milliseconds since 1970.
 pub(super) struct Began {
     pub configured_ms: u64,
-    /// When it first had access to its topic.
+    /// When the sink first had access to its topic.
     pub opened_ms: u64,
-    /// What its predecessor had yet to write.
+    /// The files that the sink's predecessor had yet to write.
     pub inherited: Option<Unwritten>,
 }
 codec_struct!(Began { configured_ms, opened_ms, inherited });

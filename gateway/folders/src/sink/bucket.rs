@@ -1,4 +1,5 @@
-//! Writes a group of files into a bucket. An object appears whole, and after a crash one with the right bytes counts as written.
+//! Writes a group of files into a bucket. An object appears whole, so after a crash an object with the right bytes
+//! counts as written.
 
 use super::Sink;
 use super::group::{GROUP_BYTES, Outcomes};
@@ -15,11 +16,13 @@ use std::io::{self, ErrorKind};
 use waybill_broker::files::{File, PARTS_MAX};
 
 const PARTS_AT_ONCE: usize = 3;
-/// Parts are in memory, and a file's size is its sender's choice.
+/// The largest part of a multipart upload. Parts are held in memory, and they grow with the file's size, which the
+/// sender chooses.
 const PART_BYTES_MAX: u64 = 128 << 20;
 
 impl Sink {
-    /// Objects appear in order only if they are written one at a time.
+    /// Writes a group to the bucket. If the sink keeps the order, objects are written one at a time, since only then do
+    /// they appear in order.
     pub(super) async fn write_to_bucket(&self, bucket: &Bucket, group: &[Admitted]) -> Result<Outcomes, Failure> {
         let state = &self.session.state;
         state.write(group.iter().flat_map(|it| it.row.clone()));
@@ -39,7 +42,7 @@ impl Sink {
 
     async fn write_object(&self, bucket: &Bucket, it: &Admitted) -> Result<(), Setback> {
         put(bucket, it).await.map_err(|failure| match failure {
-            // It is the bucket that is missing.
+            // `NotFound` on a write means that the bucket itself is missing.
             Failure::Storage(error) if error.kind() == ErrorKind::NotFound => Setback::Stalled(error),
             Failure::Storage(error) => error.into(),
             Failure::Topic(error) => error.into(),
@@ -70,13 +73,13 @@ async fn put(bucket: &Bucket, Admitted { file, name, replaces, .. }: &Admitted) 
     };
     let written: Result<(), Failure> = writing.await;
     if written.is_err() {
-        // The bucket's lifecycle rules remove what this leaves.
+        // If the abort fails, the bucket's lifecycle rules remove the parts.
         let _ = bucket.ask(upload.abort()).await;
     }
     written
 }
 
-/// Some servers want all parts but the last to be of one size.
+/// Uploads a file in parts of exactly `part_bytes`, except for the last, since some servers require equal sizes.
 async fn put_parts(
     bucket: &Bucket,
     file: &File,

@@ -1,4 +1,5 @@
-//! Opens a sink's folder, but not below the mount point of a disk that is away, and says what is under each name.
+//! Opens a sink's folder, and looks up which file occupies each name. It refuses to open a folder below the mount point
+//! of a disk that is not mounted.
 
 use super::names::Occupant;
 use crate::medium::folder::Folder;
@@ -25,8 +26,8 @@ pub(super) struct Disk {
     mount: Option<PathBuf>,
     temporary_dir: Option<PathBuf>,
     pub permissions: Permissions,
-    /// The folder's nearest mount point at the last look. Service managers change their bind mounts between starts, so the state has only
-    /// where a file system begins.
+    /// The folder's nearest mount point at the last check. It is kept only in memory, because service managers change
+    /// their bind mounts between starts. The state stores only where a file system begins.
     last_mount: Mutex<Option<PathBuf>>,
 }
 
@@ -47,14 +48,14 @@ impl Disk {
         self.temporary_dir.as_ref().unwrap_or(&self.folder.path)
     }
 
-    /// Creates the folders if need be.
+    /// Opens the root and the folder for temporary files, and creates them if need be.
     pub async fn open(self: &Arc<Self>, state: &Arc<State>) -> io::Result<Opened> {
         let disk = self.clone();
         let state = state.clone();
         blocking(move || disk.open_now(&state)).await
     }
 
-    /// The folder in which the last session had its temporary files, and its entries.
+    /// Returns the folder in which the last session kept its temporary files, and that folder's entries.
     pub async fn list_last_temporary_dir(self: &Arc<Self>, state: &Arc<State>) -> io::Result<(Root, Vec<String>)> {
         let disk = self.clone();
         let state = state.clone();
@@ -85,7 +86,8 @@ impl Disk {
         looking.await
     }
 
-    /// A file counts as written unless this finds it, so a disk that goes meanwhile must not pass for an empty folder.
+    /// Lists the last session's temporary folder, and then checks the mounts again. A file counts as written unless its
+    /// temporary file is found here, so a disk that is unmounted during the listing must not pass for an empty folder.
     fn list_last_now(&self, opened: Opened, state: &State) -> io::Result<(Root, Vec<String>)> {
         let last = match read_path(state, Row::TemporaryDir)? {
             Some(dir) if dir == self.temporary_dir() => opened.temporary,
@@ -101,7 +103,7 @@ impl Disk {
         self.check_mounts(state)?;
         let root = self.create(&self.folder.path)?;
         let temporary = self.temporary_dir.as_ref().map_or(Ok(root.clone()), |dir| self.create(dir))?;
-        // The disk may have gone just now.
+        // Check again, since the disk may have been unmounted just now.
         self.check_mounts(state)?;
         if temporary.0.metadata()?.dev() != root.0.metadata()?.dev() {
             return Err(io::Error::other("temp.dir is on another file system than path: choose a folder beside it"));
@@ -135,7 +137,8 @@ impl Disk {
             }
         }
 
-        // A mount point is given up only for a deeper one, since the disk may go at any moment.
+        // Replace a known mount point only with a deeper one. The disk may be unmounted at any moment, and we would
+        // then find a mount point above it.
         let is_better = |point: &&Path, than: Option<&Path>| {
             than.is_none_or(|old| {
                 old != *point && (self.mount.is_some() || !path.starts_with(old) || point.starts_with(old))
@@ -168,7 +171,8 @@ fn occupant(root: &Root, name: &str) -> Occupant {
     found.map(|found| Stamp::of_file(&found).map_err(|_| ErrorKind::AlreadyExists.into())).transpose()
 }
 
-/// Whether a part of a name begins with a dot, and the root or a folder on the way to that is a home directory.
+/// Whether a component of the name begins with a dot, and the root or a folder on the way to that component is a home
+/// directory.
 fn is_dot_file_at_home(root: &Folder, name: &str) -> bool {
     let steps = Vec::from_iter(name.split(['/', '\\']));
     let Some(last_dot) =

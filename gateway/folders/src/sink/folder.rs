@@ -1,11 +1,11 @@
 //! Writes a group of files into a folder, each exactly once.
 //!
 //! 1. The temporary files are written, synced and closed.
-//! 2. The state says, durably, that the files are written.
-//! 3. The temporary files are renamed, in order and until one fails.
+//! 2. The state durably records that the files are written.
+//! 3. The temporary files are renamed in order, until a rename fails.
 //!
-//! After a crash, or a rename without an answer, a file has appeared if the state says so and its temporary file is gone. Nothing
-//! depends on whether the file itself is still there.
+//! After a crash, or a rename whose result was lost, a file has appeared if the state says so and its temporary file is
+//! gone. Nothing depends on whether the file itself is still there.
 
 use super::disk::{Disk, Opened, write_path};
 use super::group::{GROUP_BYTES, Outcomes};
@@ -31,9 +31,9 @@ use waybill_broker::files::{File, FileError};
 use waybill_tasks::blocking;
 use waybill_types::Offset;
 
-/// For more files, one sync of a whole local file system is cheaper.
+/// The most files that are synced one by one. For more files, one sync of a whole local file system is cheaper.
 const SYNCED_SINGLY_MAX: usize = 8;
-/// What waits between reading and writing a large file.
+/// The number of chunks that may be queued between reading and writing a large file.
 const CHUNKS_QUEUED: usize = 8;
 const WRITE_BACK_BYTES: u64 = 16 << 20;
 /// Errors that can mean a lost connection to a file server.
@@ -49,7 +49,7 @@ const CONNECTION_ERRORS: [Errno; 8] = [
 ];
 
 impl Sink {
-    /// Makes the files pending again that a crash has left temporary.
+    /// Queues again the files that a crash has left under their temporary names.
     pub(super) async fn recover(&self) -> Result<(), Failure> {
         let Target::Disk(disk) = &self.target else { return Ok(()) };
         let state = &self.session.state;
@@ -84,19 +84,20 @@ impl Sink {
             state.sync().await?;
             let files = Vec::from_iter(written.iter().cloned().zip(places.clone()));
             let permissions = disk.permissions;
-            // While this has the state, no later session can begin its recovery.
+            // This closure keeps the state open, so no later session can begin its recovery until the renames are over.
             let renaming = blocking(move || {
                 let mut failed = files
                     .iter()
                     .enumerate()
                     .find_map(|(at, (it, place))| Some((at, rename(place, &root, it, permissions).err()?)));
                 if let Some((_, error)) = failed.take_if(|(_, error)| leaves_outcome_open(error)) {
-                    // This ends the session, and the next one looks for the temporary file.
+                    // The rename may or may not have happened. End the session, so that the next one looks for the
+                    // temporary file.
                     return Err(error);
                 }
                 let left = failed.iter().flat_map(|(at, _)| &files[*at..]);
                 state.write(left.map(|(it, _)| Pending::row(it.offset(), &it.file.entry.sender, false)));
-                // The nodes give up their copies next.
+                // Make the renames durable, because our nodes will next give up their copies of these files.
                 temporary.sync().map(|()| failed)
             });
             if let Some((at, error)) = renaming.await? {
@@ -113,7 +114,8 @@ impl Sink {
             return Ok(());
         }
         self.session.state.sync().await?;
-        // A file system that has become read-only also refuses to remove what is not there.
+        // Remove only files that exist, because a file system that has become read-only also refuses to remove a
+        // missing file.
         let removing = move || temporaries.iter().filter(|it| it.metadata().is_ok()).try_for_each(Place::remove);
         Ok(blocking(removing).await?)
     }
@@ -141,7 +143,8 @@ fn rename(temporary: &Place, root: &Root, it: &Admitted, permissions: Permission
     }
 }
 
-/// Stops at the first failure. A disk that has no room for a small file is full.
+/// Writes small files under their temporary names, and stops at the first failure. A write error pauses the whole sink,
+/// since a disk that has no room for a small file is full.
 async fn write_small(folder: Root, group: &[Admitted], places: Vec<Place>) -> Outcomes {
     let contents = join_all(group.iter().map(|it| it.file.read(0..u64::MAX).try_collect::<Vec<_>>())).await;
     let writing = blocking(move || {
@@ -173,7 +176,7 @@ async fn write_small(folder: Root, group: &[Admitted], places: Vec<Place>) -> Ou
     writing.await
 }
 
-/// Reads on while a thread writes.
+/// Writes a large file under its temporary name. A thread writes the chunks while this task reads the next ones.
 async fn stream(file: &File, place: Place) -> Result<(), Setback> {
     let (queue, mut queued) = mpsc::channel::<Bytes>(CHUNKS_QUEUED);
     let size = file.manifest.size;
@@ -187,7 +190,7 @@ async fn stream(file: &File, place: Place) -> Result<(), Setback> {
         Ok::<_, FileError>(())
     };
     let writing = blocking(move || {
-        // Each attempt would otherwise fill the disk. Some file systems report no size at all.
+        // Check for space first, or each attempt would fill the disk. Some file systems report no size at all.
         let disk = rustix::fs::fstatvfs(&place.folder.0)?;
         if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < size {
             return Err(Errno::NOSPC.into());
@@ -197,7 +200,7 @@ async fn stream(file: &File, place: Place) -> Result<(), Setback> {
         let mut started = 0;
         while let Some(bytes) = queued.blocking_recv() {
             if let Err(error) = file.write_all(&bytes) {
-                // FUSE and NFS would keep an open file under another name.
+                // Close the file before removing it, since FUSE and NFS would keep an open file under another name.
                 drop(file);
                 let _ = place.remove();
                 return Err(error);

@@ -1,4 +1,5 @@
-//! Files that their senders no longer have. One that the organisation has signed for is written all the same, unless it is erased.
+//! Decides what a sink does with files that their senders no longer have. A file that the organisation has signed for
+//! is still written, unless it is erased.
 
 use super::Sink;
 use super::order::Setback;
@@ -18,7 +19,8 @@ use waybill_types::files::DropReason;
 const SEARCHED_FOR: Duration = Duration::from_secs(15);
 
 impl Sink {
-    /// Why a file is not read at all, if it is dropped. A withdrawal is also noted for [`Self::has_lost_its_data`].
+    /// Returns the reason not to read a dropped file, or `None` if the file should be read. A withdrawal is also noted
+    /// for [`Self::has_lost_its_data`].
     pub(super) fn why_dropped(&self, offset: Offset) -> Result<Option<Setback>, Failure> {
         let Some(manifest) = self.session.manifest(offset)? else {
             return Ok(Some(Setback::Lost(Check::FileMissed, "it has expired".into())));
@@ -30,7 +32,8 @@ impl Sink {
         let reader = self.session.reader()?;
         let now = (reader.executed_height(), Instant::now());
         let (height, _) = self.unwritten.lock().get(offset).map_or(now, |waiting| *waiting.dropped.get_or_insert(now));
-        // Read first: the global ledger then has every signature that came before the drop.
+        // Read this height before looking for our signature. If it is high enough, the global ledger has every
+        // signature that came before the drop.
         let is_certain = self.session.status.broker.ledgers.consensus.global().whole_height(manifest.ledger) >= height;
         let is_ours = self.is_us(&manifest.sender);
         if self.session.topic.is_signed(offset) || is_ours && reason != DropReason::Withdrawn {
@@ -53,7 +56,8 @@ impl Sink {
         }))
     }
 
-    /// Whether a trigger was withdrawn together with data that this sink has not written. Its source sends both again.
+    /// Whether a trigger was withdrawn together with data that this sink has not written. The sender's source then
+    /// sends both again.
     pub(super) fn has_lost_its_data(&self, trigger: &File) -> Result<bool, Setback> {
         let mut now = trigger.clone();
         now.refresh()?;

@@ -1,4 +1,4 @@
-//! Writes consecutive files in groups that share their syncs, until one fails.
+//! Writes consecutive files in groups that share their syncs, until a file fails.
 
 use super::names::Admitted;
 use super::order::Setback;
@@ -11,10 +11,10 @@ use waybill_broker::files::File;
 use waybill_ledger::findings::Check;
 use waybill_types::Offset;
 
-/// The files of a group are in memory together. A larger file is a group of its own, and is streamed.
+/// The size limit of a group, whose files are in memory together. A larger file is a group of its own, and is streamed.
 pub(super) const GROUP_BYTES: u64 = 8 << 20;
 
-/// What has become of the first files of a group. The others have not been tried.
+/// The results for the first files of a group. The remaining files have not been tried.
 pub(super) type Outcomes = Vec<Result<(), Setback>>;
 
 /// The first file that needs another attempt, if there is one.
@@ -65,7 +65,8 @@ impl Sink {
         Ok(stopped)
     }
 
-    /// Takes the next files, whose names no other group may write meanwhile. A trigger must know the outcomes of all before it.
+    /// Takes the next group of files, and claims their names so that no other group writes them at the same time. A
+    /// trigger always starts a new group, because it depends on the outcomes of all earlier files.
     fn claim_group(&self, files: &mut VecDeque<File>) -> Vec<(Key, File)> {
         let mut group = Vec::new();
         let mut bytes = 0_u64;
@@ -121,7 +122,8 @@ impl Sink {
         Ok(stopped)
     }
 
-    /// Says which of these files, which are about to appear, come late or replace a version that nobody took.
+    /// Raises alerts, before these files appear, for those that are late or that replace a version which no application
+    /// has taken.
     pub(super) async fn alert_before_writing(&self, files: &[Admitted]) {
         let Some(sender) = files.first().map(|first| &first.file.entry.sender) else { return };
         if !self.settings.order_timeout.is_zero() {

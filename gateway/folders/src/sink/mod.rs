@@ -1,18 +1,20 @@
-//! Writes each file of a topic into a folder or a bucket, and each sender's in the order of their manifests.
+//! Writes each file of a topic into a folder or a bucket.
 //!
-//! A manifest has a [`Row::Pending`] from its arrival until its file is written and signed for.
+//! Each sender's files are written in the order of their manifests. A manifest has a [`Row::Pending`] from its arrival
+//! until its file is written and signed for. A file that keeps failing *steps aside*, which lets later files go ahead
+//! of it.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `began` | which files a new sink takes |
 //! | `unwritten` | the files that are not written yet |
-//! | `order` | how long a file that fails holds up later ones |
+//! | `order` | how long a failing file holds up later files |
 //! | `group` | consecutive files that share their syncs |
 //! | `gone` | files that their senders no longer have |
-//! | `names` | who may write under a name, and when |
+//! | `names` | which sender may write under a name, and when |
 //! | `folder`, `bucket` | writing a group |
-//! | `disk`, `permissions` | whether a folder is mounted or somebody's home; modes and groups |
-//! | `upkeep` | signing for files that wait, and having the nodes keep them |
+//! | `disk`, `permissions` | whether a folder is mounted or is a home directory; modes and groups |
+//! | `upkeep` | signing for files that wait, and asking the nodes to keep them |
 
 mod began;
 mod bucket;
@@ -60,19 +62,19 @@ struct Sink {
     session: Session,
     settings: SinkSettings,
     target: Target,
-    /// The topic's.
+    /// The organisation that owns the topic.
     owner: OrgId,
     began: Began,
-    /// Until then, files that count as written may still be temporary.
+    /// Whether recovery has finished. Until then, a file that counts as written may still have its temporary name.
     is_recovered: AtomicBool,
     unwritten: Mutex<Unwritten>,
-    /// What has failed there has stepped aside, and is tried again beside the rest.
+    /// The queue of files to write. A file that has stepped aside is retried alongside the others.
     backlog: Backlog,
     /// The names that a group is writing.
     claimed: Mutex<HashSet<Key>>,
-    /// The files that must be read only for the signature.
+    /// The files that must be read only so that we can sign for them.
     unchecked: Backlog,
-    /// The files that were read whole, and when.
+    /// The files that were read whole and await our signature on the ledger, with the time of the read.
     unsigned: Mutex<BTreeMap<Offset, Instant>>,
 }
 
@@ -89,7 +91,7 @@ struct Pending {
 }
 codec_struct!(Pending { sender, is_written });
 
-/// Never returns.
+/// Runs a sink, and starts a new session after each failure. Never returns.
 pub(crate) async fn drive(broker: Arc<Broker>, settings: SinkSettings) {
     let status = Status::new(broker, Check::SinkPaused, &settings.topic, &settings.medium);
     let configured_ms = status.broker.ledgers.now_ms();
@@ -97,7 +99,7 @@ pub(crate) async fn drive(broker: Arc<Broker>, settings: SinkSettings) {
         Medium::Folder(folder) => Target::Disk(Arc::new(Disk::new(folder.clone(), &settings))),
         Medium::Bucket(bucket) => Target::Bucket(bucket.clone()),
     };
-    // Before that, the node may not know that a file was erased.
+    // Wait until the node serves reads. Before that, it may not know that a file was erased.
     status.broker.health.serves_reads().await;
     let mut system = status.broker.ledgers.consensus.system_changed();
     loop {
@@ -110,7 +112,8 @@ pub(crate) async fn drive(broker: Arc<Broker>, settings: SinkSettings) {
         tokio::select! {
             biased;
             () = status.end(failure) => {}
-            // No node keeps a new topic's files for the sink until it has opened that.
+            // Retry as soon as the system ledger changes, because no node keeps a new topic's files for the sink until
+            // the sink has opened the topic.
             Ok(()) = system.changed(), if awaits_topic && !status.has_opened() => {}
         }
     }
@@ -125,7 +128,7 @@ impl Sink {
     ) -> Result<Arc<Self>, Failure> {
         let topic = status.broker.files.open(None, &settings.topic).await?.for_sink();
         let owner = status.broker.ledgers.system().topic(topic.ledger().topic).map(|topic| topic.owner.clone());
-        // Fails unless the organisation may read.
+        // This empty lookup fails unless the organisation may read the topic.
         topic.files_at(&[]).await?;
         let session = status.begin(topic, &format!("sink-{}", hex::encode(&settings.path_hash()))).await?;
         let state = &session.state;
@@ -237,14 +240,15 @@ impl Sink {
 
     fn queue(&self, manifest: &BatchEntry) {
         let offset = manifest.base_offset;
-        // Under the lock, or the row of an earlier writing could be forgotten together with this one.
+        // Write the row under the lock. Otherwise the clean-up after an earlier write of this file could remove the new
+        // row.
         let mut unwritten = self.unwritten.lock();
         unwritten.add(offset, &manifest.sender, manifest.file().unwrap_or(offset), manifest.time_ms);
         self.session.state.write([Pending::row(offset, &manifest.sender, false)]);
         self.backlog.add(&manifest.sender, offset);
     }
 
-    /// What the state says of a file that needs no further attempt.
+    /// Returns the state's rows for a file that needs no further attempt.
     fn rows_of_end(&self, offset: Offset, sender: &OrgId, stage: Stage, reason: &str) -> [Change; 2] {
         [Pending::row(offset, sender, true), Row::Event(offset).set(&self.session.event(stage, reason))]
     }
@@ -257,7 +261,7 @@ impl Sink {
         *sender == self.session.status.broker.ledgers.org
     }
 
-    /// Resolves when an alert about these files of one sender survives a crash.
+    /// Raises an alert about these files of one sender, and resolves once the alert would survive a crash.
     async fn alert(&self, check: Check, offsets: &[Offset], sender: &OrgId, reason: &str) {
         let Some(last) = offsets.last() else { return };
         let reason = format!("a file from {sender}: {reason}");

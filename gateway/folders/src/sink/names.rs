@@ -1,7 +1,8 @@
-//! Who may write under a name, and when.
+//! Decides which sender may write under a name, and when.
 //!
-//! A file that is there is replaced only if the sink wrote these bytes under exactly this name. So it does not matter which
-//! spellings a file system takes for one name, and what a local program has written or changed stays.
+//! An existing file is replaced only if the sink itself wrote those bytes under exactly this name. It therefore does
+//! not matter which spellings a file system treats as one name, and a file that a local program has written or changed
+//! is never replaced.
 
 use super::order::Setback;
 use super::{Sink, Target};
@@ -18,13 +19,14 @@ use waybill_types::{Offset, OrgId, codec_struct};
 
 const IS_THERE: &str = "a file with its name and content is there";
 
-/// The file that is under a name, or why none can be.
+/// The stamp of the file that has a name, `None` if the name is free, or the reason why no file can be written there.
 pub(super) type Occupant = io::Result<Option<Stamp>>;
 
 /// The last file that a sink has begun to put under a name.
 struct Written {
     manifest: Offset,
-    /// Its sender and a keyed hash of its SHA-256. Then those of the file before it, which a crash may have left there.
+    /// The file's sender and a keyed hash of its SHA-256, followed by the same pair for the file that it replaces,
+    /// which a crash may have left in place.
     versions: Vec<(OrgId, Key)>,
 }
 codec_struct!(Written { manifest, versions });
@@ -33,11 +35,11 @@ codec_struct!(Written { manifest, versions });
 #[derive(Clone)]
 pub(super) struct Admitted {
     pub file: File,
-    /// Its own, or a numbered one.
+    /// The name to write: the file's own name, or that name with a version number.
     pub name: String,
     pub replaces: Option<Stamp>,
     pub is_asked_again: bool,
-    /// What must be durable before it appears.
+    /// The change to the state that must be durable before the file appears.
     pub row: Option<Change>,
 }
 
@@ -92,12 +94,12 @@ impl Sink {
         }
 
         if let Some(stamp) = occupant? {
-            // Where each version counts, equal bytes may also be an earlier delivery.
+            // If the sink keeps every version, a file with the same bytes may be an earlier delivery and not this one.
             let may_be_this =
                 !self.keeps_versions() || earlier.as_ref().is_none_or(|earlier| earlier.manifest == offset);
             let versions = earlier.map(|earlier| earlier.versions).unwrap_or_default();
             if may_be_this && self.is_there(file, name, stamp).await? {
-                // Sending the same bytes does not make a local file the sender's.
+                // Keep the earlier `versions`: sending the same bytes must not let a sender replace a local file later.
                 state.write([row.set(&Written { versions, ..written })]);
                 return Err(Setback::Skipped(IS_THERE.into()));
             }
@@ -113,7 +115,7 @@ impl Sink {
         Ok(Admitted { row: Some(row.set(&written)), ..admitted })
     }
 
-    /// What the state says once a file has appeared.
+    /// Returns the state's rows for a file that has appeared.
     pub(super) fn rows_of_written(&self, it: &Admitted) -> [Change; 2] {
         let how = match it.replaces {
             Some(_) => "it has replaced another version",
@@ -148,7 +150,8 @@ impl Sink {
         Ok(())
     }
 
-    /// The number is the manifest's offset, so it grows with each version and is the same after a crash.
+    /// Returns the file's name with a number before its extension. The number is the manifest's offset, so it grows
+    /// with each version and is the same after a crash.
     async fn numbered_name(&self, file: &File) -> Result<String, Setback> {
         let (stem, extension) = split_extension(&file.manifest.name);
         let name = format!("{stem}.{}{extension}", file.entry.base_offset);
@@ -159,7 +162,8 @@ impl Sink {
         }
     }
 
-    /// Which of the sink's own versions is under a file's name, if its sender may replace that.
+    /// Returns the version that occupies the file's name, if the sink wrote it and the file's sender may replace it.
+    /// Fails with `AlreadyExists` otherwise.
     async fn replaceable(
         &self,
         file: &File,
@@ -179,7 +183,8 @@ impl Sink {
             && self.content_of_occupant(file, name, stamp).await? == self.session.state.key(&file.manifest.sha256.0))
     }
 
-    /// A file that waits for its name does not read the same occupant twice.
+    /// Returns a keyed hash of the content of the file that occupies a name. The hash is cached, so that a file that
+    /// waits for its name does not read the same occupant twice.
     async fn content_of_occupant(&self, file: &File, name: &str, stamp: Stamp) -> io::Result<Key> {
         let offset = file.entry.base_offset;
         let is_own_name = name == file.manifest.name;

@@ -1,4 +1,4 @@
-//! Takes a page of one sender's manifests through the sink, in order. A file that fails holds up later ones for a time, and then steps
+//! Writes a page of one sender's files in order. A file that fails holds up later files for a time, and then steps
 //! aside with an alert.
 
 use super::{Sink, Target};
@@ -14,7 +14,7 @@ use waybill_types::{Offset, OrgId};
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// Looking whether a name is free costs little.
+/// The longest pause between checks of whether a name is free. It is short because the check is cheap.
 const NAME_POLL_MAX: Duration = Duration::from_millis(500);
 /// After a failure, files are looked up one at a time, and then in numbers that grow by this factor.
 const GROWTH: usize = 4;
@@ -22,22 +22,22 @@ const GROWTH: usize = 4;
 /// Why an attempt has not written a file.
 #[derive(Debug, derive_more::Display)]
 pub(super) enum Setback {
-    /// For good, and as it should be.
+    /// The file is left out for good, which is expected and needs no alert.
     Skipped(String),
-    /// For good, with this alert.
+    /// The file is left out for good, with this alert.
     #[display("{_1}")]
     Lost(Check, String),
-    /// Something that is not the sink's own is in the way. The file steps aside at once, with an alert.
+    /// An entry that the sink did not write occupies the name or its path. The file steps aside at once, with an alert.
     Taken(&'static str),
-    /// It may not overtake a file that has stepped aside, and so steps aside too.
+    /// The file may not overtake a file that has stepped aside, and so steps aside too.
     Behind(&'static str),
-    /// Nothing has failed, and it is too early.
+    /// Nothing has failed, but the file cannot be written yet.
     Waits(&'static str),
-    /// The topic does not deliver it now.
+    /// The file cannot be read from the topic at the moment.
     Unread(FileError),
-    /// The folder or bucket has not taken this file.
+    /// The folder or bucket has failed to store this file.
     Stalled(io::Error),
-    /// The folder takes no file, so stepping aside would not help.
+    /// The folder cannot store any file, so stepping aside would not help.
     Paused(io::Error),
 }
 
@@ -67,7 +67,8 @@ impl From<io::Error> for Setback {
 }
 
 impl Sink {
-    /// Returns the offsets that have stepped aside. Fails if the state does.
+    /// Writes a page of files, and returns the offsets of those that have stepped aside. Fails if the state cannot be
+    /// read or written.
     pub(super) async fn write_page(&self, mut page: Vec<Offset>) -> Result<Vec<Offset>, Failure> {
         let is_unwritten = |offset: &Offset| self.unwritten.lock().get(*offset).is_some();
         let is_repeated = page.iter().any(|offset| self.unwritten.lock().get(*offset).is_some_and(|it| it.is_aside));
@@ -104,7 +105,7 @@ impl Sink {
         Ok(page)
     }
 
-    /// Ends the attempts at a file if its setback is for good, and otherwise returns that.
+    /// Ends the attempts at a file if its setback is final. Otherwise returns the setback.
     pub(super) async fn unless_final(
         &self,
         offset: Offset,
@@ -152,7 +153,7 @@ impl Sink {
         self.unwritten.lock().get(offset).map(|waiting| waiting.sender.clone())
     }
 
-    /// Returns the alert that is due.
+    /// Records a setback, lets the file step aside if it should, and returns the alert that is due.
     fn note_setback(&self, offset: Offset, setback: &Setback) -> Option<Check> {
         let timeout = self.settings.order_timeout;
         let mut unwritten = self.unwritten.lock();
@@ -165,7 +166,7 @@ impl Sink {
         };
         let is_overdue =
             !matches!(setback, Setback::Paused(_)) && unwritten.is_overdue(offset, Instant::now(), timeout);
-        // A sender withdraws a file whose original has changed, so there is no use in waiting for it.
+        // Do not wait for a file whose original has changed or gone, because its sender will withdraw it.
         let steps_aside = is_overdue
             || matches!(setback, Setback::Taken(_) | Setback::Behind(_) | Setback::Unread(FileError::OriginalGone));
         if steps_aside {

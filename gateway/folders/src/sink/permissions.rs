@@ -1,4 +1,4 @@
-//! The modes and groups of what a sink creates. All calls block.
+//! Sets the modes and groups of the files and folders that a sink creates. All calls block.
 
 use crate::root::{Place, Root};
 use crate::settings::Permissions;
@@ -17,7 +17,8 @@ impl Permissions {
     pub(super) fn set_up_folder(&self, folder: &Root) -> io::Result<()> {
         let inherited = folder.0.metadata()?.mode() & SET_GROUP_ID;
         self.apply(&folder.0, self.folder_mode.map(|mode| mode | inherited))?;
-        // The kernel silently clears the bit for a user outside the group, and the importer could then not reach what is below.
+        // The kernel silently clears the setgid bit for a user outside the group. The importing application could then
+        // not reach the files below this folder.
         if folder.0.metadata()?.mode() & inherited != inherited {
             return Err(io::Error::other(
                 "`folder.mode` would clear a folder's setgid bit: add the node's user to its group",
@@ -26,7 +27,7 @@ impl Permissions {
         Ok(())
     }
 
-    /// For a temporary file that is about to be renamed into `destination`.
+    /// Sets the group and mode of a temporary file that is about to be renamed into `destination`.
     pub(super) fn set_up_file(&self, temporary: &Place, destination: &Root) -> io::Result<()> {
         let changes_folder = !Arc::ptr_eq(&temporary.folder.0, &destination.0);
         if !changes_folder && self.group.is_none() && self.file_mode.is_none() {
@@ -60,7 +61,7 @@ fn inherit(file: &File, folder: &Root) -> io::Result<()> {
     let copied = fgetxattr(&folder.0, DEFAULT_ACL, &mut acl)
         .and_then(|size| fsetxattr(file, ACL, &acl[..size], XattrFlags::empty()));
     if copied.is_ok() {
-        // A default ACL is meant for folders too, and lets its users execute.
+        // Clear the execute bits. A default ACL is meant for folders too, so it grants them.
         fchmod(file, (file.metadata()?.mode() & 0o666).into())?;
     }
     Ok(())

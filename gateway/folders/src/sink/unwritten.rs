@@ -1,4 +1,4 @@
-//! The files that a sink has yet to write, by the offsets of their manifests. It does no I/O.
+//! Tracks the files that a sink has yet to write, by the offsets of their manifests. The module does no I/O.
 
 use crate::medium::Stamp;
 use crate::patterns::folder_of;
@@ -10,13 +10,13 @@ use tokio::time::Instant;
 use waybill_broker::files::Event;
 use waybill_types::{Height, Offset, OrgId};
 
-/// One of them.
+/// One file that the sink has yet to write.
 pub(super) struct Waiting {
     pub sender: OrgId,
-    /// The offset of its first batch.
+    /// The offset of the file's first batch.
     pub file: Offset,
     pub time_ms: u64,
-    /// Empty until its manifest has been read.
+    /// The file's name, which is empty until its manifest has been read.
     name: Arc<str>,
     /// Why the last attempt has failed.
     pub event: Option<Event>,
@@ -24,11 +24,11 @@ pub(super) struct Waiting {
     /// Whether later files go ahead of it.
     pub is_aside: bool,
     pub has_alert: bool,
-    /// Whether it is read for the signature without waiting for its turn.
+    /// Whether the file has been queued to be read for our signature, without waiting for its turn to be written.
     pub is_checked_ahead: bool,
-    /// A block at or after its drop, and when that was noticed.
+    /// If the file was dropped: the height of a block at or after the drop, and when the sink noticed.
     pub dropped: Option<(Height, Instant)>,
-    /// What was last found under its name, with a keyed hash of the content.
+    /// The stamp of the file that was last found under this name, with a keyed hash of its content.
     pub occupant: Option<(Stamp, Key)>,
 }
 
@@ -36,9 +36,9 @@ pub(super) struct Waiting {
 pub(super) struct Unwritten {
     files: BTreeMap<Offset, Waiting>,
     aside: BTreeSet<(OrgId, Arc<str>, Offset)>,
-    /// For each sender, the last file that has already waited out a stuck one.
+    /// For each sender, the offset up to which files have already waited for a stuck file's whole time-out.
     delayed_through: HashMap<OrgId, Offset>,
-    /// Those that the folder or bucket has not taken.
+    /// The files that the folder or bucket has failed to store.
     pub stalled: BTreeSet<Offset>,
 }
 
@@ -89,8 +89,8 @@ impl Unwritten {
         }
     }
 
-    /// Whether a file that has just failed has used up its time. Those that have waited behind it then get none of their own, or a
-    /// thousand stuck files would hold up the next for a thousand times as long.
+    /// Whether a file that has just failed has used up its time. The files that waited behind it then get no time of
+    /// their own. Otherwise a thousand stuck files would hold up the next file for a thousand time-outs.
     pub fn is_overdue(&mut self, offset: Offset, now: Instant, timeout: Duration) -> bool {
         let last = self.files.last_key_value().map_or(offset, |(last, _)| *last);
         let Some(waiting) = self.files.get_mut(&offset) else { return true };
@@ -106,7 +106,8 @@ impl Unwritten {
         self.aside.range((sender.clone(), name.into(), 0)..(sender.clone(), name.into(), offset)).next().is_some()
     }
 
-    /// Whether an earlier file has stepped aside that is in or below a trigger's folder, or may be.
+    /// Whether an earlier file in or below a trigger's folder has stepped aside. A file whose name is not known yet
+    /// counts too.
     pub fn has_data_before(&self, sender: &OrgId, trigger: &str, offset: Offset) -> bool {
         let folder = folder_of(trigger);
         let from_folder = self.aside.range((sender.clone(), folder.into(), 0)..);

@@ -1,5 +1,7 @@
-//! What a sink does beside writing. The node leaves its checks to the sink, so a file that waits or is left out is still read and signed
-//! for. The organisation's nodes then keep it until it is written.
+//! Runs a sink's background work: signing for files, tidying the state, and reporting which files to keep.
+//!
+//! The node leaves the checking of files to the sink, so the sink reads and signs for a file even if it waits or is
+//! left out. The organisation's nodes then keep the file until it is written.
 
 use super::unwritten::Waiting;
 use super::{PAGE_MAX, Sink};
@@ -20,12 +22,12 @@ use waybill_types::{Offset, OrgId};
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 /// Each report that differs from the last costs the organisation's nodes a sync.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
-/// A signature that takes longer is looked for at the next start.
+/// How long the sink waits for its signature to reach the ledger. After that, it looks again at the next start.
 const SIGNED_WITHIN: Duration = Duration::from_secs(60);
 const EVENTS_AT_ONCE: usize = 4096;
 
 impl Sink {
-    /// Has the files checked that are held up: those of one sender, or all.
+    /// Queues the files that are held up to be checked and signed for, either for one sender or for all.
     pub(super) fn check_waiting(&self, sender: Option<&OrgId>) {
         for (offset, waiting) in self.unwritten.lock().iter() {
             if sender.is_none_or(|sender| *sender == waiting.sender) {
@@ -76,7 +78,7 @@ impl Sink {
         }
     }
 
-    /// Tells the organisation's nodes which files to keep. A report that is late only keeps more.
+    /// Keeps telling the organisation's nodes which files to keep. A late report is safe, since they only keep more.
     pub(super) async fn drive_reports(&self) -> Result<Infallible, Failure> {
         let node = &self.session.status.broker.ledgers.consensus;
         let state = &self.session.state;
@@ -87,7 +89,8 @@ impl Sink {
             tick(REPORT_EVERY).await;
         }
         loop {
-            // Read in this order, each file begins at `from` or later, is one of these uploads, or has its manifest before `end`.
+            // The order of these reads matters. It ensures that every file begins at `from` or later, is one of these
+            // uploads, or has its manifest before `end`.
             let reader = self.session.reader()?;
             let from = reader.log_end_offset();
             let mut files: BTreeSet<_> = reader.uploads().iter().map(|(file, _)| file).collect();
@@ -100,7 +103,7 @@ impl Sink {
         }
     }
 
-    /// Returns the files that are still to be checked.
+    /// Checks a page of files, so that they are signed for. Returns the files that must be tried again.
     async fn check(&self, page: &[Offset]) -> Result<Vec<Offset>, Failure> {
         let topic = &self.session.topic;
         let mut due = Vec::new();
@@ -132,7 +135,7 @@ impl Sink {
         }
     }
 
-    /// False if there are more.
+    /// Removes some of the events before the log start. Returns false if more remain.
     fn forget_events_before(&self, log_start: Offset) -> Result<bool, Failure> {
         let state = &self.session.state;
         let mut expired = Vec::new();
@@ -147,7 +150,8 @@ impl Sink {
         Ok(is_all)
     }
 
-    /// A refused file has its own alert, and is no sign that the node is stalled.
+    /// Publishes the oldest file that the sink waits for. Refused files are left out: they have their own alert, and do
+    /// not show that the node is stalled.
     fn note_oldest_unwritten(&self) {
         let mut unwritten = self.unwritten.lock();
         let oldest =

@@ -1,4 +1,5 @@
-//! One attempt at a file that has settled: whether it is closed, whether it is new, and what becomes of its earlier version.
+//! Makes one attempt to send a file that has settled. It checks that the file is closed and new, and decides what
+//! happens to its earlier version.
 
 use super::Source;
 use super::sending::RESUMED_BYTES;
@@ -28,7 +29,7 @@ const CLAIM_POLL: Duration = Duration::from_millis(20);
 
 pub(super) struct Attempt {
     pub source: Arc<Source>,
-    /// In the order of the source's files.
+    /// The file's position in the order in which the source sends its files.
     pub place: u64,
     pub key: Key,
     pub seen: Seen,
@@ -37,7 +38,7 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    /// Must be called in the order of the places.
+    /// Creates an attempt, and queues it for its turn. Must be called in the order of `place`.
     pub fn new(source: Arc<Source>, Queued { place, key, seen, was_open }: Queued) -> Self {
         if !source.origin.settings.order_timeout.is_zero() {
             source.turns.enter(place, seen.stamp.size > RESUMED_BYTES);
@@ -45,7 +46,8 @@ impl Attempt {
         Attempt { source, place, key, seen, was_open }
     }
 
-    /// Fails if the session must end. The file then keeps its turn, so that no later one overtakes it.
+    /// Runs the attempt, and fails only if the session must end. The file then keeps its turn, so that no later file
+    /// overtakes it.
     pub async fn run(self) -> Result<(), Failure> {
         let source = &self.source;
         if self.seen.is_trigger {
@@ -60,7 +62,7 @@ impl Attempt {
 
         let outcome = match Box::pin(self.send_if_new()).await {
             Ok(outcome) => outcome,
-            // A manifest may still reach the ledger, which only a recovery finds out.
+            // A manifest may still reach the ledger, and only a recovery can find that out, so end the session.
             Err(failure @ Failure::Topic(FileError::Unavailable(_) | FileError::NoTopic(_))) => return Err(failure),
             Err(Failure::Storage(error)) if medium::is_disconnected(&error) => return Err(error.into()),
             Err(Failure::Storage(error)) if error.kind() == ErrorKind::NotFound => Err(Obstacle::Absent),
@@ -83,7 +85,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Waits for one step that concerns only this file. If that holds up later files for too long, they go ahead.
+    /// Waits for one step that concerns only this file. If the step holds up later files for too long, raises an alert
+    /// and lets them go ahead.
     pub async fn unless_stuck<T>(&self, step: impl Future<Output = T>) -> T {
         let stuck = async {
             let has_turn = self.source.turns.wait(self.place).await;
@@ -160,7 +163,8 @@ impl Attempt {
             source.withdraw_trigger(&self.seen.name, earlier.manifest).await?;
             source.withdraw(earlier.manifest, "its original has changed").await?;
         }
-        // A file that stays and was closed may be meant to grow, as a log is.
+        // Growth suggests that half a file was sent, unless the file stays in place and was known to be closed. Such a
+        // file may be meant to grow, like a log.
         let may_be_half = inspected.writers == Writers::Unknown || source.origin.settings.after != AfterDelivery::Keep;
         if may_be_half && !is_withdrawn && size > earlier.size && self.begins_with(earlier).await? {
             self.record(Check::FileGrew, "it has grown since it was sent").await;
@@ -173,13 +177,15 @@ impl Attempt {
         Ok(self.source.session.state.key(&medium::sha256(self.content(0), earlier.size).await?.0) == earlier.content)
     }
 
-    /// A trigger is the same each time, and often empty.
+    /// Whether the file is sent again even with the same content. A trigger always is, since its content is the same
+    /// each time and often empty.
     fn resends(&self) -> bool {
         self.source.origin.settings.resends || self.seen.is_trigger
     }
 
-    /// Whether a file with the same content and a new stamp has been written again. `chmod`, `chown` and `ln` change a stamp too, and
-    /// show in the attributes. `cp -p` keeps both those and the modification time.
+    /// Whether a file with the same content and a new stamp has been written again. `chmod`, `chown` and `ln` change a
+    /// stamp too, but they show in the attributes. A rewrite by `cp -p` keeps both the attributes and the modification
+    /// time.
     fn is_written_again(&self, earlier: Sent, inspected: Inspected) -> Result<bool, Failure> {
         let session = &self.source.session;
         let modified_ns = self.seen.stamp.modified_ns;

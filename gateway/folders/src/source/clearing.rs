@@ -1,4 +1,5 @@
-//! Moves or deletes the originals that every reader has. In a folder they first lie [aside](crate::medium::aside).
+//! Moves or deletes the originals of files that every reader has received. In a folder, each original is first set
+//! [aside](crate::medium::aside).
 
 use super::Source;
 use crate::medium::aside::{Aside, Cleared};
@@ -21,11 +22,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 use waybill_ledger::findings::Check;
 
 const CLEARED_AT_ONCE: usize = 8;
-/// Each look goes over all originals that lie aside.
+/// The pause between two passes, each of which goes over all originals that are set aside.
 const REST: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// The originals that lie aside. After a restart, their time begins anew.
+/// The originals that are set aside. After a restart, their watch periods start again.
 #[derive(Default)]
 pub(super) struct Asides {
     watched: Mutex<HashMap<Aside, Watched>>,
@@ -34,14 +35,15 @@ pub(super) struct Asides {
 
 struct Watched {
     until: Instant,
-    /// When the next attempt is. A scan can bring that forward, but not the end of the watch.
+    /// The time of the next attempt. A scan can bring it forward, but cannot shorten the watch.
     attempt_at: Instant,
     /// Set once an attempt has failed: when the next alert is due.
     alert_at: Option<Instant>,
 }
 
 impl Asides {
-    /// Watches an original for this long, unless that has begun already. If it `is_due`, it is also looked at now.
+    /// Starts to watch an original for this long, unless it is watched already. If `is_due`, an attempt to clear it is
+    /// also made now.
     pub fn see(&self, aside: Aside, is_due: bool, watch: Duration) {
         let mut all = self.watched.lock();
         let now = Instant::now();
@@ -53,7 +55,7 @@ impl Asides {
         self.added.notify_one();
     }
 
-    /// True if an alert is due.
+    /// Postpones the next attempt at an original. Returns true if an alert is due.
     fn postpone(&self, aside: &Aside) -> bool {
         let mut all = self.watched.lock();
         let now = Instant::now();
@@ -68,7 +70,7 @@ impl Asides {
 }
 
 impl Source {
-    /// Frees an original's name, if it still has this stamp.
+    /// Moves, deletes or sets aside an original, if it still has this stamp. That frees its name.
     pub(super) async fn clear(&self, name: &str, stamp: Stamp) -> io::Result<()> {
         let settings = &self.origin.settings;
         match (&settings.medium, &settings.after) {
@@ -104,7 +106,7 @@ impl Source {
     async fn take_aside(&self, folder: &Arc<Folder>, name: String, stamp: Stamp) -> io::Result<()> {
         let aside = Aside::of(&name, stamp);
         let writers = match folder.with_root(move |root| Aside::take(root, &name, stamp)).await {
-            // An earlier version with the same size and time is still watched.
+            // An earlier version with the same size and time is still set aside.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(changed()),
             taken => taken?,
         };
@@ -165,7 +167,7 @@ impl Source {
     }
 }
 
-/// Creates `move.to` if need be, but not below the mount point of a disk that is away.
+/// Opens `move.to` and creates it if need be, but not below the mount point of a disk that is not mounted.
 fn open_destination(folder: &Folder) -> io::Result<Root> {
     match mounts::missing_above(&folder.resolved()) {
         Some(point) => Err(io::Error::other(format!(

@@ -1,12 +1,12 @@
-//! Sends the files of a folder or a bucket.
+//! Sends the files of a folder or a bucket to a topic.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `scanning`, `watcher` | finding out what is there |
+//! | `scanning`, `watcher` | finding out which files exist |
 //! | `unsent`, `turns` | which files are finished, and their order |
-//! | `attempt` | whether a finished file is sent |
+//! | `attempt` | deciding whether a finished file is sent |
 //! | `sending` | the upload of one file |
-//! | `tracker` | what was sent, and needs what |
+//! | `tracker` | the files that were sent, and the work that each still needs |
 //! | `tending` | withdrawing files, and noticing their delivery |
 //! | `clearing` | moving or deleting originals |
 //! | `recovery` | learning from the ledger what the state lacks |
@@ -51,7 +51,8 @@ use waybill_ledger::findings::Check;
 use waybill_tasks::Tasks;
 use waybill_types::Offset;
 
-/// A small file waits twice for the ledger, so many must be under way.
+/// The most files that a source works on at once. Even a small file waits twice for the ledger, so many must be in
+/// flight.
 const TASKS_MAX: usize = 1000;
 const SYNC_EVERY: Duration = Duration::from_millis(250);
 
@@ -66,15 +67,16 @@ struct Source {
     tracker: Mutex<Tracker>,
     asides: Asides,
     room: Room,
-    /// What an earlier session has left unfinished.
+    /// The uploads that an earlier session left unfinished.
     uploads: Mutex<HashMap<Key, Upload>>,
-    /// For each manifest that may be on the ledger and is not in the state: where the log ended before it.
+    /// For each manifest that may be on the ledger but is not in the state yet: the log end offset before it was
+    /// submitted.
     committing: Mutex<HashMap<Key, Offset>>,
     queued: Notify,
     noted: Notify,
 }
 
-/// Never returns.
+/// Runs a source, and starts a new session after each failure. Never returns.
 pub(crate) async fn drive(broker: Arc<Broker>, origin: Arc<Origin>, tasks: Tasks) {
     let status = Status::new(broker, Check::SourcePaused, &origin.settings.topic, &origin.settings.medium);
     loop {
@@ -183,7 +185,8 @@ impl Source {
         self.noted.notify_one();
     }
 
-    /// No file waits for a sync, since the ledger has what the state lacks.
+    /// Syncs the state periodically. No file waits for a sync, since recovery finds on the ledger whatever the state
+    /// has lost.
     async fn drive_syncs(&self) -> Result<Infallible, Failure> {
         loop {
             let end = self.session.reader()?.log_end_offset();

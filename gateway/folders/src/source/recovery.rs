@@ -1,5 +1,5 @@
-//! Learns from the ledger what the state lacks: the last files before a crash, or all after a restore. The first scan then
-//! compares their originals with their manifests.
+//! Rebuilds from the ledger what a source's state lacks: the last files before a crash, or all files after a restore.
+//! The first scan then compares their originals with their manifests.
 
 use super::Source;
 use super::sending::SOURCE;
@@ -50,7 +50,8 @@ impl Source {
         Ok(())
     }
 
-    /// What a manifest of this node, or of the one that it replaces, means for the state.
+    /// Returns the change to the state that a manifest implies, for a manifest of this node or of the node that it
+    /// replaces. Withdraws a file that a reader lacks and that this node can no longer serve.
     async fn adopt(&self, connector: &Connector, entry: &BatchEntry) -> Result<Option<(Key, Outcome)>, Failure> {
         let manifest = entry.base_offset;
         let state = &self.session.state;
@@ -73,7 +74,8 @@ impl Source {
         Ok(Some((key, if is_withdrawn { Outcome::Forget } else { Outcome::Remember(sent) })))
     }
 
-    /// No backup has the salts of chunks in place. They are all on one disk, so the first chunk stands for the others.
+    /// Whether this node can still serve a file's chunks. No backup has the salts of chunks that were sent in place.
+    /// They are all on one disk, so checking the first chunk is enough.
     async fn can_serve(&self, connector: &Connector, manifest: Offset) -> Result<bool, Failure> {
         match self.first_chunk(manifest)? {
             Some(chunk) if chunk.is_in_place() => {

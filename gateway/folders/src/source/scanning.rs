@@ -1,5 +1,7 @@
-//! Finds out what a source has. Only scans say that: the system's notifications, which miss other machines' writes, bring the
-//! next one forward.
+//! Scans a source to find out which files it has.
+//!
+//! Only scans are trusted for that. The operating system's notifications miss other machines' writes, so they only
+//! bring the next scan forward.
 
 use super::Source;
 use super::attempt::OVERWRITTEN;
@@ -26,32 +28,34 @@ use waybill_ledger::manifest;
 use waybill_tasks::tick;
 use waybill_types::codec_struct;
 
-/// After a scan the source rests this many times as long, and much longer unless it hears of a change.
+/// After a scan, the source rests at least this many times as long as the scan took. It rests much longer unless it is
+/// notified of a change.
 const REST: u32 = 4;
 const IDLE_REST: u32 = 100;
 const REST_MIN: Duration = Duration::from_millis(10);
 const REST_MAX: Duration = Duration::from_secs(30);
 const IDLE_REST_MAX: Duration = Duration::from_secs(300);
 
-/// How many names that are left out can be looked up.
+/// How many left-out names are remembered, so that users can look up the reason.
 const EVENTS_MAX: usize = 10_000;
 
-/// What a scan has not taken.
+/// The entries that a scan has left out.
 #[derive(Default)]
 pub(super) struct LeftOut {
     pub events: Vec<(String, Event)>,
-    /// The paths that may be or hold files.
+    /// The paths that could not be read, and that may be files or contain files.
     pub unreadable: Vec<String>,
-    /// Why one of them cannot be sent, although the settings ask for it.
+    /// The reason why the first of these entries cannot be sent, although the settings include it.
     complaint: Option<String>,
 }
 
-/// Which folder a path leads to. Device numbers would not do, since they change with a reboot.
+/// Identifies the folder that a source's path leads to. Device numbers would not do, since they change with a reboot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Mount {
     path: Key,
     inode: u64,
-    /// How many folders of the path are on its file system. That grows when it is unmounted.
+    /// How many folders of the path are on the same file system as the folder itself. The number grows when its disk is
+    /// unmounted.
     depth: u32,
 }
 codec_struct!(Mount { path, inode, depth });
@@ -82,7 +86,7 @@ impl Source {
             sleep((took * REST).clamp(REST_MIN, REST_MAX)).await;
             let idle = match settings.medium {
                 Medium::Folder(_) => IDLE_REST_MAX.min(took * IDLE_REST),
-                // Its listing costs waiting, and little work.
+                // A bucket needs no extra rest, because listing it is mostly waiting and takes little work.
                 Medium::Bucket(_) => Duration::ZERO,
             };
             tokio::select! {
@@ -100,7 +104,7 @@ impl Source {
         std::future::pending().await
     }
 
-    /// Returns when the next file will have settled.
+    /// Scans the source once. Returns the time at which the next file will have settled.
     async fn scan(self: &Arc<Self>, began: Instant) -> io::Result<Option<Instant>> {
         for (name, stamp) in std::mem::take(&mut *self.origin.suspects.lock()) {
             self.tracker.lock().suspect(&self.session.state.key(name.as_bytes()), stamp);
@@ -221,7 +225,7 @@ impl Scan {
         }
 
         let finished_ns = match sent {
-            // It may have been withdrawn with its data, and must then follow that again.
+            // The trigger may have been withdrawn with its data. Date it now, so that it follows that data again.
             Some(sent) if is_trigger && sent.stamp.is_none() => {
                 session.status.broker.ledgers.now_ms() as i64 * 1_000_000
             }
@@ -232,7 +236,7 @@ impl Scan {
         }
     }
 
-    /// Whether a file's name is one to send. If not, that is noted.
+    /// Whether a file of this name is to be sent. If not, records the reason.
     fn takes(&self, name: &str, is_trigger: bool) -> bool {
         let include = &self.source.origin.settings.include;
         if self.excludes(name) {
@@ -246,7 +250,7 @@ impl Scan {
         checked.inspect_err(|error| self.leave_out(name, Stage::Refused, error)).is_ok()
     }
 
-    /// Whether the settings leave out a file or a folder. If so, that is noted.
+    /// Whether the settings leave out a file or a folder. If so, records the reason.
     fn excludes(&self, name: &str) -> bool {
         let settings = &self.source.origin.settings;
         let reason = if settings.exclude.covers(name) {

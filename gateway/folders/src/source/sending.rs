@@ -1,4 +1,4 @@
-//! The upload of one original. Its stamp is checked after each read, so no file appears that is made of two states.
+//! Uploads one original. Its stamp is checked after each read, so a sent file never mixes two states of the original.
 
 use super::Source;
 use super::attempt::Attempt;
@@ -16,15 +16,15 @@ use waybill_ledger::findings::Check;
 use waybill_types::files::{CHUNK_BYTES, DropReason};
 use waybill_types::{Codec, Offset, hex};
 
-/// A larger file goes on where it stopped. That costs one more batch.
+/// The size above which an interrupted upload resumes where it stopped. A resumable upload costs one more batch.
 pub(super) const RESUMED_BYTES: u64 = 8 << 20;
 const LARGE_AT_ONCE: usize = 3;
-/// What all other files may have read ahead.
+/// The most bytes that all small files together may have read ahead.
 const SMALL_BYTES_AT_ONCE: usize = 24 << 20;
 /// The attribute of an upload that says which source has begun it.
 pub(super) const SOURCE: &str = "source";
 
-/// Limits memory. Large files have their own share, so that they do not starve small ones.
+/// Limits the memory of uploads. Large files have their own share, so that they do not starve small ones.
 pub(super) struct Room {
     large: Semaphore,
     small_bytes: Semaphore,
@@ -45,7 +45,8 @@ impl Room {
 
 impl Attempt {
     pub(super) async fn send(&self) -> Result<Sent, Failure> {
-        // A file of one chunk is abandoned if it waits long for its manifest.
+        // Wait for earlier large files before uploading, because a file of one chunk is abandoned if it waits long for
+        // its manifest.
         if self.seen.stamp.size <= u64::from(CHUNK_BYTES) {
             self.source.turns.wait_for_large(self.place).await;
         }
@@ -63,7 +64,7 @@ impl Attempt {
         let mut id = writer.id();
         let (manifest, sha256) = match (self.write(writer, room, &mut id).await, id) {
             (Ok(file), _) => (file.entry.base_offset, file.manifest.sha256),
-            // It counts as sent, or the erasure would only make it begin again.
+            // An upload that was erased counts as sent. Otherwise the erasure would only make it begin again.
             (Err(_), Some(id)) if source.dropped(id)? == Some(DropReason::Erased) => {
                 (id, medium::sha256(self.content(0), stamp.size).await?)
             }
@@ -89,7 +90,7 @@ impl Attempt {
             *id = writer.id();
         }
         let prepared = writer.prepare(Commit::default()).await?;
-        // An earlier file may need it.
+        // Release the memory before waiting for our turn, because an earlier file may need it.
         drop(room);
 
         source.turns.wait(self.place).await;
@@ -116,7 +117,8 @@ impl Source {
         }
     }
 
-    /// With its upload, if that outlives the writer.
+    /// Returns a writer for a file, resuming an earlier upload if possible. Also returns the upload, if it outlives the
+    /// writer.
     async fn writer(
         &self,
         key: Key,
@@ -157,7 +159,7 @@ impl Source {
     }
 }
 
-/// An upload that cannot be aborted is abandoned by itself.
+/// Aborts an upload. A failure is ignored, since the upload is then abandoned automatically.
 async fn abort(upload: Option<Upload>) {
     if let Some(upload) = upload {
         let _ = upload.abort().await;

@@ -1,4 +1,5 @@
-//! What happens after a file is sent: it is withdrawn if its original changes too early, and that may go once it is delivered.
+//! Looks after files once they are sent. A file is withdrawn if its original changes before delivery, and the original
+//! may be moved or deleted after delivery.
 
 use super::Source;
 use super::tracker::{Outcome, Sent};
@@ -15,7 +16,7 @@ use waybill_tasks::tick;
 use waybill_types::files::DropReason;
 use waybill_types::{Height, Offset, OrgId};
 
-/// A reader has a file a moment before its signature is certified here.
+/// How long to wait for a reader's signature. A reader has a file a moment before its signature is certified here.
 const SIGNED_WITHIN: Duration = Duration::from_secs(2);
 const SIGNED_POLL: Duration = Duration::from_millis(100);
 const DELIVERIES_EVERY: Duration = Duration::from_millis(500);
@@ -53,7 +54,7 @@ impl Source {
         Ok(false)
     }
 
-    /// Withdraws the trigger of a file that will be sent again, and has it follow the new version.
+    /// Withdraws the trigger of a file that will be sent again, so that the trigger is resent after the new version.
     pub(super) async fn withdraw_trigger(&self, name: &str, manifest: Offset) -> Result<(), Failure> {
         let Some((key, trigger)) = self.tracker.lock().trigger_of(name, manifest) else { return Ok(()) };
         self.note(key, Outcome::Remember(Sent { stamp: None, ..trigger }));
@@ -71,14 +72,14 @@ impl Source {
         Ok(())
     }
 
-    /// Whether a reader lacks the file. A topic without readers may get one.
+    /// Whether a reader still lacks the file. This is also true for a topic without readers, which may get one later.
     fn is_owed(&self, manifest: Offset) -> Result<bool, Failure> {
         let deliveries = self.session.topic.deliveries_of_own(manifest)?;
         let lacks = |delivery: &Delivery| !matches!(delivery, Delivery::Checked(_) | Delivery::Refused);
         Ok((deliveries.is_empty() || deliveries.values().any(lacks)) && self.dropped(manifest)?.is_none())
     }
 
-    /// False also if the ledger is cut there, and cannot say.
+    /// Whether no reader has received the file. Returns false if the ledger is cut there, since it then cannot say.
     pub(super) fn has_reached_nobody(&self, manifest: Offset) -> Result<bool, Failure> {
         Ok(self.session.manifest(manifest)?.is_some_and(|entry| !self.session.topic.has_reached_a_reader(&entry)))
     }
@@ -110,10 +111,11 @@ impl Source {
         }
     }
 
-    /// Goes round the files whose originals go after delivery.
+    /// Keeps checking the files whose originals are moved or deleted after delivery, and queues a task for each
+    /// delivered file.
     pub(super) async fn drive_deliveries(&self) -> Result<Infallible, Failure> {
         let mut from = 0;
-        // A trigger stays while an earlier file may have to be sent again.
+        // Keep a trigger's original while an earlier file may have to be sent again.
         let mut is_earlier_owed = false;
         loop {
             is_earlier_owed &= from > 0;
@@ -143,7 +145,8 @@ impl Source {
         if !self.session.topic.is_delivered(sent.manifest)? {
             return Ok(Outcome::AwaitReader(sent.stamp));
         }
-        // A check can be signed a moment before the reader's copy is durable. One that declines in that moment never says so.
+        // A reader can sign its check a moment before its copy is durable, so wait for its receipt too. A reader that
+        // declines the topic in that moment never sends one, and is left out.
         let mut keepers = file.deliveries()?;
         keepers.retain(|reader, _| !self.session.topic.is_declined_by(reader));
         if keepers.is_empty() {
@@ -157,7 +160,7 @@ impl Source {
         Ok(self.clear(&file.manifest.name, stamp).await.map(|()| Outcome::Forget)?)
     }
 
-    /// `None` once its manifest is erased or expired.
+    /// Returns the file with this manifest, or `None` once the manifest is erased or has expired.
     pub(super) async fn file(&self, manifest: Offset) -> Result<Option<File>, FileError> {
         match self.session.topic.version(manifest).await {
             Err(FileError::NoFile) => Ok(None),
@@ -165,7 +168,7 @@ impl Source {
         }
     }
 
-    /// Why the file with a batch at this offset has gone, if it has.
+    /// Returns the reason why the file with a batch at this offset was dropped, if it was.
     pub(super) fn dropped(&self, offset: Offset) -> Result<Option<DropReason>, FileError> {
         Ok(self.session.reader()?.entry_at(offset)?.map_or(Some(DropReason::Expired), |entry| entry.dropped))
     }

@@ -1,4 +1,5 @@
-//! What a source has sent, and which of those files need what. It does no I/O, and has no clock. Each name has at most one task at a time.
+//! Tracks the files that a source has sent, and the tasks that they still need. The module does no I/O and has no
+//! clock. Each name has at most one task at a time.
 
 use crate::medium::Stamp;
 use crate::patterns::{is_data_of, is_named_after};
@@ -9,30 +10,30 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_types::{Offset, codec_struct};
 
-/// Further tasks are found by a later scan.
+/// The maximum number of queued tasks. A later scan finds any further tasks again.
 const QUEUED_MAX: usize = 50_000;
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 /// The longest pause between checks for a reader's receipt, however long that reader has been away.
 const AWAIT_READER_MAX: Duration = Duration::from_secs(15);
 
-/// What was sent under a name.
+/// The version that was last sent under a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sent {
     pub manifest: Offset,
     pub size: u64,
     /// A keyed hash of its SHA-256.
     pub content: Key,
-    /// When the original last had that content. `None` until it has been compared.
+    /// The original's stamp when it was last known to have that content. `None` until the original has been compared.
     pub stamp: Option<Stamp>,
 }
 codec_struct!(Sent { manifest, size, content, stamp });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
-    /// A scan has not seen the original. The flag says whether it could read all folders.
+    /// A scan has not seen the original. The flag says whether that scan could read all folders.
     Miss(Sent, bool),
-    /// Every reader has the file.
+    /// Every reader has the file, so its original can be moved or deleted.
     TakeAway(Sent),
 }
 
@@ -51,7 +52,7 @@ pub(super) enum Outcome {
     Forget,
     /// The original will not be moved or deleted.
     Leave,
-    /// The task is repeated after a growing pause, or when the file has another stamp than this.
+    /// The task is repeated after a growing pause, or as soon as the file's stamp differs from this one.
     Postpone(Option<Stamp>),
     /// Like `Postpone`, but the pause is limited to [`AWAIT_READER_MAX`].
     AwaitReader(Option<Stamp>),
@@ -59,15 +60,15 @@ pub(super) enum Outcome {
 
 #[derive(Default)]
 pub(super) struct Tracker {
-    /// Each with the last scan that has seen it.
+    /// The sent files, each with the number of the last scan that saw it.
     sent: HashMap<Key, (Sent, u32)>,
-    /// The files whose originals go after delivery. `None` if they stay.
+    /// The sent files whose originals are moved or deleted after delivery. `None` if originals stay.
     pub awaited: Option<BTreeMap<Offset, Key>>,
-    /// The names of the triggers among them.
+    /// The names of the sent files that are triggers.
     triggers: HashMap<Key, Arc<str>>,
     queue: BTreeMap<Key, Task>,
     running: HashSet<Key>,
-    /// The stamp that has failed, when its pause ends, and how long that is.
+    /// For each postponed task: the stamp with which it failed, the end of its pause, and the pause's length.
     postponed: HashMap<Key, (Option<Stamp>, Instant, Duration)>,
     scan: u32,
 }
@@ -93,7 +94,8 @@ impl Tracker {
         self.triggers.entry(key).or_insert_with(|| name.into());
     }
 
-    /// The trigger that was sent for a file: one that is named after it, or else the first that followed it.
+    /// Returns the trigger that was sent for a file: a trigger named after it, or otherwise the first trigger that
+    /// followed it.
     pub fn trigger_of(&self, name: &str, manifest: Offset) -> Option<(Key, Sent)> {
         let sent = self.triggers.iter().filter_map(|(key, trigger)| Some((*key, self.sent(key)?, trigger)));
         let later = sent.filter(|(_, sent, trigger)| sent.manifest > manifest && is_data_of(name, trigger));
@@ -102,7 +104,8 @@ impl Tracker {
             .map(|(key, sent, _)| (key, sent))
     }
 
-    /// Keeps tasks off a name until it is [released](Self::release). False if one is running.
+    /// Claims a name, so that no task runs for it until it is [released](Self::release). Returns false if a task is
+    /// running.
     pub fn claim(&mut self, key: Key) -> bool {
         self.queue.remove(&key);
         self.running.insert(key)
@@ -131,7 +134,7 @@ impl Tracker {
         self.postponed.retain(|_, (_, until, pause)| now < *until + RETRY_MAX.min(*pause * 100));
     }
 
-    /// Has the next scan compare an original although it still has this stamp.
+    /// Makes the next scan compare an original's content, even though it still has this stamp.
     pub fn suspect(&mut self, key: &Key, stamp: Stamp) {
         if let Some((sent, _)) = self.sent.get_mut(key) {
             sent.stamp.take_if(|known| known.modified_ns == stamp.modified_ns);
@@ -144,7 +147,7 @@ impl Tracker {
         }
     }
 
-    /// Its name is [claimed](Self::claim).
+    /// Takes the next task from the queue, and [claims](Self::claim) its name.
     pub fn poll_task(&mut self) -> Option<(Key, Task)> {
         self.queue.pop_first().inspect(|(key, _)| _ = self.running.insert(*key))
     }
@@ -182,7 +185,7 @@ impl Tracker {
     }
 }
 
-/// The pause after a failure, given that after the one before.
+/// Returns the pause after a failure, given the pause after the previous failure.
 pub(super) fn next_pause(last: Option<Duration>) -> Duration {
     last.map_or(RETRY_FIRST, |last| RETRY_MAX.min(last * 4))
 }

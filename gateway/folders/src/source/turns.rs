@@ -1,4 +1,4 @@
-//! Files are read side by side, and take turns to submit their manifests.
+//! Keeps a source's files in order. They are read concurrently, but take turns to submit their manifests.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,23 +10,24 @@ use tokio::sync::{Notify, watch};
 #[derive(Default)]
 pub(super) struct Turns {
     unsubmitted: Mutex<BTreeMap<u64, Arc<Notify>>>,
-    /// Those of them that may take long.
+    /// The places of the unsubmitted files that are large, and so may take long.
     large: watch::Sender<BTreeSet<u64>>,
-    /// Those whose outcome is not known yet.
+    /// The places of the files whose outcome is not known yet.
     undecided: watch::Sender<BTreeSet<u64>>,
     /// The last place whose file has been submitted.
     last_submitted: AtomicU64,
 }
 
 impl Turns {
-    /// Must be called in the order of the places. A file that has not entered waits for no other.
+    /// Adds a file to the queue. Must be called in the order of `place`. A file that has not been added waits for no
+    /// other file.
     pub fn enter(&self, place: u64, is_large: bool) {
         self.unsubmitted.lock().insert(place, Arc::default());
         self.large.send_if_modified(|large| is_large && large.insert(place));
         self.undecided.send_if_modified(|undecided| undecided.insert(place));
     }
 
-    /// Resolves when all earlier files are submitted. False if this one has no turn.
+    /// Resolves when all earlier files are submitted. Returns false if this file is not in the queue.
     pub async fn wait(&self, place: u64) -> bool {
         loop {
             let woken = {
@@ -67,7 +68,7 @@ impl Turns {
         self.large.send_if_modified(|large| large.remove(&place));
     }
 
-    /// No file waits for this one any more.
+    /// Removes a file from the queue, so that no other file waits for it any more.
     pub fn leave(&self, place: u64) {
         self.pass(place);
         self.undecided.send_if_modified(|undecided| undecided.remove(&place));

@@ -1,6 +1,8 @@
-//! The files that a source has seen and not sent, and the order in which they go. It does no I/O, and has no clock.
+//! Tracks the files that a source has seen but not sent, and decides their order. The module does no I/O and has no
+//! clock.
 //!
-//! A scan can miss a file and see a later one. The next scan sees both, so no file is queued before it has been seen twice.
+//! A scan can miss a file and yet see a later one. The next scan sees both, so no file is queued before it has been
+//! seen twice.
 
 use super::tracker::next_pause;
 use crate::medium::Stamp;
@@ -12,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::files::{Event, Stage};
 
-/// How many files settle, and how many are queued. A later scan finds those that were finished after them.
+/// The limit on settling files, and separately on queued files. The newest files are left for a later scan to find.
 const FILES_MAX: usize = if cfg!(test) { 4 } else { 50_000 };
 
 /// A file as a scan has seen it.
@@ -20,13 +22,14 @@ const FILES_MAX: usize = if cfg!(test) { 4 } else { 50_000 };
 pub(super) struct Seen {
     pub name: Arc<str>,
     pub stamp: Stamp,
-    /// In nanoseconds since 1970.
+    /// When the file was last written or renamed, in nanoseconds since 1970.
     pub finished_ns: i64,
     pub is_trigger: bool,
 }
 
 impl Seen {
-    /// File systems' clocks are coarse, so times are often equal.
+    /// Returns the key by which files are sorted. It needs tie-breakers, because file systems' clocks are coarse and
+    /// times are often equal.
     fn rank(&self) -> (i64, bool, i64, &str) {
         (self.finished_ns, self.is_trigger, self.stamp.modified_ns, &self.name)
     }
@@ -45,21 +48,21 @@ pub(super) struct Queued {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
     Open,
-    /// It is a trigger.
+    /// The file is a trigger whose data has not been sent yet.
     AwaitsData,
     Changed,
-    /// It is listed and cannot be found, like a bucket's marker of a folder.
+    /// The file is listed but cannot be found, like a bucket's marker for a folder.
     Absent,
     Failed(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// Since this scan it has had its stamp. The time is set when that ends.
+    /// The file has had the same stamp since this scan. `until` is set when that scan ends.
     Settling { scan: u64, until: Option<Instant> },
     /// It is queued or being sent, at this place in the order.
     Placed(u64),
-    /// Later files go ahead until then.
+    /// The file is not tried again before this time, and later files go ahead.
     Paused(Instant),
 }
 
@@ -82,7 +85,7 @@ pub(super) struct Unsent {
     queue: BTreeMap<u64, Key>,
     next_place: u64,
     scan: u64,
-    /// Since the latest files were last left out.
+    /// The number of entries added since `leave_out_latest` last ran.
     added: usize,
     has_overflowed: bool,
     has_waiting_triggers: bool,
@@ -101,7 +104,7 @@ impl Unsent {
         self.scan += 1;
     }
 
-    /// True if the file takes the name of a finished one that was still queued.
+    /// Records a file that a scan has seen. Returns true if it has overwritten a finished file that was still queued.
     pub fn see(&mut self, key: Key, seen: Seen, now: Instant) -> bool {
         let step = Step::Settling { scan: self.scan, until: None };
         let Some(entry) = self.entries.get_mut(&key) else {
@@ -133,14 +136,15 @@ impl Unsent {
         is_overwritten
     }
 
-    /// Queues the files that had settled when the scan `began`. Returns when the next will have.
+    /// Queues the files that had settled when the scan `began`. Returns the time at which the next file will have
+    /// settled.
     pub fn end_scan(&mut self, began: Instant, settled_at: Instant) -> Option<Instant> {
         self.entries.retain(|_, entry| entry.last_scan == self.scan);
         self.leave_out_latest();
         let mut waiting = Vec::from_iter(self.entries.iter_mut().filter(|(_, it)| !matches!(it.step, Step::Placed(_))));
         waiting.sort_unstable_by(|(_, left), (_, right)| left.seen.rank().cmp(&right.seen.rank()));
 
-        // The first scan in which an earlier file that still settles was seen as it is.
+        // Among the earlier files that are still settling, the first scan that saw one of them with its current stamp.
         let mut unsettled_scan = u64::MAX;
         let mut next_at = None;
         for (key, entry) in waiting {
@@ -177,7 +181,7 @@ impl Unsent {
         })
     }
 
-    /// True once when there is room again for files that a scan has left out.
+    /// Whether the queue has room again for files that a scan has left out. Returns true only once per overflow.
     pub fn poll_room(&mut self) -> bool {
         (1..FILES_MAX / 2).contains(&self.queue.len()) && std::mem::take(&mut self.has_overflowed)
     }
@@ -195,7 +199,7 @@ impl Unsent {
         self.entries.values_mut().filter(is_due).map(report).collect()
     }
 
-    /// Ends the attempt at a place. True if a trigger may have waited for that.
+    /// Records the outcome of the attempt at a place. Returns true if a trigger may have been waiting for this file.
     pub fn on_attempt(&mut self, key: &Key, place: u64, outcome: Result<(), Obstacle>, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(key).filter(|entry| entry.step == Step::Placed(place)) else {
             return false;
@@ -211,7 +215,8 @@ impl Unsent {
         false
     }
 
-    /// Whether a file is unsent that a trigger is named after, or that was in or below its folder before it.
+    /// Whether any of a trigger's data is unsent: a file that the trigger is named after, or an earlier file in or
+    /// below its folder.
     pub fn has_data_of(&self, trigger: &Seen) -> bool {
         let mut data = self.entries.values().filter(|it| !it.seen.is_trigger && it.obstacle != Some(Obstacle::Absent));
         data.any(|Entry { seen, began_ns, .. }| {

@@ -1,4 +1,5 @@
-//! The system's notifications about a source's folders. They miss other machines' writes, and whatever exceeds the system's limits.
+//! Watches a source's folders with inotify. The notifications miss other machines' writes, and anything beyond the
+//! system's limits.
 
 use crate::patterns::folder_of;
 use parking_lot::Mutex;
@@ -12,7 +13,7 @@ use tokio::net::unix::pipe;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// Each write is an event, and the system merges those that have not been read.
+/// The pause between reads. Each write is an event, and the kernel merges the events that have not been read yet.
 const REST: Duration = Duration::from_millis(5);
 const CREATED_MAX: usize = 65_536;
 
@@ -20,14 +21,15 @@ pub(super) struct Watcher {
     events: pipe::Receiver,
     /// Each folder's watch, by its path below the root.
     watches: Mutex<HashMap<String, i32>>,
-    /// The entries that were created and not closed, and whether they have been written to. A link is created without either.
+    /// The entries that were created and not yet closed, and whether each has been written to. A new link is never
+    /// written to or closed.
     created: Mutex<HashMap<(i32, String), bool>>,
 }
 
 impl Watcher {
     pub fn new() -> Option<Self> {
         let descriptor = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).ok()?;
-        // It is polled and read as a pipe is.
+        // An inotify descriptor can be polled and read like a pipe.
         let events = pipe::Receiver::from_owned_fd_unchecked(descriptor).ok()?;
         Some(Watcher { events, watches: Mutex::default(), created: Mutex::default() })
     }
@@ -40,7 +42,8 @@ impl Watcher {
         }
     }
 
-    /// Whether a program has created this file, written to it, and not closed it. Unlike a lease, that needs no privilege.
+    /// Whether a program has created this file, written to it, and not closed it. Unlike a lease, this check needs no
+    /// privilege.
     pub fn is_open(&self, name: &str) -> bool {
         let (folder, leaf) = name.split_at(folder_of(name).len());
         let watch = self.watches.lock().get(folder).copied();
@@ -57,7 +60,7 @@ impl Watcher {
         self.created.lock().clear();
     }
 
-    /// Reads events until there are no more, which is an error.
+    /// Reads events until there are no more, and then fails with `WouldBlock`.
     fn read(&self, changed: &Notify) -> io::Result<()> {
         let mut buffer = [MaybeUninit::uninit(); 4096];
         let mut reader = inotify::Reader::new(&self.events, &mut buffer);

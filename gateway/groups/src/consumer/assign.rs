@@ -1,4 +1,4 @@
-//! Kafka's two server-side assignors, which distribute partitions among members.
+//! This module implements Kafka's two server-side assignors, which distribute partitions among members.
 
 use super::{Partitions, Topic};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -34,7 +34,7 @@ impl Assignor {
         [Assignor::Uniform, Assignor::Range].into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// Its name in the protocol.
+    /// Returns the assignor's name in Kafka's protocol.
     pub fn name(self) -> &'static str {
         match self {
             Assignor::Uniform => "uniform",
@@ -105,7 +105,8 @@ fn uniform(pools: &[Pool], targets: &[&Partitions]) -> HashMap<LedgerId, usize> 
         }
     }
     shares.level(pools, usize::MAX);
-    // From the top down, so that no member gives up a partition and then needs another.
+    // Take partitions from the most loaded members first, so that no member gives up a partition and then needs
+    // another.
     let fair = shares.owners.len() / targets.len().max(1);
     for keeps in [fair + 1, fair, 0] {
         while shares.level(pools, keeps) {}
@@ -119,8 +120,8 @@ struct Shares {
 }
 
 impl Shares {
-    /// Gives each partition to its least loaded subscriber if it has no owner, or if its owner has at least two more
-    /// and more than `keeps`. Returns false if nothing moved.
+    /// Moves each partition to its least loaded subscriber if the partition has no owner, or if its owner has more than
+    /// `keeps` partitions and at least two more than that subscriber. Returns false if nothing moved.
     fn level(&mut self, pools: &[Pool], keeps: usize) -> bool {
         let mut has_moved = false;
         for pool in pools {

@@ -1,7 +1,8 @@
-//! Classic-protocol members in a consumer-protocol group, and conversion between the two kinds of group.
+//! This module serves members of the classic protocol in a group of the consumer protocol.
 //!
-//! Such a member sees its epoch as the generation, and is never the leader. JoinGroup moves it one step towards its
-//! target, SyncGroup returns the result, and Heartbeat asks it to rejoin when another step is due.
+//! It also converts between the two kinds of group. A classic member sees its epoch as the generation, and is never the
+//! leader. JoinGroup moves it one step towards its target, SyncGroup returns the result, and Heartbeat asks it to
+//! rejoin when another step is due.
 
 use super::{Catalog, Classic, ConsumerGroup, ConsumerHeartbeat, Held, Interest, JOINING, Member, Partitions, State};
 use crate::group::{
@@ -65,12 +66,13 @@ impl ConsumerGroup {
         Some(group)
     }
 
-    /// Whether it can go on [as a classic group](State::as_classic): no member of the consumer protocol is left.
+    /// Returns whether the group can continue [as a classic group](State::as_classic), which it can once no member of
+    /// the consumer protocol is left.
     pub fn can_downgrade(&self) -> bool {
         self.state.members.values().all(|member| member.classic.is_some())
     }
 
-    /// JoinGroup, which here does not wait for other members.
+    /// Handles a classic member's JoinGroup. Unlike in a classic group, the request does not wait for other members.
     pub fn join(&mut self, now_ms: u64, join: Join, catalog: &dyn Catalog) -> Result<Joined, JoinRefusal> {
         let refused = |error| JoinRefusal { error, member_id: join.member_id.clone() };
         let session_timeout_ms = self.check_join(&join).map_err(refused)?;
@@ -108,7 +110,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// SyncGroup.
+    /// Handles a classic member's SyncGroup by returning its current assignment.
     pub fn sync(&self, identity: &Identity) -> Result<Synced, GroupError> {
         let (member, classic) = self.classic_member(identity)?;
         Ok(Synced {
@@ -118,7 +120,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Heartbeat.
+    /// Handles a classic member's Heartbeat, and asks the member to rejoin if its next step is due.
     pub fn heartbeat(&mut self, now_ms: u64, identity: &Identity) -> Result<(), GroupError> {
         self.classic_member(identity)?;
         let member = self.state.members.get_mut(&identity.member_id).ok_or(GroupError::UnknownMember)?;
@@ -131,7 +133,7 @@ impl ConsumerGroup {
         Err(GroupError::RebalanceInProgress)
     }
 
-    /// LeaveGroup, by which administrators remove members of either protocol, too.
+    /// Handles LeaveGroup. Administrators also use that request to remove members of either protocol.
     pub fn leave(&mut self, leave: Leave) -> Vec<Left> {
         let remove = |(member_id, instance_id): (String, Option<String>)| {
             let by_instance = self.state.with_instance(instance_id.as_deref()).filter(|_| member_id.is_empty());
@@ -142,7 +144,7 @@ impl ConsumerGroup {
         leave.members.into_iter().map(remove).collect()
     }
 
-    /// Returns the session's time-out.
+    /// Validates a JoinGroup request, and returns its session time-out in milliseconds.
     fn check_join(&self, join: &Join) -> Result<u32, GroupError> {
         if !join.member_id.is_empty() && join.instance_id.is_some() {
             self.state.member(&join.member_id, join.instance_id.as_deref())?;
@@ -158,7 +160,8 @@ impl ConsumerGroup {
         timeout_ms.ok_or(GroupError::InvalidSessionTimeout)
     }
 
-    /// A protocol that all classic members support. They need one to become a classic group again.
+    /// Returns the first of these protocols that all other classic members support. The group needs such a protocol to
+    /// become a classic group again.
     fn common_protocol(&self, member_id: &str, protocols: &[Protocol]) -> Option<String> {
         let others = || {
             self.state

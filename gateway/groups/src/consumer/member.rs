@@ -1,4 +1,4 @@
-//! One member, and its reconciliation from its current partitions to its target.
+//! This module holds one member of a consumer group, and moves it from its current partitions to its target.
 
 use super::{Assignor, Partitions};
 use bytes::Bytes;
@@ -10,22 +10,22 @@ use waybill_types::{LedgerId, codec_struct};
 pub struct Member {
     /// A static member's name (KIP-345).
     pub instance_id: Option<String>,
-    /// Its `client.rack`.
+    /// The member's `client.rack`.
     pub rack: Option<String>,
-    /// From its request header.
+    /// The client id from the member's request header.
     pub client_id: String,
-    /// Its address.
+    /// The address from which the member connects.
     pub client_host: String,
     /// The epoch of the assignment that it has reached, or [`AWAY`](super::AWAY).
     pub epoch: i32,
-    /// What the assignor gives it.
+    /// The partitions that the assignor has given the member.
     pub target: Partitions,
-    /// What it was told to read.
+    /// The partitions that the member has been told to read.
     pub assigned: Partitions,
-    /// None if it speaks the consumer protocol.
+    /// What the member joined with if it speaks the classic protocol, or `None` if it speaks the consumer protocol.
     pub classic: Option<Classic>,
     pub(super) previous_epoch: i32,
-    /// What it was told to give up, and may still read.
+    /// The partitions that the member has been told to give up, and may still be reading.
     pub(super) revoking: Partitions,
     pub(super) subscription: u32,
     pub(super) assignor: Option<Assignor>,
@@ -57,9 +57,9 @@ codec_struct!(Member {
 /// What a member of the classic protocol has joined with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Classic {
-    /// The name that it was told as the group's protocol.
+    /// The protocol name that the member was told the group uses.
     pub(super) protocol: String,
-    /// Its assignors, with its metadata for each.
+    /// The assignment protocols that the member supports, each with its metadata.
     pub(super) protocols: Vec<(String, Bytes)>,
 }
 codec_struct!(Classic { protocol, protocols });
@@ -86,8 +86,8 @@ impl Member {
         }
     }
 
-    /// Takes one step towards its target. It first gives up partitions, and only then enters the epoch and takes those
-    /// that are free.
+    /// Takes one step towards the member's target. The member first gives up the partitions that are not in its target.
+    /// Only then does it enter the new epoch and take the target's partitions that are free.
     pub(super) fn reconcile(&mut self, now_ms: u64, epoch: i32, held: &mut Held) {
         if self.revoking.is_empty() {
             self.revoking = &self.assigned - &self.target;

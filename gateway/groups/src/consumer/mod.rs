@@ -1,13 +1,17 @@
-//! A group of the consumer protocol (KIP-848): the coordinator assigns partitions, and each member moves to its share by itself.
+//! This module is the state machine of a group that uses the consumer protocol (KIP-848).
+//!
+//! The coordinator assigns the partitions, and each member moves to its target without waiting for a group-wide
+//! rebalance.
 //!
 //! ```text
 //! members, subscriptions or topics change -> the group's epoch grows -> the assignor sets each member's target
 //! a member's heartbeats: give up what is not its target -> enter the epoch -> take its target as others release it
 //! ```
 //!
-//! No partition ever has two owners. For that to hold across coordinators, the shell [saves](ConsumerGroup::take_unsaved) a change before
-//! any member hears of it. Like the [classic group](super::group), this is a pure state machine. It also serves members of the
-//! [`classic`] protocol, so that a group can change protocols one member at a time.
+//! No partition ever has two owners. For that to hold across coordinators, the shell
+//! [saves](ConsumerGroup::take_unsaved) a change before any member hears of it. Like the [classic group](super::group),
+//! this is a pure state machine. It also serves members of the [`classic`] protocol, so that a group can change
+//! protocols one member at a time.
 
 mod assign;
 mod classic;
@@ -31,9 +35,9 @@ pub type Partitions = BTreeSet<LedgerId>;
 
 /// The epoch with which a member joins.
 pub const JOINING: i32 = 0;
-/// The epoch with which it leaves.
+/// The epoch with which a member leaves.
 pub const LEAVING: i32 = -1;
-/// The epoch with which a static member leaves for a while, and keeps its partitions.
+/// The epoch with which a static member leaves temporarily. It keeps its partitions.
 pub const AWAY: i32 = -2;
 
 /// The first byte of the saved form. Classic groups have 1 and 2, and share groups 4.
@@ -46,19 +50,19 @@ pub(crate) const FULL_BYTES: usize = GROUP_METADATA_BYTES_MAX / 4 * 3;
 pub struct ConsumerHeartbeat {
     /// The sender's member id.
     pub member_id: String,
-    /// The epoch that it is in, or [`JOINING`], [`LEAVING`] or [`AWAY`].
+    /// The member's current epoch, or [`JOINING`], [`LEAVING`] or [`AWAY`].
     pub epoch: i32,
     /// A static member's name.
     pub instance_id: Option<String>,
-    /// Its `client.rack`.
+    /// The member's `client.rack`.
     pub rack: Option<String>,
-    /// From the request header.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Its address.
+    /// The address from which the member connects.
     pub client_host: String,
-    /// How long it may be silent, by the group's settings.
+    /// How long the member may go without a heartbeat, according to the group's settings.
     pub session_timeout_ms: u32,
-    /// How long it may take to give up partitions.
+    /// How long the member may take to give up partitions.
     pub rebalance_timeout_ms: Option<u32>,
     /// The topics that it subscribes to by name.
     pub names: Option<BTreeSet<String>>,
@@ -66,7 +70,7 @@ pub struct ConsumerHeartbeat {
     pub pattern: Option<String>,
     /// The assignor that it wants.
     pub assignor: Option<Assignor>,
-    /// The partitions that it reads.
+    /// The partitions that the member currently reads.
     pub owned: Option<Partitions>,
 }
 
@@ -75,18 +79,18 @@ pub struct ConsumerHeartbeat {
 pub struct HeartbeatReply {
     /// The member's epoch from now on.
     pub epoch: i32,
-    /// Its assignment, or `None` if unchanged.
+    /// The member's assignment, or `None` if it is unchanged.
     pub assignment: Option<Partitions>,
 }
 
 /// A group's persistent state, which is also what admin tools see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// Grows with each change that needs a new assignment.
+    /// The group's epoch, which grows with each change that needs a new assignment.
     pub epoch: i32,
     /// The epoch for which the members' targets were set.
     pub assignment_epoch: i32,
-    /// By their ids.
+    /// The members, by member id.
     pub members: BTreeMap<String, Member>,
     subscriptions: Subscriptions,
     saved_ms: u64,
@@ -94,7 +98,7 @@ pub struct State {
 codec_struct!(State { epoch, assignment_epoch, members, subscriptions, saved_ms });
 
 impl State {
-    /// None if this is the saved form of another kind of group.
+    /// Decodes a saved group. Returns `None` if the bytes are the saved form of another kind of group.
     pub fn from_saved(saved: &Bytes) -> Option<Self> {
         (saved.first() == Some(&SAVED_AS)).then(|| State::from_bytes(&saved.slice(1..)).ok())?
     }
@@ -157,7 +161,7 @@ impl State {
     fn assign(&mut self) {
         let assignor = self.assignor();
         let mut members = Vec::from_iter(self.members.values_mut());
-        // Static members keep their ranges when they come back under another id.
+        // Sort by instance id, so that static members keep their ranges when they come back under another member id.
         members.sort_by(|one, other| one.instance_id.cmp(&other.instance_id));
         let mut places: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
         members
@@ -185,7 +189,7 @@ pub struct ConsumerGroup {
     state: State,
     held: Held,
     is_unsaved: bool,
-    /// The size of the saved form, with the members that have joined since.
+    /// The size in bytes of the last saved form, plus the members that have joined since.
     saved_bytes: usize,
 }
 
@@ -216,7 +220,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// ConsumerGroupHeartbeat.
+    /// Handles a ConsumerGroupHeartbeat request.
     pub fn beat(
         &mut self,
         now_ms: u64,
@@ -227,7 +231,8 @@ impl ConsumerGroup {
             return self.enter(now_ms, beat, None, catalog);
         }
         let member = self.state.member(&beat.member_id, beat.instance_id.as_deref())?;
-        // The response that announced its current epoch may have been lost.
+        // Also accept the member's previous epoch, since the response that announced its current epoch may have been
+        // lost.
         let has_missed_one = beat.epoch == member.previous_epoch
             && beat.owned.as_ref().is_some_and(|owned| owned.is_subset(&member.assigned));
         match beat.epoch {
@@ -279,7 +284,8 @@ impl ConsumerGroup {
     ) -> Result<HeartbeatReply, GroupError> {
         let id = beat.member_id.clone();
         let former = match self.state.with_instance(beat.instance_id.as_deref()).filter(|(former, _)| **former != id) {
-            // Only members of the consumer protocol say when they go away.
+            // The previous instance must have gone away first. A classic member is exempt, because only the consumer
+            // protocol has a way to announce that.
             Some((_, member)) if member.epoch != AWAY && member.classic.is_none() => {
                 return Err(GroupError::UnreleasedInstance);
             }
@@ -333,7 +339,8 @@ impl ConsumerGroup {
         member.session_timeout_ms = beat.session_timeout_ms;
         member.rebalance_timeout_ms = beat.rebalance_timeout_ms.unwrap_or(member.rebalance_timeout_ms);
         member.rack = beat.rack.or(member.rack.take());
-        // A joining member has no assignment in flight, so partitions that it does not own can be revoked at once.
+        // A joining member has no assignment in flight, so take a second step at once, which frees the revoked
+        // partitions that it does not own.
         for _ in 0..if beat.epoch == JOINING { 2 } else { 1 } {
             beat.owned.iter().for_each(|owned| member.release(owned, &mut self.held));
             member.reconcile(now_ms, self.state.epoch, &mut self.held);
@@ -343,7 +350,7 @@ impl ConsumerGroup {
         Ok(HeartbeatReply { epoch: member.epoch, assignment: is_new.then(|| member.assigned.clone()) })
     }
 
-    /// Takes a member's subscription and assignor. True if they have changed.
+    /// Records the subscription and assignor from a member's heartbeat. Returns true if either has changed.
     fn update_subscription(&mut self, beat: &ConsumerHeartbeat, catalog: &dyn Catalog) -> Result<bool, GroupError> {
         if beat.names.is_none() && beat.pattern.is_none() && beat.assignor.is_none() {
             return Ok(false);
@@ -380,7 +387,7 @@ impl ConsumerGroup {
         self.next_epoch();
     }
 
-    /// Changes that no assignment has followed yet share an epoch.
+    /// Advances the group's epoch. All changes between two assignments share one epoch.
     fn next_epoch(&mut self) {
         self.state.epoch = self.state.assignment_epoch.checked_add(1).unwrap_or(1);
         self.is_unsaved = true;

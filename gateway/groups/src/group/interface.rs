@@ -1,4 +1,4 @@
-//! The state machine's inputs and outputs.
+//! This module defines the inputs and outputs of the classic group's state machine.
 
 use bytes::Bytes;
 pub use waybill_protocol::error::GroupError;
@@ -28,9 +28,9 @@ pub enum Input {
     Commit(Commit),
     /// What [`Output::Persist`] asked for has been done, or has failed.
     Persisted {
-        /// Which one.
+        /// The ticket of the write.
         ticket: Ticket,
-        /// Whether it is stored.
+        /// Whether the write succeeded.
         stored: bool,
     },
     /// This node is no longer the group's coordinator.
@@ -42,37 +42,37 @@ pub enum Input {
 pub enum Output {
     /// Answer a JoinGroup.
     Join {
-        /// Which request.
+        /// The token of the request.
         token: Token,
-        /// The answer.
+        /// The generation that the member has joined, or the refusal.
         reply: Result<Joined, JoinRefusal>,
     },
     /// Answer a SyncGroup.
     Sync {
-        /// Which request.
+        /// The token of the request.
         token: Token,
-        /// The answer.
+        /// The member's assignment, or the error.
         reply: Result<Synced, GroupError>,
     },
     /// Answer a Heartbeat.
     Heartbeat {
-        /// Which request.
+        /// The token of the request.
         token: Token,
-        /// The answer.
+        /// Success, or the error to return, such as a request to rejoin.
         reply: Result<(), GroupError>,
     },
-    /// Answer a LeaveGroup. Before version 3 the one member's error is that of the response.
+    /// Answer a LeaveGroup. Before version 3 a request names a single member, whose error becomes the response's error.
     Leave {
-        /// Which request.
+        /// The token of the request.
         token: Token,
         /// The answer, one entry per member of the request.
         reply: Result<Vec<Left>, GroupError>,
     },
     /// Store the offsets of an OffsetCommit, or refuse them all.
     Commit {
-        /// Which request.
+        /// The token of the request.
         token: Token,
-        /// Whether to store.
+        /// `Ok` if the offsets may be stored.
         reply: Result<(), GroupError>,
     },
     /// Store this in place of what was stored before, then report [`Input::Persisted`].
@@ -95,15 +95,16 @@ pub struct Join {
     pub member_id: String,
     /// A static member's name (KIP-345).
     pub instance_id: Option<String>,
-    /// From the request header.
+    /// The client id from the request header.
     pub client_id: String,
     /// The client's address.
     pub client_host: String,
     /// How long a member may be silent.
     pub session_timeout_ms: i32,
-    /// How long the group waits for it to rejoin; negative in version 0, which means as long as the session.
+    /// How long the group waits for the member to rejoin. It is negative in version 0, and the session time-out is then
+    /// used.
     pub rebalance_timeout_ms: i32,
-    /// "consumer", "connect", ...
+    /// The protocol type, such as "consumer" or "connect".
     pub protocol_type: String,
     /// The protocols that it supports, in order of preference.
     pub protocols: Vec<Protocol>,
@@ -118,9 +119,9 @@ pub struct Join {
 /// An assignment protocol, and a member's metadata for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Protocol {
-    /// "range", "cooperative-sticky", ...
+    /// The protocol's name, such as "range" or "cooperative-sticky".
     pub name: String,
-    /// Opaque.
+    /// The member's metadata for this protocol, which the group treats as opaque.
     pub metadata: Bytes,
 }
 
@@ -153,7 +154,8 @@ pub struct Heartbeat {
 pub struct Leave {
     /// Identifies the reply.
     pub token: Token,
-    /// Member ids and static names. One member up to version 2. An administrator removes static members by name alone.
+    /// The member id and instance id of each member that leaves. Up to version 2 there is only one. An administrator
+    /// removes a static member by its instance id alone.
     pub members: Vec<(String, Option<String>)>,
 }
 
@@ -171,9 +173,9 @@ pub struct Commit {
 pub struct Identity {
     /// The member's id.
     pub member_id: String,
-    /// Its static name.
+    /// The member's `group.instance.id`, if it is a static member.
     pub instance_id: Option<String>,
-    /// The generation.
+    /// The generation that the member believes it is in.
     pub generation: i32,
 }
 
@@ -199,27 +201,28 @@ pub struct Joined {
     pub leader: String,
     /// Whether the leader must skip the assignment (KIP-814).
     pub skip_assignment: bool,
-    /// For the leader: all members.
+    /// All members of the group if the reply goes to the leader, and otherwise none.
     pub members: Vec<JoinedMember>,
 }
 
 /// A member as the leader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member id that the group has issued.
     pub member_id: String,
-    /// Its static name.
+    /// The member's `group.instance.id`, if it is a static member.
     pub instance_id: Option<String>,
-    /// Its metadata for the chosen protocol.
+    /// The member's metadata for the chosen protocol.
     pub metadata: Bytes,
 }
 
 /// A JoinGroup that did not succeed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JoinRefusal {
-    /// The error.
+    /// The reason why the member could not join.
     pub error: GroupError,
-    /// The id to come back with if the error is [`GroupError::MemberIdRequired`], else the one of the request.
+    /// The id with which the member must join again if the error is [`GroupError::MemberIdRequired`]. Otherwise it is
+    /// the id from the request.
     pub member_id: String,
 }
 
@@ -237,9 +240,9 @@ pub struct Synced {
 /// A member of a LeaveGroup request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Left {
-    /// As in the request.
+    /// The member id that the request named.
     pub member_id: String,
-    /// As in the request.
+    /// The instance id that the request named.
     pub instance_id: Option<String>,
     /// Whether it was removed.
     pub result: Result<(), GroupError>,
@@ -250,28 +253,28 @@ pub struct Left {
 pub struct Description {
     /// Kafka's name for the state.
     pub state: &'static str,
-    /// Empty if there has never been a member.
+    /// The protocol type, which is empty if the group has never had a member.
     pub protocol_type: String,
-    /// Empty unless the group is stable.
+    /// The chosen protocol, which is empty unless the group is stable.
     pub protocol: String,
-    /// In the order of their ids.
+    /// The members, in the order of their ids.
     pub members: Vec<MemberDescription>,
 }
 
 /// A member as DescribeGroups shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberDescription {
-    /// Its id.
+    /// The member id that the group has issued.
     pub member_id: String,
-    /// Its static name.
+    /// The member's `group.instance.id`, if it is a static member.
     pub instance_id: Option<String>,
-    /// From its request header.
+    /// The client id from the member's request header.
     pub client_id: String,
-    /// Its address.
+    /// The address from which the member connects.
     pub client_host: String,
-    /// Empty unless the group is stable.
+    /// The member's metadata for the chosen protocol, which is empty unless the group is stable.
     pub metadata: Bytes,
-    /// Empty unless the group is stable.
+    /// The member's assignment, which is empty unless the group is stable.
     pub assignment: Bytes,
 }
 
@@ -280,9 +283,9 @@ pub struct MemberDescription {
 pub struct Limits {
     /// The limit on members and, separately, on ids that were issued but not yet used. Kafka's `group.max.size`.
     pub members_max: usize,
-    /// One member's protocols and metadata together.
+    /// The maximum total size of one member's protocol names and metadata, in bytes.
     pub member_bytes_max: usize,
-    /// All assignments of a generation together.
+    /// The maximum total size of a generation's assignments, in bytes.
     pub assignment_bytes_max: usize,
     /// How long an empty group waits for more members before its first generation, and again while they come.
     /// Kafka's `group.initial.rebalance.delay.ms`.

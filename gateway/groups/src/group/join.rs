@@ -1,4 +1,4 @@
-//! JoinGroup: a member asks for a place in the next generation.
+//! This module handles JoinGroup, with which a member asks for a place in the next generation.
 
 use super::interface::{GroupError, Join, JoinRefusal, Joined, JoinedMember, Output, Protocol};
 use super::member::{Member, Waiting, make_member_id};
@@ -105,7 +105,7 @@ impl Group {
         let unchanged = self.members.get(&member_id).is_some_and(|member| member.has_same_protocols(&join.protocols));
         let leads = self.is_leader(&member_id);
         match self.state {
-            // Its first answer was lost: the generation is still being completed.
+            // The member's first response was lost and the generation is still being completed, so repeat the response.
             State::CompletingRebalance if unchanged => self.answer_again(now_ms, &join, leads),
             // An unchanged follower needs no rebalance. A leader rejoins to trigger a new assignment.
             State::Stable if unchanged && !leads => self.answer_again(now_ms, &join, false),
@@ -117,7 +117,7 @@ impl Group {
         Ok(())
     }
 
-    /// The current generation, for a member that is in it.
+    /// Answers a JoinGroup with the current generation, which the member is already in.
     fn answer_again(&mut self, now_ms: u64, join: &Join, with_members: bool) {
         if let Some(member) = self.members.get_mut(&join.member_id) {
             member.touch(now_ms);
@@ -159,7 +159,8 @@ impl Group {
         if self.state == State::Stable && self.members.vote() == self.protocol {
             self.persist(After::StaticJoin { member_id: new_id, old_leader });
         } else {
-            // In CompletingRebalance as well: the leader is assigning to the old id right now.
+            // This applies in CompletingRebalance as well, because the leader is assigning partitions to the old id
+            // right now.
             self.rebalance(now_ms);
         }
     }
@@ -181,7 +182,8 @@ impl Group {
             let leads = self.is_leader(member_id);
             Ok(Joined { skip_assignment: leads, ..self.joined(member_id, leads) })
         } else {
-            // If told that it leads, it would compute an assignment that a stable group never distributes.
+            // Name the old leader. If the member were told that it leads, it would compute an assignment that a stable
+            // group never distributes.
             let leader = old_leader.unwrap_or_default();
             Ok(Joined { leader, ..self.joined(member_id, false) })
         };

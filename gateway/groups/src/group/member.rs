@@ -1,4 +1,4 @@
-//! One member, and the set of them.
+//! This module holds a classic group's members, each with its session and its unanswered requests.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::interface::{Join, MemberDescription, Protocol, Token};
 use super::metadata::MemberMetadata;
 
-/// How long a new member may wait for its first generation. It sends no heartbeats meanwhile, and a client that
-/// disconnects loses its id, so it must not hold up rebalances for a whole session time-out.
+/// How long a new member may wait for its first generation. It sends no heartbeats while it waits, and a client that
+/// disconnects loses its id, so such a member must not hold up rebalances for a whole session time-out.
 const FIRST_JOIN_TIMEOUT_MS: u64 = 300_000;
 
 /// How much of a client's or instance's name goes into a member id: old response versions allow 32,767 bytes in all.
@@ -24,16 +24,16 @@ pub(super) struct Member {
     pub(super) rebalance_timeout_ms: u64,
     protocols: Vec<Protocol>,
     pub(super) assignment: Bytes,
-    /// It has not been in any generation yet.
+    /// Whether the member has not been in any generation yet.
     is_new: bool,
     session_deadline_ms: u64,
     /// A JoinGroup that waits for the next generation, or for a static member's new id to be persisted.
     pub(super) join: Option<WaitingJoin>,
     /// A SyncGroup that waits for the leader's assignments to be persisted.
     pub(super) sync: Option<Token>,
-    /// It was told of this generation and has not asked for its assignment yet.
+    /// Whether the member has been told of this generation and has not asked for its assignment yet.
     pub(super) owes_sync: bool,
-    /// Its position in join order. [`Members::insert`] sets it for new members.
+    /// The member's position in the order of joining. [`Members::insert`] sets it for new members.
     came: Option<u64>,
 }
 
@@ -121,7 +121,7 @@ impl Member {
         self.session_deadline_ms = now_ms.saturating_add(self.session_timeout_ms);
     }
 
-    /// Its JoinGroup is being answered with a generation.
+    /// Records that the member's JoinGroup is being answered, so that it now owes a SyncGroup.
     pub(super) fn enter_generation(&mut self, now_ms: u64) {
         self.is_new = false;
         self.owes_sync = true;
@@ -144,7 +144,7 @@ impl Member {
         self.protocols == protocols
     }
 
-    /// Its metadata for a protocol.
+    /// Returns the member's metadata for a protocol, or no bytes if it does not support that protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
         self.protocols
             .iter()
@@ -292,7 +292,8 @@ impl Members {
         protocols.iter().any(|protocol| others().all(|member| member.supports(&protocol.name)))
     }
 
-    /// Each member votes for the first of its protocols that all support; most votes win, then the earliest member.
+    /// Chooses the group's protocol. Each member votes for the first of its protocols that all members support. The
+    /// most votes win, and a tie goes to the choice of the earliest member.
     pub(super) fn vote(&self) -> Option<String> {
         let mut votes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
         for member in self.iter() {

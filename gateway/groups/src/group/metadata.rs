@@ -1,7 +1,7 @@
-//! A group's persistent metadata, and its encoding.
+//! This module defines a classic group's persistent metadata and its encoding.
 //!
-//! Integers are big-endian. Strings and bytes have a four-byte length prefix, and optional values a presence byte (0 or
-//! 1). The first byte is the format version. Committed offsets are stored elsewhere.
+//! Integers are big-endian. Strings and bytes have a four-byte length prefix, and optional values have a presence byte
+//! (0 or 1). The first byte is the format version. Committed offsets are stored elsewhere.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -10,16 +10,16 @@ use super::interface::Protocol;
 use waybill_protocol::wire::frame::ReadError;
 use waybill_protocol::wire::frame::reader::Reader;
 
-/// As release 0.1 writes it.
+/// The format version that release 0.1 writes, which lacks the time of saving.
 const WITHOUT_TIME: u8 = 1;
 const WITH_TIME: u8 = 2;
 
 /// A group in a completed generation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GroupMetadata {
-    /// The generation.
+    /// The number of the completed generation.
     pub generation: i32,
-    /// "consumer", "connect", ...; absent before the first member.
+    /// The protocol type, such as "consumer" or "connect". It is `None` until the first member joins.
     pub protocol_type: Option<String>,
     /// The chosen protocol; absent without members.
     pub protocol: Option<String>,
@@ -34,13 +34,13 @@ pub struct GroupMetadata {
 /// A member of a completed generation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberMetadata {
-    /// Its id.
+    /// The member id that the group has issued.
     pub member_id: String,
-    /// Its static name.
+    /// The member's `group.instance.id`, if it is a static member.
     pub instance_id: Option<String>,
-    /// From its request header.
+    /// The client id from the member's request header.
     pub client_id: String,
-    /// Its address.
+    /// The address from which the member connects.
     pub client_host: String,
     /// How long it may be silent.
     pub session_timeout_ms: u32,
@@ -48,7 +48,7 @@ pub struct MemberMetadata {
     pub rebalance_timeout_ms: u32,
     /// All its protocols, so that an unchanged rejoin is recognised after a restart.
     pub protocols: Vec<Protocol>,
-    /// What the leader gave it.
+    /// The assignment that the leader gave the member.
     pub assignment: Bytes,
 }
 

@@ -1,10 +1,11 @@
-//! The classic consumer group: its members, its generation and their assignments.
+//! This module is the state machine of a classic consumer group.
 //!
-//! A pure state machine, with no I/O, clock or randomness. The shell feeds it [`Input`]s with the time, performs the
-//! [`Output`]s, and calls [`Group::handle_timeout`] when [`Group::next_timeout`] is reached. Every request carries a
-//! [`Token`] and gets exactly one reply with that token. For JoinGroup and SyncGroup that often comes much later.
+//! It tracks the group's members, its generation and the members' assignments, with no I/O, clock or randomness. The
+//! shell feeds it [`Input`]s with the time, performs the [`Output`]s, and calls [`Group::handle_timeout`] when
+//! [`Group::next_timeout`] is reached. Every request carries a [`Token`] and gets exactly one reply with that token.
+//! For JoinGroup and SyncGroup, the reply often comes much later.
 //!
-//! States are Kafka's, named for what the group waits for:
+//! The states are Kafka's, and are named for what the group waits for:
 //!
 //! ```text
 //!                 member joins                    all have joined, or time is up
@@ -15,13 +16,15 @@
 //!                                   └─────────────────────────────────── Stable ◀──┘
 //! ```
 //!
-//! The contract with the shell:
-//! - [`Output::Persist`] is stored in the organisation's ledger, then reported as [`Input::Persisted`]. SyncGroup is
-//!   answered only after that, so a generation that a member has seen survives a restart ([`Group::restore`]).
+//! The contract with the shell has two parts:
+//! - The shell stores each [`Output::Persist`] on the organisation's ledger, and then reports [`Input::Persisted`].
+//!   SyncGroup is answered only after that, so a generation that a member has seen survives a restart
+//!   ([`Group::restore`]).
 //! - Members' metadata and assignments are opaque. They are copied out of the request's frame, which may be far larger
 //!   and would be kept alive by a slice of it.
 //!
-//! Deliberately absent: committed offsets (only the right to commit is checked here), and [KIP-848](super::consumer).
+//! Committed offsets are deliberately absent: only the right to commit is checked here. The protocol of
+//! [KIP-848](super::consumer) has its own module.
 //!
 //! # Layout
 //! | module | holds |
@@ -61,9 +64,10 @@ pub struct Group {
     limits: Limits,
     state: State,
     generation: i32,
-    /// The generation with which the group came from the consumer protocol, where each member had an epoch of its own.
+    /// The generation in which the group was converted from the consumer protocol, if it was. Its members may still use
+    /// the individual epochs that they had there.
     downgraded_in: Option<i32>,
-    /// "consumer", "connect", ...; remembered when the last member has left.
+    /// The protocol type, such as "consumer" or "connect". It is remembered after the last member has left.
     protocol_type: Option<String>,
     /// The protocol chosen for this generation.
     protocol: Option<String>,
@@ -124,7 +128,8 @@ impl Group {
         group
     }
 
-    /// A group that comes from the consumer protocol. It rebalances, since none of its members knows yet that it is the leader.
+    /// Creates a classic group from one that used the consumer protocol. It rebalances at once, since none of its
+    /// members knows yet that it is the leader.
     pub fn downgraded(limits: Limits, now_ms: u64, metadata: GroupMetadata) -> Self {
         let mut group = Self::restore(limits, now_ms, metadata);
         if !group.members.is_empty() {
@@ -229,7 +234,8 @@ impl Group {
     /// Like `check_identity`, and also checks the generation.
     fn check_generation(&self, identity: &Identity) -> Result<(), GroupError> {
         self.check_identity(&identity.member_id, identity.instance_id.as_deref())?;
-        // Such a member still reads its partitions, and commits before it joins again.
+        // Just after a conversion from the consumer protocol, a member may still be in an earlier epoch. It still reads
+        // its partitions, and commits before it joins again.
         let has_earlier_epoch =
             self.downgraded_in == Some(self.generation) && (1..self.generation).contains(&identity.generation);
         if identity.generation == self.generation || has_earlier_epoch {

@@ -1,4 +1,6 @@
-//! Rebalancing: waiting for members, electing a leader, and handling time-outs.
+//! This module takes a classic group from one generation to the next.
+//!
+//! It waits for the members to join, elects a leader and handles time-outs.
 
 use super::interface::{GroupError, JoinRefusal, Output};
 use super::member::Waiting;
@@ -16,7 +18,7 @@ pub(super) struct Preparing {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct InitialDelay {
-    /// By how much the wait can still be extended.
+    /// The time by which the wait can still be extended, in milliseconds.
     left_ms: u64,
     /// Whether a member has joined since the last extension.
     pub(super) member_added: bool,
@@ -49,7 +51,8 @@ impl Group {
         std::mem::take(&mut self.outputs)
     }
 
-    /// Membership or a member's metadata has changed: there must be a new generation.
+    /// Starts a rebalance, unless one is being prepared. It is called when the membership or a member's metadata has
+    /// changed.
     pub(super) fn rebalance(&mut self, now_ms: u64) {
         match self.state {
             State::Empty | State::CompletingRebalance | State::Stable => self.prepare(now_ms),
@@ -103,7 +106,8 @@ impl Group {
         }
     }
 
-    /// The next generation consists of those who have joined, and of static members until their sessions end.
+    /// Begins the next generation. It consists of the members that have joined, and of absent static members whose
+    /// sessions have not ended.
     fn complete(&mut self, now_ms: u64) {
         self.members.remove_if(|member| member.join.is_none() && member.instance_id.is_none());
         if self.members.is_empty() {

@@ -1,4 +1,4 @@
-//! Heartbeat, LeaveGroup, and the permission check for OffsetCommit.
+//! This module handles Heartbeat and LeaveGroup, and decides whether a member may commit offsets.
 
 use super::interface::{Commit, GroupError, Heartbeat, Identity, Leave, Left, Output};
 use super::{Group, State};

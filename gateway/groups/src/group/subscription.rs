@@ -1,4 +1,4 @@
-//! Which topics the members of a consumer group subscribe to (KIP-496).
+//! This module finds the topics to which the members of a classic consumer group subscribe (KIP-496).
 //!
 //! In a group of protocol type "consumer", each member's metadata has a known format: a version, followed by a
 //! `ConsumerProtocolSubscription`.
@@ -48,7 +48,8 @@ impl Subscription {
 }
 
 impl Group {
-    /// Rebalances if members subscribe to a topic, and have fewer than all its partitions. `None` unless the group is stable.
+    /// Starts a rebalance if members subscribe to the topic but have not been assigned all of its `partitions`. Returns
+    /// `None` unless the group is stable.
     pub fn cover(&mut self, now_ms: u64, topic: &str, partitions: usize) -> Option<Vec<Output>> {
         let described = (self.state == State::Stable).then(|| self.describe())?;
         let count = |member: &MemberDescription| -> usize {
@@ -57,7 +58,8 @@ impl Group {
         };
         let is_subscribed = Subscription::of(&described).is_ok_and(|all| all.may_include(topic));
         if is_subscribed && described.members.iter().map(count).sum::<usize>() < partitions {
-            // Java's leader assigns from the metadata that it has, and only a member that fetches is told to renew those.
+            // Make a member that already fetches from the topic the leader. A Java leader assigns from the metadata
+            // that it has, and only a member that fetches is told to refresh its metadata.
             if let Some(fetching) = described.members.iter().find(|member| count(member) > 0) {
                 self.leader = Some(fetching.member_id.clone());
             }

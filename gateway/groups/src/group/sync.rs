@@ -1,4 +1,6 @@
-//! SyncGroup: the leader submits the assignments, and each member receives its own once they are persisted.
+//! This module handles SyncGroup, with which the leader submits the assignments.
+//!
+//! Each member receives its own assignment only once all of them are persisted.
 
 use bytes::Bytes;
 
@@ -20,7 +22,7 @@ pub(super) enum After {
     Nothing,
     /// The generation is complete.
     Assignments,
-    /// A static member may have its new id.
+    /// Answer the JoinGroup of a static member, whose new id is now safe to hand out.
     StaticJoin { member_id: String, old_leader: Option<String> },
 }
 

@@ -1,4 +1,7 @@
-//! Chooses the records for one fetch. That needs only the ledger's entries, so members read their payloads side by side.
+//! This module chooses and locks the records for one share fetch.
+//!
+//! The choice needs only the ledger's entries and no payloads, so members can read their payloads in parallel
+//! afterwards.
 
 use super::partition::{Holder, Lock, PARTITION_RECORDS_MAX, Run, RunState, SharePartition};
 use crate::settings::ShareSettings;
@@ -26,18 +29,18 @@ pub trait Log {
 pub struct Batch {
     /// The offsets that it takes.
     pub offsets: Range<Offset>,
-    /// Its size. `None` if it has no records for the group.
+    /// The batch's size in bytes, or `None` if it has no records for the group.
     pub bytes: Option<u64>,
 }
 
 /// How much one fetch may still acquire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// Records.
+    /// The number of records that may still be acquired.
     pub records: u64,
-    /// Bytes of their batches.
+    /// The bytes of batches that may still be acquired.
     pub bytes: u64,
-    /// Whether `records` holds even within a batch: the mode `record_limit` (KIP-1206).
+    /// Whether `records` is enforced even within a batch, as in the mode `record_limit` (KIP-1206).
     pub is_exact: bool,
     /// Whether the fetch has nothing yet. Its first batch may exceed `bytes` (KIP-74).
     pub is_unused: bool,
@@ -88,7 +91,7 @@ impl SharePartition {
                 continue;
             };
             if u64::from(deliveries) >= settings.deliveries_max {
-                // The limit was lowered.
+                // These records are already at the delivery limit, which must have been lowered since they last failed.
                 self.failures.exhausted += length;
                 self.skip(start..end);
                 if settings.has_dead_letters {
@@ -134,7 +137,8 @@ impl SharePartition {
         acquired
     }
 
-    /// Takes the sizes of new batches off `wanted`, and returns whether they are enough. Any record that has failed is enough.
+    /// Subtracts the sizes of new batches from `wanted`, and returns whether they are enough. A single record that
+    /// awaits redelivery is also enough.
     pub(super) fn has_bytes(&self, log: &mut dyn Log, wanted: &mut u64) -> bool {
         let mut at = self.next.max(log.start());
         for _ in 0..BATCHES_MAX {
@@ -155,7 +159,8 @@ impl SharePartition {
         (start < offsets.end).then_some((start..end.min(offsets.end), deliveries))
     }
 
-    /// The group is done with these offsets, which begin no later than `next`. Dead letters stay.
+    /// Marks these offsets as done, except for dead letters that are still to be written. The range must begin no later
+    /// than `next`.
     fn skip(&mut self, offsets: Range<Offset>) {
         self.is_unsaved |= offsets.end > self.next;
         self.next = self.next.max(offsets.end);
@@ -179,8 +184,9 @@ impl SharePartition {
     }
 }
 
-/// How many of these records get a fetch to themselves, if they have failed often. As in Kafka, each further attempt has half as
-/// many and the last has one, so that a record which crashes its reader takes no others with it.
+/// Returns how many of these records are delivered in a fetch of their own, or `None` unless they have failed often. As
+/// in Kafka, each further attempt has half as many records and the last has one, so that a record which crashes its
+/// reader takes no others with it.
 fn isolated_count(deliveries: u16, length: u64, settings: &ShareSettings) -> Option<u64> {
     let deliveries = u64::from(deliveries);
     let beyond = deliveries.checked_sub(settings.deliveries_max.div_ceil(2).max(2))?;

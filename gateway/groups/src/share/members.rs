@@ -1,6 +1,6 @@
-//! A share group's members, and the partitions that each reads.
+//! This module tracks a share group's members, and the partitions that each of them reads.
 //!
-//! Locks keep members apart, so an assignment only spreads the work, and takes effect at once.
+//! Record locks already keep members apart, so an assignment only spreads the work, and can take effect at once.
 
 use crate::consumer::{FULL_BYTES, HeartbeatReply, JOINING, LEAVING};
 use crate::group::Limits;
@@ -18,15 +18,15 @@ const SAVED_AS: u8 = 4;
 pub struct ShareHeartbeat {
     /// The sender's member id.
     pub member_id: String,
-    /// The epoch that it is in, or [`JOINING`] or [`LEAVING`].
+    /// The member's current epoch, or [`JOINING`] or [`LEAVING`].
     pub epoch: i32,
-    /// Its `client.rack`.
+    /// The member's `client.rack`.
     pub rack: Option<String>,
-    /// From the request header.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Its address.
+    /// The address from which the member connects.
     pub client_host: String,
-    /// How long it may be silent, by the group's settings.
+    /// How long the member may go without a heartbeat, according to the group's settings.
     pub session_timeout_ms: u32,
     /// The topics that it subscribes to.
     pub names: Option<BTreeSet<String>>,
@@ -35,11 +35,11 @@ pub struct ShareHeartbeat {
 /// A member of a share group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Its `client.rack`.
+    /// The member's `client.rack`.
     pub rack: Option<String>,
-    /// From its request header.
+    /// The client id from the member's request header.
     pub client_id: String,
-    /// Its address.
+    /// The address from which the member connects.
     pub client_host: String,
     /// The epoch that it was last told.
     pub epoch: i32,
@@ -62,9 +62,9 @@ codec_struct!(Member {
 /// The members of a share group, as they are saved and as admin tools see them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Grows with each change that may alter the assignment.
+    /// The group's epoch, which grows with each change that may alter the assignment.
     pub epoch: i32,
-    /// By their ids.
+    /// The members, by member id.
     pub by_id: BTreeMap<String, Member>,
     subscriptions: Subscriptions,
     /// How many partitions each topic had when the group first fetched from it.
@@ -96,9 +96,10 @@ impl Members {
         self.subscriptions.interest(member.subscription).names
     }
 
-    /// Each member's partitions of each of its topics, in the order of the members' ids.
+    /// Returns each member's partitions of each of its topics, in the order of the members' ids.
     ///
-    /// A topic's subscribers take its partitions in turn. If there are more subscribers than partitions, these go round again.
+    /// A topic's subscribers take its partitions in turn. If there are more subscribers than partitions, the partitions
+    /// are handed out again from the start.
     pub fn assignments(&self) -> impl Iterator<Item = Vec<(&Topic, Vec<i32>)>> {
         let mut subscribers = HashMap::<(TopicId, &str), Turns>::new();
         for topic in self.by_id.values().flat_map(|member| self.subscriptions.topics(member.subscription)) {
@@ -138,7 +139,7 @@ impl Members {
                 *is_unsaved |= self.remove_where(|id, _| *id == beat.member_id);
                 return Ok(HeartbeatReply { epoch: LEAVING, assignment: None });
             }
-            // The response that announced its current epoch may have been lost.
+            // The previous epoch is accepted too, since the response that announced the current one may have been lost.
             Some(member) if ![JOINING, member.epoch, member.previous_epoch].contains(&beat.epoch) => {
                 return Err(GroupError::FencedEpoch);
             }
@@ -175,7 +176,7 @@ impl Members {
         self.by_id.values().map(Member::expires_ms).min()
     }
 
-    /// Returns whether any member was silent for too long.
+    /// Removes the members that have been silent for too long, and returns whether there were any.
     pub(super) fn expire(&mut self, now_ms: u64) -> bool {
         self.remove_where(|_, member| member.expires_ms() <= now_ms)
     }
@@ -213,7 +214,7 @@ impl Member {
     }
 }
 
-/// A topic's subscribers, and how many of them have their partitions.
+/// Hands out one topic's partitions in turn. It counts the topic's subscribers, and those that have been served so far.
 #[derive(Default)]
 struct Turns {
     count: u32,

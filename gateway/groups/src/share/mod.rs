@@ -1,4 +1,6 @@
-//! A share group (KIP-932): its members read the same partitions, and lock and acknowledge single records.
+//! This module is the state machine of a share group (KIP-932).
+//!
+//! The group's members read the same partitions, and lock and acknowledge single records.
 //!
 //! ```text
 //!             acquire                 accept, reject, or the last delivery fails
@@ -8,10 +10,11 @@
 //!   release, or the lock expires
 //! ```
 //!
-//! If the group has a dead-letter topic, a record that is rejected or fails for the last time is done only once it is written there.
+//! If the group has a dead-letter topic, a record that is rejected or fails for the last time is done only once it is
+//! written there.
 //!
-//! The shell [saves](ShareGroup::take_unsaved) a change before it confirms an acknowledgement. Locks are not saved: the next
-//! coordinator finds their records available, as Kafka's next leader does.
+//! The shell [saves](ShareGroup::take_unsaved) a change before it confirms an acknowledgement. Locks are not saved: the
+//! next coordinator finds their records available, as Kafka's next leader does.
 
 mod acquiring;
 mod members;
@@ -34,7 +37,8 @@ use waybill_types::{LedgerId, Offset, TopicId};
 
 /// Kafka's protocol type and group type of share groups.
 pub const SHARE: &str = "share";
-/// The most outstanding records of one group. If no two are adjacent, they still fit into one command of the ledger.
+/// The maximum number of outstanding records in one group. That many fit into one command of the ledger even if no two
+/// are adjacent.
 const GROUP_RECORDS_MAX: u64 = 300_000;
 
 /// One share group.
@@ -43,15 +47,15 @@ pub struct ShareGroup {
     limits: Limits,
     members: Members,
     partitions: BTreeMap<LedgerId, SharePartition>,
-    /// The sum over `partitions`.
+    /// The total number of outstanding records in `partitions`.
     outstanding: u64,
-    /// Each partition that has locks, by when the first expires.
+    /// The partitions that have locks, sorted by the time at which their first lock expires.
     expiries: BTreeSet<(u64, LedgerId)>,
-    /// The partitions whose first position is not stored yet. Their records wait, or after a crash `latest` could skip some that
-    /// were delivered and not acknowledged.
+    /// The partitions whose first position is not stored yet. They deliver no records until it is. Otherwise, after a
+    /// crash, `latest` could skip records that had been delivered and not acknowledged.
     starting: BTreeSet<LedgerId>,
     unsaved: Unsaved,
-    /// Of the last save.
+    /// The version number of the last save.
     version: u64,
     failures: Failures,
 }
@@ -88,12 +92,12 @@ impl ShareGroup {
         ShareGroup { limits, members, partitions, outstanding, expiries, starting, unsaved, version, failures }
     }
 
-    /// Its members.
+    /// Returns the group's members and their subscriptions.
     pub fn members(&self) -> &Members {
         &self.members
     }
 
-    /// ShareGroupHeartbeat.
+    /// Handles a ShareGroupHeartbeat request.
     pub fn beat(
         &mut self,
         now_ms: u64,
@@ -103,9 +107,11 @@ impl ShareGroup {
         self.members.beat(now_ms, beat, catalog, &self.limits, &mut self.unsaved.members)
     }
 
-    /// Whether a partition was added after the first call for its topic, which records `partition_count`.
+    /// Returns whether a partition was added to its topic after the group first fetched from that topic. The first call
+    /// for a topic records `partition_count` for this purpose.
     ///
-    /// The group must read such a partition from its start, since producers can write to it before any member is assigned to it.
+    /// The group must read such a partition from its start, since producers can write to it before any member is
+    /// assigned to it.
     pub fn is_added(&mut self, ledger: LedgerId, partition_count: u32) -> bool {
         let first = self.members.first_partitions.entry(ledger.topic).or_insert_with(|| {
             self.unsaved.members = true;
@@ -143,7 +149,9 @@ impl ShareGroup {
         self.change(ledger, |it| it.acquire(now_ms, holder, log, budget, room, settings)).unwrap_or_default()
     }
 
-    /// Whether the available records of a partition have about this many bytes. True if a fetch is needed for another reason.
+    /// Subtracts the approximate size of a partition's new batches from `wanted`, and returns whether a fetch should
+    /// stop waiting. That is so once `wanted` reaches zero, and also if the fetch is needed for another reason, such as
+    /// a record that awaits redelivery.
     pub fn has_bytes(&self, ledger: LedgerId, log: &mut dyn Log, wanted: &mut u64) -> bool {
         self.partitions.get(&ledger).is_none_or(|partition| partition.has_bytes(log, wanted))
     }
@@ -161,13 +169,13 @@ impl ShareGroup {
         applied.unwrap_or(Err(LockError::NotAcquired))
     }
 
-    /// Takes note of what a gateway could not serve of the records that it has acquired.
+    /// Applies a gateway's report of the offsets that it acquired but could not serve.
     pub fn report(&mut self, holder: &Holder, ledger: LedgerId, unserved: &Unserved) {
         let room = self.room();
         self.change(ledger, |partition| partition.report(holder, unserved, room));
     }
 
-    /// The dead letters among these offsets are written.
+    /// Records that the dead letters among these offsets have been written, so that the group is done with them.
     pub fn remove_dead_letters(&mut self, ledger: LedgerId, offsets: Range<Offset>) {
         self.change(ledger, |partition| partition.remove_dead_letters(offsets));
     }
@@ -229,7 +237,8 @@ impl ShareGroup {
         self.unsaved != Unsaved::default()
     }
 
-    /// The changes since the last call, or everything if that save has failed. [`ShareGroup::on_saved`] must follow.
+    /// Returns the changes since the last call, or the whole state if the last save has failed.
+    /// [`ShareGroup::on_saved`] must be called when the save ends.
     pub fn take_unsaved(&mut self, group: &str, now_ms: u64, has_failed: bool) -> SaveShareGroup {
         let Unsaved { members, mut partitions, everything } = std::mem::take(&mut self.unsaved);
         let is_whole = everything || has_failed;
@@ -248,8 +257,8 @@ impl ShareGroup {
         }
     }
 
-    /// The save with these partitions has ended. If it has failed, new ones are dropped: the ledger may have no room for them,
-    /// and would then refuse every later save.
+    /// Handles the end of a save that included these partitions. If it has failed, the partitions that were new in it
+    /// are dropped: the ledger may have no room for them, and would then refuse every later save.
     pub fn on_saved(&mut self, ledgers: impl Iterator<Item = LedgerId>, is_stored: bool) {
         for ledger in ledgers {
             if !self.unsaved.partitions.contains(&ledger) && self.starting.remove(&ledger) && !is_stored {
@@ -268,7 +277,8 @@ impl ShareGroup {
         GROUP_RECORDS_MAX.saturating_sub(self.outstanding)
     }
 
-    /// Every change of a partition goes through here, which keeps the group's indexes true.
+    /// Changes a partition. Every change goes through this function, which keeps the group's totals and indexes up to
+    /// date.
     fn change<T>(&mut self, ledger: LedgerId, change: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
         let partition = self.partitions.get_mut(&ledger)?;
         self.outstanding -= partition.outstanding();

@@ -1,7 +1,7 @@
-//! A share group's records in one partition: which are outstanding, and who has locked them.
+//! This module tracks a share group's records in one partition: which are outstanding, and who has locked them.
 //!
-//! Only outstanding records take room, and only locked ones count against `share.partition.max.record.locks`. So a gap of any size
-//! costs nothing, and unlike in Kafka a slow record does not hold up those after it.
+//! Only outstanding records take up memory, and only locked ones count against `share.partition.max.record.locks`. A
+//! gap of any size therefore costs nothing, and unlike in Kafka a slow record does not hold up those after it.
 
 use crate::settings::ShareSettings;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub(super) const PARTITION_RECORDS_MAX: u64 = 20_000;
 pub struct Holder {
     /// The member's id.
     pub member_id: Arc<String>,
-    /// The gateway. The member can acknowledge through any other.
+    /// The gateway at which the records were acquired. The member may acknowledge them through any gateway.
     pub node: NodeId,
 }
 codec_struct!(Holder { member_id, node });
@@ -67,7 +67,8 @@ pub enum LockError {
 }
 codec_enum!(LockError as u8);
 
-/// What a gateway has found when it read the batches of acquired records. Each range is a first offset and the one after the last.
+/// The offsets that a gateway could not serve when it read the batches of acquired records. Each range is given as its
+/// first offset and the offset after its last.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unserved {
     /// Offsets without a record, in order. They may lie outside of what was acquired.
@@ -80,9 +81,9 @@ codec_struct!(Unserved { gaps, unsent });
 /// Counts of records whose delivery has failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Failures {
-    /// Their lock has expired.
+    /// The number of records whose lock has expired.
     pub expired: u64,
-    /// They have reached `share.delivery.count.limit`, and are not delivered again.
+    /// The number of records that have reached `share.delivery.count.limit`, and are not delivered again.
     pub exhausted: u64,
 }
 
@@ -99,7 +100,8 @@ pub(super) struct SharePartition {
     pub(super) next: Offset,
     /// The outstanding records, by their first offset.
     pub(super) runs: BTreeMap<Offset, Run>,
-    /// Acquiring does not set this: a delivery counts on the ledger once it has failed.
+    /// Whether the position has changed since it was last saved. Acquiring records does not set this, because the
+    /// ledger counts a delivery only once it has failed.
     pub(super) is_unsaved: bool,
     pub(super) failures: Failures,
 }
@@ -108,7 +110,7 @@ pub(super) struct SharePartition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) end: Offset,
-    /// Those that have failed, without the current one.
+    /// The number of deliveries that have failed, not counting the current one.
     pub(super) deliveries: u16,
     pub(super) state: RunState,
 }
@@ -189,7 +191,8 @@ impl SharePartition {
         acknowledgements: &[Acknowledgement],
         settings: &ShareSettings,
     ) -> Result<(), LockError> {
-        // As in Kafka, what the group has left behind needs no lock: retention may have removed it.
+        // As in Kafka, offsets before the group's start offset need no lock, since retention may have removed their
+        // records.
         let start = self.runs.keys().next().copied().unwrap_or(self.next);
         for acknowledgement in acknowledgements {
             if acknowledgement.outcome == Outcome::Renew && !settings.may_renew {
@@ -219,7 +222,8 @@ impl SharePartition {
         Ok(())
     }
 
-    /// `room` is how many more outstanding records the group may have.
+    /// Makes unsent records available again without counting a delivery, and marks gaps as done. `room` is how many
+    /// more outstanding records the group may have.
     pub(super) fn report(&mut self, holder: &Holder, unserved: &Unserved, room: u64) {
         let is_ours = |run: &Run| run.lock().is_some_and(|lock| lock.holder == *holder);
         for (start, end) in &unserved.unsent {
@@ -229,7 +233,8 @@ impl SharePartition {
         }
         let mut room = room.min(PARTITION_RECORDS_MAX.saturating_sub(self.outstanding()));
         for &(start, end) in &unserved.gaps {
-            // Gaps in the rest of a batch are noted now, or each could cost another read of it.
+            // Record the gaps in the rest of a batch now, although those offsets were not acquired. Otherwise each gap
+            // could cost another read of the batch.
             if start > self.next {
                 let Some(left) = room.checked_sub(start.abs_diff(self.next)) else { break };
                 room = left;
@@ -238,7 +243,8 @@ impl SharePartition {
             self.next = self.next.max(end);
             self.is_unsaved = true;
             let mut taken = self.take(start..end);
-            // Another member may have got them before they were removed, and will acknowledge them.
+            // Keep other members' locks. They may have received these records before the records were removed, and will
+            // acknowledge them.
             taken.retain(|(_, run)| run.state != RunState::Available && !is_ours(run));
             self.runs.extend(taken);
         }
@@ -288,7 +294,7 @@ impl SharePartition {
         true
     }
 
-    /// Returns the number of records.
+    /// Fails the deliveries whose locks match, and returns the number of their records.
     fn fail_where(&mut self, fails: impl Fn(&Lock) -> bool) -> u64 {
         let failed = Vec::from_iter(self.runs.extract_if(.., |_, run| run.lock().is_some_and(&fails)));
         let count = failed.iter().map(|(first, run)| first.abs_diff(run.end)).sum();
@@ -296,7 +302,8 @@ impl SharePartition {
         count
     }
 
-    /// Makes records that were taken out available again, unless this was their last delivery.
+    /// Handles a failed delivery of records that have been taken out of `runs`. They become available again, unless
+    /// this was their last delivery.
     fn fail(&mut self, first: Offset, run: Run) {
         let Some(last) = run.lock().filter(|lock| lock.is_last) else {
             return self.put_back(first, &run, RunState::Available);
@@ -308,7 +315,7 @@ impl SharePartition {
         }
     }
 
-    /// Ends the delivery of records that were taken out and stay outstanding.
+    /// Returns records to `runs` in a new state, and counts the delivery that has just ended.
     fn put_back(&mut self, first: Offset, run: &Run, state: RunState) {
         self.is_unsaved = true;
         self.runs.insert(first, Run { end: run.end, deliveries: run.deliveries.saturating_add(1), state });

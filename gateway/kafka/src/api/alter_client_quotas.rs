@@ -1,6 +1,7 @@
-//! AlterClientQuotas, versions 0 and 1 (KIP-546): the quotas of users, clients and addresses. `kafka-configs` sets them.
+//! This module serves AlterClientQuotas, versions 0 and 1 (KIP-546).
 //!
-//! Only byte rates are enforced. The others are kept and described, because operators such as Strimzi name them in every request.
+//! `kafka-configs` sends it to set the quotas of users, clients and IP addresses. Only byte rates are enforced. The
+//! other quotas are stored and described, because operators such as Strimzi name them in every request.
 
 use super::describe_client_quotas::{CLIENT_ID, IP, USER, is_of_ip, key_name};
 use super::together::repeated;
@@ -16,7 +17,7 @@ use waybill_protocol::error::{Failure, Refusal};
 
 type Refused = (Refusal, String);
 
-/// Entries are independent: refusing one does not affect the others.
+/// Applies each entry of the request independently, so refusing one does not affect the others.
 pub async fn handle(
     session: &Session,
     ledgers: &Ledgers,
@@ -57,7 +58,8 @@ pub async fn handle(
     AlterClientQuotasResponse::default().with_entries(entries)
 }
 
-/// The entity is named as in `user=alice,client-id=<default>`. A quota that is removed is null.
+/// Describes an entry for the audit log. The entity is written as in `user=alice,client-id=<default>`, and a removed
+/// quota has the value null.
 fn change(entry: &EntryData) -> Change {
     let part =
         |it: &EntityData| format!("{}={}", it.entity_type.as_str(), it.entity_name.as_deref().unwrap_or("<default>"));
@@ -78,10 +80,11 @@ async fn alter(ledgers: &Ledgers, changes: Vec<QuotaChange>) -> Result<(), Refus
     }
 }
 
-/// An entity as the ledger has it, and whether it is an address.
+/// An entity in the form that the organisation's ledger stores, and whether it is an IP address.
 type Entity = (QuotaEntity, bool);
 
-/// Without `know_all`, the organisation's ledger can have only byte rates.
+/// Converts one entity's operations into changes for the organisation's ledger. `know_all` says whether the network's
+/// rules let that ledger store quotas other than byte rates.
 fn changes((entity, is_ip): Entity, ops: &[OpData], know_all: bool) -> Result<Vec<QuotaChange>, Refused> {
     let invalid = |reason| Err((Refusal::InvalidRequest, reason));
     if !repeated(ops.iter().map(|op| &op.key)).is_empty() {
@@ -96,7 +99,7 @@ fn changes((entity, is_ip): Entity, ops: &[OpData], know_all: bool) -> Result<Ve
                 let limit = (!op.remove).then(|| limit(key, op.value)).transpose()?;
                 changes.push(QuotaChange { entity: entity.clone(), key, limit });
             }
-            // There is nothing to remove.
+            // A quota that cannot be stored is not set, so removing it succeeds without a change.
             _ if op.remove => {}
             Some(_) => return invalid(format!("{name} has no effect here, and setting it {NEEDS_THIRD_RULES}")),
             None => {
@@ -134,9 +137,10 @@ fn entity(parts: &[EntityData]) -> Result<Entity, Refused> {
     if parts.is_empty() { invalid("Invalid empty client quota entity") } else { Ok((entity, is_ip)) }
 }
 
-/// A value as the ledger has it.
+/// Checks a quota's value, and converts it to the stored form: a whole number for a byte rate, and the bits of the
+/// `f64` for any other quota.
 fn limit(key: QuotaKey, value: f64) -> Result<u64, Refused> {
-    /// Kafka takes a number for whole if it is this close above one.
+    /// Kafka accepts a value as a whole number if its fractional part is at most this large.
     const FRACTION_MAX: f64 = 1e-6;
     let whole_max =
         if is_of_ip(key) { Some(f64::from(i32::MAX)) } else { key.is_byte_rate().then_some(i64::MAX as f64) };

@@ -1,8 +1,8 @@
-//! AlterConfigs, versions 0 to 2, and IncrementalAlterConfigs, versions 0 and 1 (KIP-339): the owner changes a topic's
-//! settings by an entry on the system ledger, and each partition gets them as its next configuration.
+//! This module serves AlterConfigs, versions 0 to 2, and IncrementalAlterConfigs, versions 0 and 1 (KIP-339).
 //!
-//! Group settings are on the organisation's ledger. A node's settings are in its configuration file, and are refused
-//! here.
+//! A topic's owner changes its settings with an entry on the system ledger, and each partition then receives them as
+//! its next configuration. Group settings are stored on the organisation's ledger. A node takes its own settings from
+//! its configuration file, so changes to them are refused here, except for a few that have no effect.
 
 use crate::api::describe_configs::{BROKER, GROUP, TOPIC, WITHOUT_EFFECT, broker_resource};
 use crate::api::together::repeated;
@@ -27,7 +27,8 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// The requests have no time-out of their own; this is the Java client's default.
+/// How long a change of a topic's settings may take. The requests carry no time-out, so this is the Java client's
+/// default.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 type Settings = Vec<(String, String)>;
@@ -87,7 +88,7 @@ pub async fn change(
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
-/// Sets some of a topic's settings together. One without a value gets its default.
+/// Changes several of a topic's settings in one step. A setting without a value returns to its default.
 pub(super) async fn set(
     session: &Session,
     topics: &Topics,
@@ -135,7 +136,8 @@ async fn alter(
     let ledgers = &topics.ledgers;
     ledgers.organisation_loaded().await?;
     let mut settings = wanted(&ledgers.organisation().settings(&resource))?;
-    // A broker's are all numbers, which are described in their usual form.
+    // The broker settings that clients may change are all numbers. Normalise them, so that they are later described in
+    // their usual form.
     for (_, value) in settings.iter_mut().filter(|_| kind == BROKER) {
         if let Ok(number) = value.trim().parse::<u64>() {
             *value = number.to_string();
@@ -214,7 +216,8 @@ async fn alter_topic(
     if validate_only {
         return Ok(());
     }
-    // Whether the request itself sets `min.insync.replicas` shows when it is applied to a topic without it.
+    // Find out whether the request itself sets `min.insync.replicas` or merely keeps the old value, by applying it to
+    // settings from which that one has been removed.
     let without: Vec<_> = before.into_iter().filter(|(name, _)| name != settings::MIN_INSYNC).collect();
     let is_meant =
         topics.copy_rule.is_in_force() && wanted(&without)?.iter().any(|(name, _)| name == settings::MIN_INSYNC);

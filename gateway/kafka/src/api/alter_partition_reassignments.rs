@@ -1,7 +1,10 @@
-//! AlterPartitionReassignments, versions 0 and 1 (KIP-455): a topic's owner chooses the nodes that run its partitions'
-//! replicas. The new nodes copy the ledger, the current replicas vote for them, and they take over in the next epoch.
+//! This module serves AlterPartitionReassignments, versions 0 and 1 (KIP-455).
 //!
-//! A request without replicas cancels a pending reassignment. Version 1 can forbid a change of the replication factor (KIP-860).
+//! With this request a topic's owner chooses the nodes that run its partitions' replicas. The new nodes copy the
+//! ledger, the current replicas vote for them, and they take over in the next epoch.
+//!
+//! A request without replicas cancels a pending reassignment. Version 1 can forbid a change of the replication factor
+//! (KIP-860).
 
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
@@ -80,7 +83,7 @@ fn change(topic: &str, moves: &[(u32, Vec<NodeId>)]) -> Change {
     Change::new("topic", "reassign", topic).with("replicas", nodes.collect::<serde_json::Value>())
 }
 
-/// A partition's target replicas, or its current ones if the move is cancelled.
+/// Returns the replicas that a partition should move to, or its current replicas if the request cancels a move.
 fn placement(
     ledgers: &Ledgers,
     topic: &Topic,
@@ -92,7 +95,7 @@ fn placement(
     match &wanted.replicas {
         Some(replicas) => {
             let nodes = placement::assigned_to(ledgers, index, replicas.iter().map(|id| id.0))?;
-            // As in Kafka, the target of a pending reassignment counts.
+            // As in Kafka, if a reassignment is pending, its target defines the current replication factor.
             let target = Moving::of(ledgers, topic, index).map(|moving| moving.wanted);
             let factor = target.unwrap_or_else(|| placement::replicas(ledgers, topic, index)).len();
             if nodes.len() != factor && !may_resize {

@@ -1,5 +1,7 @@
-//! AlterReplicaLogDirs, versions 1 and 2 (KIP-113). A node has one directory: a move to it is a no-op, and any other is
-//! not found.
+//! This module serves AlterReplicaLogDirs, versions 1 and 2 (KIP-113).
+//!
+//! A node has a single data directory. A move to that directory succeeds without doing anything, and any other
+//! directory is reported as not found.
 
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -10,7 +12,7 @@ use waybill_broker::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::Refusal;
 
-/// Answers for each partition.
+/// Checks each requested move against `ours`, the node's data directory, and returns one result per partition.
 pub fn handle(session: &Session, ours: &Path, request: &AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
     let check = |path: &str, topic: &str, index| {
         session.cluster(AclOperation::Alter)?;

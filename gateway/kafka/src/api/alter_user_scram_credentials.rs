@@ -1,8 +1,10 @@
-//! AlterUserScramCredentials, version 0 (KIP-554): creates, changes and deletes users. `kafka-configs` uses it.
+//! This module serves AlterUserScramCredentials, version 0 (KIP-554).
 //!
-//! As in Kafka, deleting a user does not close that user's connections.
+//! `kafka-configs` sends it to create, change and delete users. As in Kafka, deleting a user does not close that user's
+//! connections.
 //!
-//! The client salts and hashes the password. The gateway derives the two SCRAM keys from that and discards the rest.
+//! The client salts and hashes the password. The gateway derives the two SCRAM keys from the salted password, which it
+//! does not store.
 
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -35,7 +37,9 @@ pub async fn handle(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let permitted = session.cluster(AclOperation::Alter);
-    // A super user with a token or a certificate never gets a first password, so setting that would be a way to become one.
+    // Normally a client on the node's own machine may set a super user's first password. That exception is off if users
+    // can log in with a token or a certificate: such a super user may never have a password, so setting one would be a
+    // way to take over the account.
     let is_first_free = !logins.has_users_without_passwords();
     let prefix = logins.provider.as_ref().map(|provider| &*provider.settings.prefix).filter(|it| !it.is_empty());
     let is_providers = |user: &str| prefix.is_some_and(|prefix| user.starts_with(prefix));

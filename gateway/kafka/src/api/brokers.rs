@@ -1,11 +1,11 @@
-//! The brokers that a client is told about. Each has its organisation as its rack.
+//! This module decides which brokers a client is told about. Each broker's rack is its organisation.
 //!
-//! Clients cannot reach partners' nodes, but Kafka's tools expect every replica to be a broker. So partners' nodes are listed with
-//! this gateway's address. They never lead a partition or coordinate a group.
+//! Clients cannot reach partners' nodes, but Kafka's tools expect every replica to be a broker. Partners' nodes are
+//! therefore listed with this gateway's address. They never lead a partition or coordinate a group.
 //!
-//! Only Apache Kafka's Java client, on which those tools are built, gets that list. Others cannot cope with several ids at one
-//! address: librdkafka 2.0 merges them into one broker, so that its consumer hangs, and librdkafka 2.12 asks each broker for its
-//! groups and reports every group several times.
+//! Only Apache Kafka's Java client, on which those tools are built, is told about partners' nodes. Other clients cannot
+//! cope with several ids at one address: librdkafka 2.0 merges them into one broker, so that its consumer hangs, and
+//! librdkafka 2.12 asks each broker for its groups and reports every group several times.
 
 use kafka_protocol::protocol::StrBytes;
 use waybill_broker::session::Context;
@@ -13,7 +13,8 @@ use waybill_node::ledgers::Ledgers;
 use waybill_node::listener::Address;
 use waybill_types::{NodeId, OrgId};
 
-/// Our own gateways, then partners' nodes if the client can handle them: id, address and rack.
+/// Lists the id, address and rack of each broker: first our own gateways, then partners' nodes if the client can handle
+/// them.
 pub(super) fn listed(
     ledgers: &Ledgers,
     context: &Context,
@@ -28,14 +29,15 @@ pub(super) fn listed(
     brokers.into_iter()
 }
 
-/// Whether clients are told that this broker is at the address of their listener: this gateway, one of ours that advertises the same
-/// address, or a partner's node.
+/// Returns whether this client is told that broker `id` is at the address of its listener. That is true of this
+/// gateway, of another of ours that advertises the same address, and of any partner's node that is listed.
 pub(super) fn is_here(ledgers: &Ledgers, context: &Context, id: i32) -> bool {
     let mut brokers = listed(ledgers, context, ledgers.brokers(&context.listener));
     brokers.any(|(node, address, _)| node.0 as i32 == id && address == context.listener.address)
 }
 
-/// Like [`is_here`], but takes every id that is not ours for a partner's, so the result does not show which of them exist.
+/// Like [`is_here`], but assumes that every id outside our organisation belongs to a partner. The result therefore does
+/// not reveal which partners' nodes exist.
 pub(super) fn may_be_here(ledgers: &Ledgers, context: &Context, id: i32) -> bool {
     let own = ledgers.brokers(&context.listener);
     if let Some((_, address)) = own.iter().find(|(node, _)| node.0 as i32 == id) {
@@ -45,7 +47,7 @@ pub(super) fn may_be_here(ledgers: &Ledgers, context: &Context, id: i32) -> bool
     context.software.is_java() && !system.roster().nodes_of(&ledgers.org).iter().any(|ours| ours.id.0 as i32 == id)
 }
 
-/// The partner's node that has this broker id.
+/// Returns the node with this broker id and its organisation, if the node is a partner's.
 pub(super) fn partner(ledgers: &Ledgers, id: &str) -> Option<(NodeId, OrgId)> {
     let system = ledgers.system();
     let member = system.roster().member(NodeId(id.parse().ok()?))?;

@@ -1,6 +1,6 @@
-//! The consumer protocol (KIP-848): ConsumerGroupHeartbeat and ConsumerGroupDescribe, versions 0 and 1.
+//! This module serves ConsumerGroupHeartbeat and ConsumerGroupDescribe, versions 0 and 1.
 //!
-//! The group logic is in [`waybill_groups::consumer`].
+//! They make up the consumer protocol of KIP-848. The group logic is in [`waybill_groups::consumer`].
 
 use crate::api::together::once;
 use crate::api::{operations, random_id};
@@ -23,7 +23,7 @@ use waybill_types::{LedgerId, TopicId};
 
 /// The first version whose members make their own ids (KIP-1082).
 const OWN_ID_SINCE: i16 = 1;
-/// The longest member id, instance id or rack.
+/// The maximum length of a member id, an instance id or a rack, in bytes.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Tells a member its epoch, and its partitions if they have changed.
@@ -93,7 +93,7 @@ fn check(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Result<(), &'
     mistakes.into_iter().find(|(is_made, _)| *is_made).map_or(Ok(()), |(_, reason)| Err(reason))
 }
 
-/// Topics need not exist.
+/// Fails if the client is denied access to any of these topics. A topic that does not exist is not an error.
 pub(super) fn may_describe<'a>(session: &Session, names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
     let mut failures = names.filter_map(|name| session.topic(name, AclOperation::Describe).err());
     failures.find(|failure| failure.refusal == Refusal::TopicDenied).map_or(Ok(()), Err)
@@ -139,7 +139,7 @@ pub(super) fn by_topic(partitions: Partitions) -> BTreeMap<Uuid, Vec<i32>> {
     topics
 }
 
-/// Describes each group. A classic one is not found, and clients then ask with DescribeGroups.
+/// Describes each group. A classic group is reported as not found, which makes clients fall back to DescribeGroups.
 pub async fn describe(
     session: &Session,
     groups: &Coordinator,

@@ -1,4 +1,7 @@
-//! CreateAcls, versions 1 to 3 (KIP-290): rules for the organisation's users and, under `Org:`, for its partners.
+//! This module serves CreateAcls, versions 1 to 3 (KIP-290).
+//!
+//! It creates ACLs for the organisation's own users and, for principals that begin with `Org:`, grants for its
+//! partners.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -10,10 +13,10 @@ use waybill_broker::access::{CLUSTER, Session};
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
 use waybill_protocol::error::{Failure, Refusal};
 
-/// The request has no time-out of its own; this is the Java client's default.
+/// How long a request may take to change ACLs. The request carries no time-out, so this is the Java client's default.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Rules are independent: refusing one does not affect the others.
+/// Creates each ACL independently, so refusing one does not affect the others.
 pub async fn handle(session: &Session, request: CreateAclsRequest) -> CreateAclsResponse {
     let deadline = Instant::now() + TIMEOUT;
     let mut results = Vec::with_capacity(request.creations.len());

@@ -1,5 +1,7 @@
-//! CreatePartitions, versions 0 to 3 (KIP-195): one entry on the system ledger per topic sets its new partition
-//! count. Only the owner may add partitions.
+//! This module serves CreatePartitions, versions 0 to 3 (KIP-195).
+//!
+//! For each topic, one entry on the system ledger sets the new partition count. Only the topic's owner may add
+//! partitions.
 
 use crate::api::together::{distinct, together};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;

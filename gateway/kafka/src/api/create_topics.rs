@@ -1,8 +1,10 @@
-//! CreateTopics, versions 2 to 7: an entry on the system ledger per topic, or on the organisation's for a private one.
+//! This module serves CreateTopics, versions 2 to 7.
+//!
+//! Each topic is created by one entry on the system ledger, or on the organisation's ledger if the topic is private.
 //!
 //! A replication factor below the default is raised to the default, because existing tools ask for 1 or 3 and must work
-//! unchanged. The response reports the actual factor. A client may also choose the replicas itself, with at most one
-//! node per organisation for each partition, or with three of its own.
+//! unchanged. The response reports the actual factor. A client may also choose the replicas itself: each partition then
+//! has at most one node per organisation, or three nodes of the client's own organisation.
 
 use crate::api::describe_configs::topic_settings;
 use crate::api::together::{distinct, together};
@@ -56,7 +58,7 @@ pub async fn handle(session: &Session, topics: &Topics, request: CreateTopicsReq
     session.context.answer_each(Api::CreateTopics, results)
 }
 
-/// What the response says of a topic.
+/// The facts that the response reports about a created topic.
 pub(super) struct Created {
     id: Uuid,
     partitions: usize,

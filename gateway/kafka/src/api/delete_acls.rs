@@ -1,4 +1,6 @@
-//! DeleteAcls, versions 1 to 3 (KIP-290): deletes the rules that match the filters.
+//! This module serves DeleteAcls, versions 1 to 3 (KIP-290).
+//!
+//! It deletes the ACLs and grants that match the request's filters.
 
 use super::create_acls::TIMEOUT;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -9,7 +11,8 @@ use waybill_broker::access::Session;
 use waybill_broker::access::rules::{Filter, Rule, permission_code};
 use waybill_protocol::error::Failure;
 
-/// Filters are independent. One that also matches partner rules, which the user may not change, deletes nothing.
+/// Applies each filter independently. If a filter also matches grants to partners and the user may not change those,
+/// that filter deletes nothing.
 pub async fn handle(session: &Session, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let deadline = Instant::now() + TIMEOUT;
     let mut results = Vec::with_capacity(request.filters.len());

@@ -1,4 +1,7 @@
-//! DeleteGroups, versions 0 to 3: deletes groups without members, and their offsets. No error needs the message of version 3.
+//! This module serves DeleteGroups, versions 0 to 3.
+//!
+//! It deletes groups that have no members, together with their offsets. The error message that version 3 adds is left
+//! unset, since no error needs it.
 
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};

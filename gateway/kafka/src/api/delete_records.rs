@@ -1,5 +1,6 @@
-//! DeleteRecords, versions 0 to 2 (KIP-107): advances each partition's log start to the requested offset. Only the
-//! topic's owner may do this.
+//! This module serves DeleteRecords, versions 0 to 2 (KIP-107).
+//!
+//! It advances each partition's log start offset to the requested offset. Only the topic's owner may do this.
 
 use crate::api::together::{partitions_once, together};
 use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
@@ -17,7 +18,7 @@ use waybill_node::policy::settings::is_deleted_from;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::Offset;
 
-/// Means the high watermark in a request, and no offset in a response.
+/// The offset that stands for the high watermark in a request, and for "no offset" in a response.
 const NONE: Offset = -1;
 
 /// Truncates all partitions concurrently, and returns their new log start offsets.
@@ -71,7 +72,8 @@ async fn shorten(
     let reader = &partition.replica.reader;
     let high_watermark = reader.high_watermark();
     let log_start = if wanted.offset == NONE { high_watermark } else { wanted.offset };
-    // A node that may be behind leaves it to the state machine to say where the log ends.
+    // If this node may be behind, an offset beyond its high watermark can still be valid. In that case the partition's
+    // state machine decides.
     if log_start < 0 || log_start > high_watermark && !exchange.may_trail(&partition) {
         return Err(Refusal::OffsetOutOfRange);
     }

@@ -1,5 +1,7 @@
-//! DeleteTopics, versions 1 to 6: by name, and from version 6 also by id. Only the owner may delete a topic. For a
-//! partner's topic, this only removes the name that is bound to it.
+//! This module serves DeleteTopics, versions 1 to 6.
+//!
+//! A topic is identified by its name or, from version 6, by its id. Only the owner may delete a topic. Deleting a
+//! partner's topic merely removes the name that our organisation has bound to it.
 
 use crate::api::together::{distinct, together};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;

@@ -1,4 +1,7 @@
-//! DescribeAcls, versions 1 to 3 (KIP-290): the rules for the organisation's users and, under `Org:`, for its partners.
+//! This module serves DescribeAcls, versions 1 to 3 (KIP-290).
+//!
+//! It lists the ACLs of the organisation's own users and, as principals that begin with `Org:`, the grants to its
+//! partners.
 
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};

@@ -1,5 +1,7 @@
-//! DescribeClientQuotas, versions 0 and 1 (KIP-546): the quotas of users, clients and addresses. `kafka-configs` asks for a
-//! user's quotas and credentials together, and shows neither unless both requests succeed.
+//! This module serves DescribeClientQuotas, versions 0 and 1 (KIP-546).
+//!
+//! It lists the quotas of users, clients and IP addresses. `kafka-configs` asks for a user's quotas and credentials
+//! together, and shows neither unless both requests succeed.
 
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
@@ -51,12 +53,12 @@ pub fn handle(
     }
 }
 
-/// Whether a quota is that of an address.
+/// Returns whether this kind of quota applies to IP addresses, and not to users or clients.
 pub(super) fn is_of_ip(key: QuotaKey) -> bool {
     key == QuotaKey::ConnectionCreationRate
 }
 
-/// An entity's parts by their types. A part without a name is the default.
+/// The parts of an entity, each as its type and its name. A part without a name stands for the default of its type.
 type Parts<'a> = Vec<(&'static str, &'a Option<String>)>;
 
 /// One entry per matching entity that has quotas.
@@ -86,7 +88,8 @@ fn values(quotas: &[(QuotaEntity, QuotaKey, u64)]) -> Vec<ValueData> {
     quotas.iter().map(value).collect()
 }
 
-/// Whether the entity matches every component of the filter and, if that is strict, has no others.
+/// Returns whether the entity matches every component of the filter. A strict filter also requires that the entity has
+/// no further parts.
 fn passes(parts: &Parts, request: &DescribeClientQuotasRequest) -> bool {
     let fits = |component: &ComponentData| {
         let mut of_type = parts.iter().filter(|(kind, _)| *kind == component.entity_type.as_str());

@@ -1,4 +1,6 @@
-//! DescribeCluster, versions 0 to 2 (KIP-700, KIP-919, KIP-1073): the [brokers], as in Metadata.
+//! This module serves DescribeCluster, versions 0 to 2 (KIP-700, KIP-919, KIP-1073).
+//!
+//! It lists the [brokers] in the same way as Metadata.
 
 use crate::api::{brokers, operations};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -14,7 +16,7 @@ const CONTROLLERS: i8 = 2;
 /// The first version with an endpoint type in the request.
 const ENDPOINT_TYPE_SINCE: i16 = 1;
 
-/// Names cluster, controller and brokers.
+/// Returns the cluster's id and its brokers, and names this node as the controller.
 pub fn handle(session: &Session, ledgers: &Ledgers, request: &DescribeClusterRequest) -> DescribeClusterResponse {
     let context = &session.context;
     let endpoint_type = if context.version < ENDPOINT_TYPE_SINCE { BROKERS } else { request.endpoint_type };

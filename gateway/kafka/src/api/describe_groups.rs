@@ -1,4 +1,6 @@
-//! DescribeGroups, versions 0 to 6: state, protocol and members of groups.
+//! This module serves DescribeGroups, versions 0 to 6.
+//!
+//! It reports each group's state, protocol and members.
 
 use crate::api::operations;
 use crate::api::together::once;

@@ -1,7 +1,8 @@
-//! DescribeLogDirs, versions 1 to 5 (KIP-113, KIP-827): the size of each partition, and the free disk space.
+//! This module serves DescribeLogDirs, versions 1 to 5 (KIP-113, KIP-827).
 //!
-//! All partitions share payload files. A partition's size is the total of its retained batches, whether or not they are
-//! stored on this node. The one directory is never cordoned.
+//! It reports the size of each partition and the free disk space. All partitions share the payload files, so a
+//! partition's size is the total of its retained batches, whether or not they are stored on this node. The node's
+//! single directory is never reported as cordoned.
 
 use crate::api::together::named_partitions;
 use kafka_protocol::messages::describe_log_dirs_response::{
@@ -65,7 +66,7 @@ pub fn handle(
     response.with_results(vec![result])
 }
 
-/// `None` if this node does not serve the partition.
+/// Describes one partition, or returns `None` if this node does not serve it.
 fn partition(ledgers: &Ledgers, topic: &Arc<Topic>, index: i32) -> Option<Result<DescribeLogDirsPartition, ReadError>> {
     let partition = ledgers.partition(topic, index).ok()?;
     // A witness stores no payloads.

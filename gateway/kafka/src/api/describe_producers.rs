@@ -1,4 +1,6 @@
-//! DescribeProducers, version 0 (KIP-664): the idempotent producers of partitions, partners' among them, and their open transactions.
+//! This module serves DescribeProducers, version 0 (KIP-664).
+//!
+//! It lists each partition's idempotent producers, including those of partners, and their open transactions.
 
 use crate::api::together::partitions_once;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
@@ -10,7 +12,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_node::names::NamedTopic;
 use waybill_protocol::error::Refusal;
 
-/// Answers for each partition.
+/// Lists the producers of each requested partition. A partition that is named twice is answered once.
 pub fn handle(
     session: &Session,
     exchange: &Exchange,
@@ -46,7 +48,8 @@ fn producers(exchange: &Exchange, topic: &Authorised<NamedTopic>, index: i32) ->
             .with_last_timestamp(last.time_ms as i64);
         states.insert((id, org), state);
     }
-    // A hanging transaction can outlive what the partition remembers of its producer's batches.
+    // A hanging transaction can outlive the partition's record of its producer, so the producer may have to be added
+    // here.
     for (txn, first_offset) in reader.pending_txns().open() {
         states
             .entry((txn.producer_id, txn.org.clone()))

@@ -1,7 +1,7 @@
-//! DescribeQuorum, versions 0 to 2 (KIP-595): reports the global ledger's Raft group as Kafka's metadata quorum.
+//! This module serves DescribeQuorum, versions 0 to 2 (KIP-595).
 //!
-//! A node knows where its own log ends. For other nodes, which may be partners', the offset is -1 and there is no
-//! address.
+//! It reports the global ledger's Raft group as Kafka's metadata quorum. A node knows only where its own log ends. For
+//! the other nodes, which may be partners', it reports the offset -1 and no address.
 
 use crate::api::together::partitions_once;
 use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
@@ -14,7 +14,7 @@ use waybill_protocol::error::Refusal;
 /// The only topic and partition that clients may ask about.
 const METADATA_LOG: (&str, i32) = ("__cluster_metadata", 0);
 
-/// Answers for each partition.
+/// Describes the quorum for the metadata log, and reports any other partition as unknown.
 pub fn handle(session: &Session, ledgers: &Ledgers, mut request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     if let Err(failure) = session.cluster(AclOperation::Describe) {
         return DescribeQuorumResponse::default().with_error_code(failure.refusal.code());
@@ -44,7 +44,7 @@ fn quorum(ledgers: &Ledgers) -> Option<PartitionData> {
         ReplicaState::default().with_replica_id(BrokerId(node.0 as i32)).with_log_end_offset(end)
     });
     let quorum = PartitionData::default()
-        // A member is not in the group.
+        // An organisation outside the core takes no part in the Raft group, so its nodes report no leader.
         .with_leader_id(BrokerId(if ledgers.consensus.is_member() { -1 } else { status.leader? as i32 }))
         .with_leader_epoch(i32::try_from(status.term).unwrap_or(i32::MAX))
         .with_high_watermark(after(status.applied_index));

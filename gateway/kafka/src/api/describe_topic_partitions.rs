@@ -1,4 +1,6 @@
-//! DescribeTopicPartitions, version 0 (KIP-966): the topic information of Metadata, paginated and sorted by name.
+//! This module serves DescribeTopicPartitions, version 0 (KIP-966).
+//!
+//! It returns the same information about topics as Metadata does, but sorted by name and in pages.
 
 use crate::api::{metadata, operations};
 use kafka_protocol::messages::describe_topic_partitions_response::{
@@ -15,7 +17,7 @@ use waybill_node::health::Monitor;
 /// Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITIONS_MAX: i32 = 2000;
 
-/// Answers with the page that begins at the cursor. No topics means all.
+/// Returns the page that begins at the request's cursor. A request that names no topics asks for all of them.
 pub async fn handle(
     session: &Session,
     topics: &Topics,

@@ -1,4 +1,6 @@
-//! DescribeTransactions, version 0, and ListTransactions, versions 0 to 2 (KIP-664): the organisation's own transactional ids.
+//! This module serves DescribeTransactions, version 0, and ListTransactions, versions 0 to 2 (KIP-664).
+//!
+//! Both cover only the organisation's own transactional ids.
 
 use crate::api::together::once;
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState as Described};

@@ -1,5 +1,6 @@
-//! DescribeUserScramCredentials, version 0 (KIP-554): which users have which mechanisms. Salts and keys are never
-//! returned.
+//! This module serves DescribeUserScramCredentials, version 0 (KIP-554).
+//!
+//! It reports which users have credentials for which mechanisms. Salts and keys are never returned.
 
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,

@@ -1,5 +1,7 @@
-//! What Kafka's admin tools do, for the web page and commands. Each change runs the code of its Kafka request, and so has the same
-//! permissions, checks and line in the audit log. [`records`] does the same for producers and consumers.
+//! This module makes the changes of Kafka's admin tools on behalf of the web page and commands.
+//!
+//! Each change runs the handler of the matching Kafka request, so it needs the same permissions, passes the same checks
+//! and writes the same line to the audit log. [`records`] does likewise for producing and consuming.
 
 mod positions;
 pub mod records;
@@ -39,23 +41,24 @@ use waybill_types::LedgerId;
 
 /// A change that one of Kafka's tools would ask for. The first field names what is changed.
 pub enum AdminChange {
-    /// Its replicas are placed as usual, whatever is assigned.
+    /// Creates a topic. Any assignment of replicas in it is ignored, and the replicas are placed as usual.
     CreateTopic(NewTopic),
-    /// Settings that change together, each with its value, or none for the default.
+    /// Changes several of a topic's settings in one step. A value of `None` restores the default.
     ConfigureTopic(String, Vec<(String, Option<String>)>),
-    /// With the number of partitions afterwards.
+    /// Adds partitions to a topic. The number is the total that the topic has afterwards.
     AddPartitions(String, i32),
-    /// A topic with all its records.
+    /// Deletes a topic with all its records.
     DeleteTopic(String),
-    /// Of a group without members, in one partition of a topic or in all.
+    /// Resets the offsets of a group that has no members, either in one partition of a topic or, with `None`, in all of
+    /// them.
     ResetOffsets(String, (String, Option<i32>), Position),
-    /// A group without members.
+    /// Deletes a group that has no members.
     DeleteGroup(String),
-    /// For both SCRAM mechanisms. Without a password, the user is deleted.
+    /// Sets a user's password for both SCRAM mechanisms. Without a password, the user is deleted.
     SetPassword(String, Option<String>),
-    /// For a user, or with `Org:` for a partner.
+    /// Creates an ACL for a user or, if the principal begins with `Org:`, a grant for a partner.
     CreateAcl(Acl),
-    /// Exactly this one.
+    /// Deletes the ACL that equals this one. It is not treated as a filter.
     DeleteAcl(Acl),
 }
 
@@ -65,11 +68,11 @@ pub enum AdminChange {
 pub struct ChangeError {
     /// What kind of failure it is.
     pub refusal: Refusal,
-    /// For the operator, also where Kafka's response has only a code.
+    /// An explanation for the operator. It is present even where Kafka's response would have only a code.
     reason: String,
 }
 
-/// Makes the change if the session may.
+/// Makes the change, if the session is permitted to.
 pub fn apply<'a>(
     broker: &'a Broker,
     session: &'a Session,
@@ -78,7 +81,8 @@ pub fn apply<'a>(
     Box::pin(async move { dispatch(broker, session, change).await.map_err(|failure| explained(broker, failure)) })
 }
 
-/// Where [`AdminChange::ResetOffsets`] would put a group in each partition. With `is_applied`, it does so.
+/// Returns where [`AdminChange::ResetOffsets`] would put a group in each partition. If `is_applied` is true, it also
+/// moves the group there.
 pub fn reset<'a>(
     broker: &'a Broker,
     session: &'a Session,
@@ -89,7 +93,8 @@ pub fn reset<'a>(
     Box::pin(async move { resetting.await.map_err(|failure| explained(broker, failure)) })
 }
 
-/// The address, for the session's listener, of the node at which groups are changed. `None` if that is this node.
+/// Returns the address of the groups' coordinator on the session's listener, or `None` if this node is the coordinator.
+/// Groups can be changed only there.
 pub fn coordinator<'a>(
     broker: &'a Broker,
     session: &'a Session,
@@ -225,7 +230,7 @@ fn check(broker: &Broker, code: i16) -> Result<(), Failure> {
     error.map_or(Ok(()), |error| Err(Failure::new(Refusal::InvalidRequest, meaning(broker, error))))
 }
 
-/// For the responses that have only a code.
+/// Explains a Kafka error to the operator, for responses that carry only a code.
 fn meaning(broker: &Broker, error: ResponseError) -> String {
     use ResponseError::{GroupIdNotFound, NonEmptyGroup, NotCoordinator, RequestTimedOut};
     use ResponseError::{RebalanceInProgress, UnknownMemberId, UnknownTopicOrPartition};

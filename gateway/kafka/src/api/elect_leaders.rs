@@ -1,5 +1,7 @@
-//! ElectLeaders, versions 0 to 2 (KIP-460). A preferred election moves a partition to its preferred gateway. An unclean one is never needed:
-//! the gateway that is asked can lead.
+//! This module serves ElectLeaders, versions 0 to 2 (KIP-460).
+//!
+//! A preferred election moves a partition's leadership to its preferred gateway. An unclean election is never needed,
+//! because the gateway that receives the request can itself lead the partition.
 
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
@@ -24,7 +26,8 @@ pub async fn handle(session: &Session, ledgers: &Ledgers, request: ElectLeadersR
         let preferred = leaders::eligible(ledgers, ledger, &registered).first().copied();
         match preferred.filter(|node| request.election_type == PREFERRED && *node != ledgers.leader(ledger, &serving)) {
             None => Err(Refusal::ElectionNotNeeded),
-            // Without an assignment the preferred gateway leads as soon as it can.
+            // If no leader has been assigned, the preferred gateway leads whenever it can. It does not lead now, so it
+            // must be away.
             Some(_) if ledgers.organisation().assignment(ledger).is_none() => Err(Refusal::PreferredLeaderAway),
             Some(node) if serving.iter().any(|(there, _)| *there == node) => Ok((ledger, node)),
             Some(_) => Err(Refusal::PreferredLeaderAway),
@@ -59,7 +62,8 @@ pub async fn handle(session: &Session, ledgers: &Ledgers, request: ElectLeadersR
                 Err(Refusal::ElectionNotNeeded) if asks_all => return None,
                 Err(refusal) => refusal.code(),
                 Ok((ledger, _)) if elected.contains(&ledger) => 0,
-                // The organisation's ledger did not answer, or the partition moved meanwhile. Clients try again.
+                // The organisation's ledger did not answer, or the partition moved during the election. Clients retry
+                // after this error.
                 Ok(_) => Refusal::RequestTimedOut.code(),
             };
             Some(PartitionResult::default().with_partition_id(index).with_error_code(code).with_error_message(None))

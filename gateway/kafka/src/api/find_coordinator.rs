@@ -1,7 +1,8 @@
-//! FindCoordinator, versions 0 to 6: one of the organisation's nodes coordinates all its groups and transactions.
+//! This module serves FindCoordinator, versions 0 to 6.
 //!
-//! Members of share groups ask for a group's coordinator too. Only Kafka's brokers ask for the one that stores a share group's state,
-//! so that is refused as Kafka refuses it to a client.
+//! One of the organisation's nodes coordinates all its groups, including share groups, and all its transactions. The
+//! key type for the coordinator of a share group's state is used only by Kafka's brokers, so it is refused here, as
+//! Kafka refuses it to a client.
 
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse, GroupId, TransactionalId};
@@ -27,11 +28,11 @@ const SHARE: i8 = 2;
 const SHARE_SINCE: i16 = 6;
 /// The first version with batched keys in request and response.
 const SEVERAL_SINCE: i16 = 4;
-/// How long a request waits during an election. After three errors in a row, librdkafka's `send_offsets_to_transaction`
-/// asks again only when one of its connections opens or closes.
+/// How long a request waits for a coordinator to be elected. Waiting is better than failing: after three errors in a
+/// row, librdkafka's `send_offsets_to_transaction` asks again only when one of its connections opens or closes.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
-/// After this long without a coordinator, nobody waits for one. A waiting request holds up those behind it, and
-/// librdkafka keeps asking on the connection that it fetches with.
+/// Once there has been no coordinator for this long, requests fail at once instead of waiting. A waiting request holds
+/// up those behind it, and librdkafka keeps asking on the connection that it also fetches with.
 const OUTAGE_AFTER: Duration = Duration::from_secs(24);
 
 const OUT_OF_REACH: &str = "the coordinator is on another machine, and accepts only clients of that machine: run `waybill secure` on \
@@ -60,7 +61,8 @@ pub async fn handle(
     let left = groups.missing_since().map_or(OUTAGE_AFTER, |since| OUTAGE_AFTER.saturating_sub(since.elapsed()));
     let elected = elected(ledgers, groups, &context.listener);
     let there = tokio::time::timeout(ELECTION_TIMEOUT.min(left), elected).await.ok().flatten();
-    // The client would come back here and be sent on again, for ever. This is the error that clients pass on to their user.
+    // If another node coordinates and advertises the same loopback address as ours, the client would come back here and
+    // be redirected for ever. Refuse with an authorisation error, because clients pass that on to their user.
     let is_out_of_reach = there.as_ref().is_some_and(|(node, address)| {
         *node != ledgers.node && *address == context.listener.address && is_loopback(&address.host)
     });
@@ -106,7 +108,8 @@ pub async fn handle(
         .with_port(found.port)
 }
 
-/// Waits until a node that serves clients is the coordinator. `None` if this node stops.
+/// Waits until the coordinator is a node that serves clients on this listener, and returns its id and address. Returns
+/// `None` if this node stops.
 pub(super) async fn elected(
     ledgers: &Ledgers,
     groups: &coordinator::Coordinator,

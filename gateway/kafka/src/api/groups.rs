@@ -1,7 +1,7 @@
-//! The classic group protocol: JoinGroup 0 to 9, SyncGroup 0 to 5, Heartbeat 0 to 4, LeaveGroup 0 to 5.
+//! This module serves the requests of the classic group protocol.
 //!
-//! The group logic is in [`waybill_groups::group`]. This module turns requests into its inputs, and its errors into
-//! Kafka's codes.
+//! Those are JoinGroup, versions 0 to 9, SyncGroup 0 to 5, Heartbeat 0 to 4 and LeaveGroup 0 to 5. The group logic is
+//! in [`waybill_groups::group`]. This module turns requests into its inputs, and its errors into Kafka's codes.
 
 use crate::api::random_id;
 use bytes::Bytes;
@@ -58,7 +58,8 @@ pub(super) fn code(error: GroupError) -> i16 {
     Refusal::from(error).code()
 }
 
-/// Copies long-lived data out of the request's frame, which may be far larger.
+/// Copies bytes that the group will keep. A slice would keep the request's whole frame in memory, which may be far
+/// larger.
 fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
@@ -79,7 +80,7 @@ async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest
         member_id: request.member_id.to_string(),
         instance_id: request.group_instance_id.as_ref().map(ToString::to_string),
         client_id: context.client_id.to_string(),
-        // Kafka's form, which its tools print.
+        // The host is in Kafka's format, because Kafka's tools print it.
         client_host: context.client_host(),
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: request.rebalance_timeout_ms,
@@ -94,7 +95,7 @@ async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest
             .with_error_code(code)
             .with_generation_id(-1)
             .with_member_id(member_id)
-            // Null from version 7 on. Earlier versions cannot encode null.
+            // The protocol name is null from version 7 on, and empty in earlier versions, which cannot encode null.
             .with_protocol_name((context.version < 7).then(StrBytes::default))
     };
     let group = match session.group(&request.group_id, AclOperation::Read) {
@@ -116,7 +117,7 @@ async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest
             .with_protocol_type(Some(text(joined.protocol_type)))
             .with_protocol_name(Some(text(joined.protocol)))
             .with_leader(text(joined.leader))
-            // Not encodable before version 9. The group sets it only for members that support it.
+            // This flag cannot be encoded before version 9. The group sets it only for members that support it.
             .with_skip_assignment(joined.skip_assignment && context.version >= 9)
             .with_member_id(text(joined.member_id))
             .with_members(

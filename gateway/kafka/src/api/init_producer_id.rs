@@ -1,5 +1,8 @@
-//! InitProducerId, versions 0 to 5: a fresh id for an idempotent producer, unique in the network (organisation prefix and
-//! the organisation ledger's counter), with epoch 0. A transactional producer gets its transactional id's next epoch.
+//! This module serves InitProducerId, versions 0 to 5.
+//!
+//! An idempotent producer gets a fresh id with epoch 0. The id is unique in the network, because it combines the
+//! organisation's prefix with a counter on the organisation's ledger. A transactional producer gets the next epoch of
+//! its transactional id.
 
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use std::sync::Arc;
@@ -20,7 +23,7 @@ pub async fn handle(
     let response = InitProducerIdResponse::default();
     let code = match init(session, ids, txns, &request).await {
         Ok(ProducerEpoch { id, epoch }) => return response.with_producer_id(ProducerId(id)).with_producer_epoch(epoch),
-        // A transactional producer can look for another coordinator.
+        // Keep this error's own code for a transactional producer, which reacts by looking for another coordinator.
         Err(refusal @ Refusal::CoordinatorUnavailable) if request.transactional_id.is_some() => refusal.code(),
         Err(refusal) => refusal.code_for(Api::InitProducerId, session.context.version),
     };

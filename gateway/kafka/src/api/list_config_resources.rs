@@ -1,4 +1,6 @@
-//! ListConfigResources, versions 0 and 1 (KIP-1142): topics, brokers, and groups that were given settings.
+//! This module serves ListConfigResources, versions 0 and 1 (KIP-1142).
+//!
+//! It lists the topics, the brokers, and those groups that have been given settings.
 
 use crate::api::describe_configs::{BROKER, GROUP, TOPIC};
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;

@@ -1,4 +1,6 @@
-//! ListGroups, versions 0 to 5: the organisation's groups, by state (KIP-518) and by type (KIP-848) if asked so.
+//! This module serves ListGroups, versions 0 to 5.
+//!
+//! It lists the organisation's groups, optionally filtered by state (KIP-518) and by type (KIP-848).
 
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};

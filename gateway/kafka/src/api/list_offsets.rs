@@ -1,6 +1,8 @@
-//! ListOffsets, versions 1 to 11: the earliest offset (-2), the latest (-1), that of the largest timestamp (-3), or the
-//! first *record* at or after a time. The ledger finds the batch by its largest timestamp, and the batch's records are
-//! then read.
+//! This module serves ListOffsets, versions 1 to 11.
+//!
+//! A client asks for the earliest offset (-2), the latest offset (-1), the offset of the record with the largest
+//! timestamp (-3), or the offset of the first *record* at or after a time. The ledger knows only each batch's largest
+//! timestamp, so a search by time first finds the batch and then reads its records.
 
 use crate::api::together::repeated;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -31,20 +33,21 @@ use waybill_types::access::PartnerOperation;
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
-/// Kafka's earliest local offset, which for us equals the earliest.
+/// Asks for the earliest local offset. There is no tiered storage, so that is the earliest offset.
 const EARLIEST_LOCAL: i64 = -4;
-/// The last offset in tiered storage, of which we have none.
+/// Asks for the last offset in tiered storage. There is no tiered storage, so the answer is -1.
 const LATEST_TIERED: i64 = -5;
-/// The first offset that waits for its upload to tiered storage (KIP-1023). None does.
+/// Asks for the first offset that awaits upload to tiered storage (KIP-1023). The answer is always -1.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// How long one request waits for the payloads in which it searches for timestamps, unless it says (KIP-1075).
+/// How long a request waits for the payloads that it searches by timestamp, unless it has a time-out of its own
+/// (KIP-1075).
 pub(super) const PAYLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The first version whose response has a leader epoch. `kafka-protocol` refuses to encode one earlier.
 const LEADER_EPOCH_SINCE: i16 = 4;
 
-/// Answers for each partition.
+/// Looks up the requested offset in each partition. A partition that is named more than once is refused.
 pub async fn handle(
     session: &Session,
     events: &Events,
@@ -87,7 +90,8 @@ pub async fn handle(
     ListOffsetsResponse::default().with_topics(answers)
 }
 
-/// Offset, timestamp and leader epoch in one partition of any kind of topic.
+/// Looks up the offset, timestamp and leader epoch in one partition of an ordinary topic, an awaited topic or the event
+/// log.
 pub(super) async fn of_partition(
     context: &Context,
     (events, exchange): (&Events, &Exchange),
@@ -139,7 +143,8 @@ async fn of_events(events: &Events, wanted: &ListOffsetsPartition, version: i16)
     Ok(found.map_or((-1, -1, -1), |(offset, timestamp)| (offset, timestamp, -1)))
 }
 
-/// Offset, timestamp (-1 where none was asked for) and leader epoch.
+/// Looks up the offset, timestamp and leader epoch in a partition that has a ledger. The timestamp is -1 unless the
+/// search was by time.
 async fn find(
     exchange: &Exchange,
     context: &Context,
@@ -158,7 +163,8 @@ async fn find(
     if of_content && !partition.topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.access_ms()) {
         return Err(Refusal::TopicDenied);
     }
-    // The owner's rule allows it, but the partition has not applied that yet.
+    // The owner's grant allows access, but the partition's configuration does not reflect it yet, so the client must
+    // retry.
     if !may_read(&config, &ledgers.org) && (of_content || !may_write(&config, &ledgers.org)) {
         return Err(Refusal::NotLeader);
     }
@@ -180,7 +186,8 @@ async fn find(
         MAX_TIMESTAMP => {
             let Some(timestamp) = reader.max_timestamp_ms() else { return Ok((-1, -1, -1)) };
             let Some(entry) = by_time(timestamp)? else { return Ok((-1, -1, -1)) };
-            // The ledger knows the largest timestamp that was sent, also if its record is gone.
+            // The ledger keeps the largest timestamp that was sent even if that record has been removed. In that case,
+            // answer with the batch's last offset.
             locate(exchange, partition, &entry, timestamp, deadline).await?.or(Some((entry.last_offset(), timestamp)))
         }
         timestamp => match by_time(timestamp)? {
@@ -192,7 +199,8 @@ async fn find(
     Ok(found.map_or((-1, -1, -1), |(offset, timestamp)| (offset, timestamp, epoch)))
 }
 
-/// Negative timestamps are special values, each introduced in a particular version.
+/// Returns whether this version of the request may ask for this timestamp. Negative timestamps are special values, each
+/// introduced in a particular version.
 fn is_known(timestamp: i64, version: i16) -> bool {
     match timestamp {
         0.. | LATEST | EARLIEST => true,

@@ -1,5 +1,6 @@
-//! ListPartitionReassignments, version 0 (KIP-455): the partitions whose target replicas differ from their current
-//! ones.
+//! This module serves ListPartitionReassignments, version 0 (KIP-455).
+//!
+//! It lists the partitions whose target replicas differ from their current replicas.
 
 use crate::api::together::named_partitions;
 use kafka_protocol::messages::list_partition_reassignments_response::{

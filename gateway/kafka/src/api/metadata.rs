@@ -1,15 +1,18 @@
-//! Metadata, versions 0 to 13. Any gateway can submit to any partition, so the brokers and leaders that a client sees
-//! are all gateways of its own organisation.
+//! This module serves Metadata, versions 0 to 13.
 //!
-//! Kafka's exporters warn of a partition that is not led by its first replica. A partner's node never leads for our clients, so the
-//! leader is listed first, unless it stands in for a replica of ours that is away.
+//! Any gateway can submit to any partition, so every address and leader that a client is given is a gateway of its own
+//! organisation.
 //!
-//! A partition that cannot be written has no in-sync replicas, and those that it waits for are offline. It keeps its leader and has no
-//! error, since clients would stop reading it too.
+//! Kafka's exporters warn about a partition that is not led by its first replica. A partner's node never leads for our
+//! clients, so the leader is listed first. The exception is a leader that stands in for one of our replicas that is
+//! away: then that replica is listed first.
 //!
-//! If both the client and the node allow automatic creation, an unknown topic appears as an empty one. It is not
-//! created yet, because consumers and producers send the same request. The first Produce creates it, unless it has a
-//! partner's full name.
+//! A partition that cannot be written is reported without in-sync replicas, and the replicas that it waits for are
+//! reported as offline. It keeps its leader and has no error code, because clients would otherwise stop reading it too.
+//!
+//! If both the client and the node allow automatic creation, an unknown topic is *awaited*: it appears as an empty
+//! topic. It is not created yet, because consumers and producers send the same Metadata request. The first Produce
+//! request creates it, unless its name is the full name of a partner's topic.
 
 use crate::api::together::once;
 use crate::api::{brokers, operations};
@@ -63,7 +66,7 @@ pub async fn handle(
     };
     let all = || session.topics(AclOperation::Describe).iter().map(describe).collect();
     let described = match request.topics {
-        // Version 0 has no null: an empty list means all.
+        // A null list means all topics. Version 0 cannot encode null, and uses an empty list instead.
         None => all(),
         Some(wanted) if wanted.is_empty() && context.version == 0 => all(),
         Some(wanted) => {
@@ -113,7 +116,8 @@ pub async fn handle(
         .with_topics(described)
 }
 
-/// The topic of this name. One that does not exist is awaited from now on, if that is allowed.
+/// Resolves a topic's name. If there is no such topic and `may_create` is true, the topic is awaited from now on,
+/// provided that the client may create it.
 pub(super) async fn named(
     session: &Session,
     topics: &Topics,
@@ -145,7 +149,7 @@ fn refused(refusal: Refusal) -> MetadataResponseTopic {
 
 /// Our organisation's gateways, read once for all topics of a request.
 pub(super) struct Gateways {
-    /// Those that serve on the client's listener.
+    /// The gateways that serve clients on this client's listener, with their addresses.
     reachable: Vec<(NodeId, Address)>,
     registered: Vec<Registration>,
     serving: BTreeSet<NodeId>,
@@ -175,7 +179,8 @@ pub(super) fn described(
     let Gateways { reachable, registered, serving } = gateways;
     let is_away = |node: &NodeId| *node != ledgers.node && !serving.contains(node);
     let are_any_away = registered.iter().any(|gateway| is_away(&gateway.node));
-    // `kafka-reassign-partitions --verify` demands the replicas in the order of its plan.
+    // `kafka-reassign-partitions --verify` expects the replicas in the order of its plan, so they are not reordered for
+    // a client that may be that tool.
     let may_verify = context.software.is_java() && topic.owner == ledgers.org;
     let partitions = (0..topic.partitions.len()).map(|index| {
         let started = ledgers.partition(topic, index as i32);
@@ -184,7 +189,7 @@ pub(super) fn described(
         let ledger = LedgerId::new(topic.id, index as u32);
         let leader = ledgers.leader(ledger, reachable);
         let mut replicas = placement::replicas(ledgers, topic, index);
-        // Some clients check that the leader is among the replicas. It may be only a learner.
+        // Some clients check that the leader is among the replicas, so add it if it is only a learner.
         if !replicas.contains(&leader) {
             replicas.push(leader);
         }

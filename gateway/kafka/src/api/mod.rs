@@ -1,4 +1,7 @@
-//! The Kafka APIs, one file each. Each file states the versions that it serves and their peculiarities.
+//! This module implements the Kafka APIs, with one file for each API or family of APIs.
+//!
+//! A connection passes every decoded request to `begin`, which dispatches it. Each file's header states the versions
+//! that it serves and their peculiarities.
 
 mod alter_client_quotas;
 mod alter_configs;
@@ -67,7 +70,7 @@ use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::request::Request;
 use waybill_protocol::wire::response::Response;
 
-/// A random id for a group member.
+/// Generates a random id for a group member.
 fn random_id() -> Result<Uuid, Refusal> {
     let random = ring::rand::generate(&SystemRandom::new()).map_err(|_| Refusal::Internal)?;
     Ok(Uuid::from_bytes(random.expose()))
@@ -76,15 +79,20 @@ fn random_id() -> Result<Uuid, Refusal> {
 /// A pending response.
 pub type Answer = Pin<Box<dyn Future<Output = Result<Response, ConnectionError>> + Send>>;
 
-/// A request that has been accepted for processing.
+/// A request that has been accepted for processing. The connection completes it when it is the request's turn to
+/// respond.
 pub enum Begun {
-    /// Its batches are queued. The response comes once they are on the ledger, or is `None` for acks=0.
+    /// A Produce request whose batches are already queued. The future yields the response once the batches are on the
+    /// ledger, or `None` for acks=0.
     Produce(Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>),
-    /// Runs when called, and is cut short when the node stops.
+    /// Any other request. Its handler starts only when the closure is called, and is cut short when the node stops.
     Other(Box<dyn FnOnce(Tasks) -> Answer + Send>),
 }
 
-/// Accepts a request. Only Produce starts work before its turn to respond.
+/// Accepts a request and counts it for the detector.
+///
+/// A Produce request starts work at once: its batches are checked and queued before this function returns, so a
+/// connection can have several in flight. Every other request does nothing until it is its turn to respond.
 pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> Begun {
     let session = Session::new(broker.gate.clone(), context, Door::Kafka, request.api().name());
     session.count(None, Signal::Requests, 1);
@@ -115,7 +123,8 @@ async fn handle(
     #[cfg(feature = "misbehave")]
     waybill_node::misbehave::handle_request(context.correlation_id);
     let response = match request {
-        // On listeners with SASL, these are handled before they get here.
+        // On a listener with SASL, the connection handles these two requests itself. If one arrives here, no login is
+        // in progress.
         Request::SaslHandshake(_) => context.answer(api, &sasl_handshake::out_of_place()),
         Request::SaslAuthenticate(_) => context.answer(api, &sasl_authenticate::out_of_place()),
         Request::DescribeUserScramCredentials(request) => {

@@ -1,7 +1,7 @@
-//! OffsetDelete, version 0 (KIP-496): deletes a group's committed offsets for some partitions.
+//! This module serves OffsetDelete, version 0 (KIP-496).
 //!
-//! A consumer group with members can delete only offsets of topics that none of them subscribes to. Any other kind of
-//! group must be empty.
+//! It deletes a group's committed offsets for some partitions. While a consumer group has members, only the offsets of
+//! topics that no member subscribes to can be deleted. Any other kind of group must be empty.
 
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use kafka_protocol::messages::{GroupId, OffsetDeleteRequest, OffsetDeleteResponse};

@@ -1,7 +1,8 @@
-//! OffsetForLeaderEpoch, versions 2 to 4 (KIP-320): where an epoch ends. Consumers use it to detect log truncation.
+//! This module serves OffsetForLeaderEpoch, versions 2 to 4 (KIP-320).
 //!
-//! A log ordered by PBFT is never truncated. Leader epochs are the epochs of the partition's replica set: the first
-//! begins at the first offset, each ends where the next begins, and the last ends at the high watermark.
+//! Consumers ask where an epoch ends in order to detect log truncation, although a log that PBFT has sequenced is never
+//! truncated. Leader epochs are the epochs of the partition's replica set: the first begins at the first offset, each
+//! ends where the next begins, and the last ends at the high watermark.
 
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
@@ -15,10 +16,10 @@ use waybill_node::ledgers::Partition;
 use waybill_protocol::error::Refusal;
 use waybill_types::Epoch;
 
-/// Kafka's "no such epoch", and its end.
+/// The epoch and end offset with which Kafka reports an unknown epoch.
 const UNDEFINED: (i32, i64) = (-1, -1);
 
-/// Answers for each partition.
+/// Returns the end offset of the requested epoch for each partition.
 pub fn handle(
     session: &Session,
     exchange: &Exchange,
@@ -70,7 +71,7 @@ fn end_of_epoch(
     })
 }
 
-/// The end offset of a past epoch. An epoch before the first one ends where that began.
+/// Returns the end offset of a past epoch. An epoch that precedes the first known one ends at the log start offset.
 fn end_of_earlier(reader: &Reader, epoch: Epoch) -> Result<i64, Refusal> {
     let Some(last) = reader.terms().last_of(epoch) else { return Ok(reader.log_start_offset()) };
     let header = reader.header(last).map_err(|error| {

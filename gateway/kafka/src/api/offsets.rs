@@ -33,18 +33,18 @@ use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::versions::Api;
 use waybill_types::{LedgerId, TopicId};
 
-/// A request entry's index in the ledger command, or why it was left out.
+/// A partition's index, and either the position of its offset in the ledger command or the reason why it was left out.
 type Placed = (i32, Result<usize, Refusal>);
-/// A topic's name and its id. A message has the one that its version knows.
+/// A topic's name and its id. Each version of a message carries only one of the two.
 type NameAndId = (TopicName, Uuid);
 
 /// The first version of both APIs with topic ids (KIP-848).
 const BY_ID_SINCE: i16 = 10;
 
-/// The offsets of a request, as far as they can be stored.
+/// The offsets of a commit request, split into those that can be stored and those that are refused.
 pub(super) struct Entries {
     pub entries: Vec<OffsetCommit>,
-    /// For each partition of each topic.
+    /// For each topic of the request and each of its partitions, the position in `entries` or the refusal.
     pub placed: Vec<Vec<Placed>>,
     /// The names that the client knows the topics by.
     pub names: Vec<String>,
@@ -189,7 +189,7 @@ struct Position {
     offset: i64,
     leader_epoch: i32,
     metadata: StrBytes,
-    /// Why the position is withheld.
+    /// The reason why the position is withheld, if it is.
     refusal: Option<Refusal>,
 }
 
@@ -211,7 +211,7 @@ pub async fn fetch(
 ) -> OffsetFetchResponse {
     let loaded = async {
         groups.loaded().await?;
-        // What the ledger's leader has acknowledged may not be applied here yet.
+        // The ledger's leader may have acknowledged a write that this node has not applied yet.
         if request.require_stable { ledgers.organisation_loaded().await } else { Ok(()) }
     };
     match loaded.await {
@@ -357,8 +357,8 @@ fn positions(
         let read = |((name, id), indexes): (NameAndId, Vec<i32>)| {
             let is_by_id = session.context.version >= BY_ID_SINCE;
             let topic = resolve(session, (&name, id), is_by_id, AclOperation::Describe);
-            // Report a denial as an error. Told that it has no position, the group would start over when access
-            // returns. The same holds for an id that this node does not know yet.
+            // Report a denial as an error. If the group were told that it has no position, it would start over when
+            // access returns. The same hazard applies to a topic id that this node does not know yet.
             let refusal = topic.as_ref().err().copied().filter(|refusal| is_by_id || *refusal == Refusal::TopicDenied);
             let positions = indexes.into_iter().map(|index| match &topic {
                 Ok(topic) if !is_share_group => {
@@ -386,10 +386,12 @@ fn positions(
     all
 }
 
-/// A group that has read all before a takeover's gap is after it too. Otherwise tools would show the gap as its lag.
+/// Moves a committed offset past the gap that a takeover has left, if the group has read everything before the gap.
+/// Otherwise tools would show the gap as the group's lag.
 fn after_gaps(ledgers: &Ledgers, ledger: LedgerId, committed: CommittedOffset) -> CommittedOffset {
     match ledgers.consensus.replica(ledger).map(|replica| replica.reader.after_gaps(committed.offset)) {
-        // The old epoch ends before this offset, which clients would take for a truncation (KIP-320).
+        // Drop the leader epoch. The old epoch ends before the new offset, which clients would take for a truncation
+        // (KIP-320).
         Some(Ok(offset)) if offset != committed.offset => CommittedOffset { offset, leader_epoch: -1, ..committed },
         _ => committed,
     }

@@ -1,20 +1,21 @@
-//! A client's authorised operations, as the bit fields of KIP-430.
+//! This module reports a client's authorised operations as the bit fields of KIP-430.
 
 use kafka_protocol::messages::GroupId;
 use waybill_broker::access::{Authorised, CLUSTER, Session};
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
 use waybill_node::names::NamedTopic;
 
-/// "Not asked for".
+/// The value of the field when the client has not asked for its authorised operations.
 pub(super) const NOT_ASKED: i32 = i32::MIN;
 
-/// On a consumer group.
+/// Returns the operations that the client may perform on a consumer group.
 pub(super) fn on_group(session: &Session, group: &GroupId) -> i32 {
     use AclOperation::{Delete, Describe, Read};
     session.operations(ResourceKind::Group, group, &[Read, Delete, Describe])
 }
 
-/// On the organisation's cluster. A node without a connector allows no writes and no topic creation.
+/// Returns the operations that the client may perform on the organisation's cluster. A node without a connector allows
+/// no writes and no topic creation.
 pub(super) fn on_cluster(session: &Session) -> i32 {
     use AclOperation::{Alter, AlterConfigs, ClusterAction, Create, Describe, DescribeConfigs, IdempotentWrite};
     let trades = session.trades();
@@ -22,7 +23,8 @@ pub(super) fn on_cluster(session: &Session) -> i32 {
     session.operations(ResourceKind::Cluster, CLUSTER, if trades { &all } else { &all[..5] })
 }
 
-/// On a visible topic: what the user may do, limited by what the owner allows the organisation.
+/// Returns the operations that the client may perform on a visible topic. Both the user's ACLs and the owner's grant to
+/// our organisation must allow an operation.
 pub(super) fn on_topic(session: &Session, topic: &Authorised<NamedTopic>) -> i32 {
     use AclOperation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
     let allowed =

@@ -1,5 +1,7 @@
-//! SaslAuthenticate, versions 0 to 2 (KIP-152, KIP-368): one token of the mechanism, and the reply. The last reply
-//! has the session's lifetime, or 0 if it does not end.
+//! This module builds the responses to SaslAuthenticate, versions 0 to 2 (KIP-152, KIP-368).
+//!
+//! Each request carries one token of the SASL mechanism, and each response carries the reply. The last response also
+//! gives the session's lifetime, or 0 if the session does not expire.
 
 use bytes::Bytes;
 use kafka_protocol::messages::SaslAuthenticateResponse;

@@ -1,5 +1,7 @@
-//! SaslHandshake, versions 0 and 1 (KIP-43, KIP-152): the client chooses a mechanism. After version 0 its tokens are
-//! sent raw, and after version 1 in SaslAuthenticate requests.
+//! This module builds the responses to SaslHandshake, versions 0 and 1 (KIP-43, KIP-152).
+//!
+//! With this request the client chooses a mechanism. After a handshake of version 0 the client sends its tokens raw,
+//! and after version 1 it sends them in SaslAuthenticate requests.
 
 use kafka_protocol::messages::SaslHandshakeResponse;
 use kafka_protocol::protocol::StrBytes;

@@ -1,5 +1,7 @@
-//! Helpers for requests about many topics. Their changes run concurrently, so that they share blocks of the system
-//! ledger.
+//! This module has helpers for requests that name many topics or other resources.
+//!
+//! Their changes run concurrently, so that they share blocks of the system ledger. Further helpers find or remove the
+//! items that a request repeats.
 
 use futures_util::stream::{self, StreamExt};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -11,7 +13,7 @@ use waybill_node::names::NamedTopic;
 /// The most changes of one request that run concurrently.
 const AT_ONCE: usize = 1024;
 
-/// Runs the changes concurrently. They start, and their results come, in the order given.
+/// Runs the changes concurrently. They start in the given order, and their results are returned in that order.
 pub(super) async fn together<T, F: Future>(wanted: Vec<T>, change: impl Fn(T) -> F) -> Vec<F::Output> {
     stream::iter(wanted).map(change).buffered(AT_ONCE).collect().await
 }
@@ -23,7 +25,8 @@ pub(super) fn distinct<T, K: Hash + Eq>(items: Vec<T>, key: impl Fn(&T) -> K) ->
     items.into_iter().filter_map(|item| counts.remove(&key(&item)).map(|count| (item, count > 1))).collect()
 }
 
-/// The first item with each key. What a request names again is answered once, or a few bytes could ask for any amount.
+/// Keeps only the first item with each key. A repeated item is answered once, because a small request could otherwise
+/// demand a response of any size.
 pub(super) fn once<T, K: Hash + Eq>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut seen = HashSet::new();
     items.retain(|item| seen.insert(key(item)));
@@ -49,7 +52,8 @@ pub(super) fn repeated<K: Hash + Eq>(keys: impl Iterator<Item = K>) -> HashSet<K
     keys.filter_map(|key| seen.replace(key)).collect()
 }
 
-/// The visible partitions that a request names, each once, and under the name that it uses. No list means all.
+/// Returns the visible partitions that a request names, each once and under the topic name that the request uses.
+/// `None` asks for all visible partitions.
 pub(super) fn named_partitions<'a>(
     session: &Session,
     topics: Option<impl Iterator<Item = (&'a str, &'a Vec<i32>)>>,

@@ -1,7 +1,8 @@
-//! The requests of a transactional producer: AddPartitionsToTxn 0 to 5, AddOffsetsToTxn 0 to 4, TxnOffsetCommit 0 to 6,
-//! EndTxn 0 to 5.
+//! This module serves the requests of a transactional producer.
 //!
-//! A producer of protocol 2 (KIP-890) leaves out the first two, and gets a new epoch for each transaction.
+//! Those are AddPartitionsToTxn, versions 0 to 5, AddOffsetsToTxn 0 to 4, TxnOffsetCommit 0 to 6 and EndTxn 0 to 5. A
+//! producer that uses transaction protocol 2 (KIP-890) does not send the first two, and gets a new epoch for each
+//! transaction.
 
 use crate::api::offsets::{self, Entries};
 use crate::api::produce;
@@ -35,14 +36,15 @@ use waybill_types::txn::Ending;
 const PROTOCOL_2_SINCE: i16 = 5;
 /// The first version of TxnOffsetCommit with topic ids, and with the errors of OffsetCommit (KIP-1319).
 const BY_ID_SINCE: i16 = 6;
-/// The first version of AddPartitionsToTxn with which one of Kafka's brokers asks another. Kafka refuses it to clients too.
+/// From this version on, AddPartitionsToTxn is only for one Kafka broker to ask another. We refuse it to clients, as
+/// Kafka does.
 const BETWEEN_BROKERS_SINCE: i16 = 4;
 
 fn code<T>(session: &Session, api: Api, result: Result<T, Refusal>) -> i16 {
     result.err().map_or(0, |refusal| refusal.code_for(api, session.context.version))
 }
 
-/// Adds all partitions, or none.
+/// Adds all of the request's partitions to the transaction, or none if any of them is refused.
 pub async fn add_partitions(
     session: &Session,
     topics: &Topics,
@@ -83,7 +85,8 @@ pub async fn add_partitions(
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results.collect())
 }
 
-/// Only begins the transaction: offsets are on the same ledger, and need no marker.
+/// Serves AddOffsetsToTxn, which only has to begin the transaction. Offsets are stored on the same ledger as
+/// transactions, so they need no marker.
 pub async fn add_offsets(
     session: &Session,
     txns: &Arc<TxnCoordinator>,
@@ -98,7 +101,7 @@ pub async fn add_offsets(
     AddOffsetsToTxnResponse::default().with_error_code(code(session, Api::AddOffsetsToTxn, added.await))
 }
 
-/// Keeps offsets until the transaction ends.
+/// Serves TxnOffsetCommit. The offsets are kept with the transaction until it ends.
 pub async fn commit_offsets(
     session: &Session,
     groups: &Coordinator,
@@ -156,7 +159,7 @@ async fn keep_offsets(
     };
     let check_member = || async {
         match groups.may_commit(&group, Commit { token: NO_TOKEN, identity: identity.clone() }).await? {
-            // Producers from before KIP-447 name no member.
+            // Producers that predate KIP-447 do not name a group member, so there is nothing to check.
             Err(GroupError::UnknownMember) if identity.is_anonymous() => Ok(()),
             Err(GroupError::UnknownMember) if session.context.version >= BY_ID_SINCE => {
                 Err(groups.describe(&group).await?.map_or(Refusal::UnknownGroup, |_| GroupError::UnknownMember.into()))
@@ -175,11 +178,12 @@ async fn keep_offsets(
     txns.add(&id, add).await?;
     let note = topics::committed(session, &group, names.iter().map(String::as_str));
     groups.note(note).await;
-    // If the group has rebalanced meanwhile, the partitions' next owner may have read the old offsets, and the producer must abort.
+    // Check the member again. If the group rebalanced while the offsets were being stored, the partitions' next owner
+    // may have read the old offsets, and the producer must abort.
     check_member().await
 }
 
-/// Commits or aborts.
+/// Commits or aborts the producer's transaction.
 pub async fn end(session: &Session, txns: &Arc<TxnCoordinator>, request: EndTxnRequest) -> EndTxnResponse {
     let end = EndTxn {
         producer: ProducerEpoch { id: request.producer_id.0, epoch: request.producer_epoch },

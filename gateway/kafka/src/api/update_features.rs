@@ -1,5 +1,6 @@
-//! UpdateFeatures, versions 0 to 2 (KIP-584). Feature levels are fixed by the release: a request for the current level
-//! succeeds, and any other fails.
+//! This module serves UpdateFeatures, versions 0 to 2 (KIP-584).
+//!
+//! Feature levels are fixed by the release, so a request for the current level succeeds and any other fails.
 
 use crate::api::versions::FEATURES;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;

@@ -1,8 +1,9 @@
-//! ApiVersions, versions 0 to 5 (KIP-511): the table in [`waybill_protocol::wire::versions`], and the supported features
-//! (KIP-584).
+//! This module serves ApiVersions, versions 0 to 5 (KIP-511).
 //!
-//! A version above 5 is answered in version 0 with error 35 and the list, so that the client can choose again. The
-//! response header is always version 0.
+//! The response lists the table in [`waybill_protocol::wire::versions`] and the supported features (KIP-584).
+//!
+//! A request of a version above 5 is answered in version 0 with error 35 and the table, so that the client can choose
+//! again. The response header is always version 0.
 //!
 //! In version 5, a client can name the cluster and the broker that it means to reach (KIP-1242).
 
@@ -16,10 +17,10 @@ use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::response::{EncodeError, Response};
 use waybill_protocol::wire::versions::{self, Api};
 
-/// Tools tell the release of Kafka by this feature. Level 33 is `4.4-IV2`.
+/// The feature from which tools infer the Kafka release. Level 33 is `4.4-IV2`.
 const METADATA_VERSION: (&str, i16) = ("metadata.version", 33);
-/// With the consumer protocol (KIP-848), share groups with dead letters (KIP-932, KIP-1191), and version 2 of the transaction
-/// protocol (KIP-890).
+/// The advertised features and their levels. They announce the consumer protocol (KIP-848), share groups with dead
+/// letters (KIP-932, KIP-1191), and version 2 of the transaction protocol (KIP-890).
 pub(super) const FEATURES: [(&str, i16); 4] =
     [("group.version", 1), METADATA_VERSION, ("share.version", 2), ("transaction.version", 2)];
 
@@ -28,7 +29,8 @@ pub fn handle(ledgers: &Ledgers, context: &Context, request: &ApiVersionsRequest
     answer(ledgers, context, request, |node| brokers::is_here(ledgers, context, node))
 }
 
-/// The same for a client that has yet to log in, and must learn nothing about partners.
+/// Like `handle`, but for a client that has not logged in yet. The response does not reveal which partners' nodes
+/// exist.
 pub(crate) fn handle_before_login(
     ledgers: &Ledgers,
     context: &Context,
@@ -55,7 +57,7 @@ fn answer(
     ApiVersionsResponse::default().with_error_code(refusal.code())
 }
 
-/// The response to a client that is where it means to be.
+/// Builds the successful response, which lists the supported API versions and features.
 pub(crate) fn table() -> ApiVersionsResponse {
     let rows = versions::TABLE.iter().map(|row| {
         ApiVersion::default().with_api_key(row.api.key()).with_min_version(row.min).with_max_version(row.max)

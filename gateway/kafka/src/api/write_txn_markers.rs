@@ -1,7 +1,9 @@
-//! WriteTxnMarkers, versions 1 and 2, for `kafka-transactions abort` (KIP-664): aborts one of our own transactions that the
-//! coordinator does not know, as after the loss of the organisation's ledger. Any other marker could break a
-//! transaction's atomicity, and is refused. The protocol's version in version 2 (KIP-1228) is not needed: a marker here
-//! names its transaction by number, so a late one cannot end the next.
+//! This module serves WriteTxnMarkers, versions 1 and 2, for `kafka-transactions abort` (KIP-664).
+//!
+//! It only aborts one of our own transactions that the coordinator does not know, as can happen after the loss of the
+//! organisation's ledger. Any other marker could break a transaction's atomicity, and is refused. Version 2 adds the
+//! version of the transaction protocol (KIP-1228), which we ignore: our markers name their transaction by number, so a
+//! late marker cannot end the next transaction.
 
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{
@@ -18,7 +20,7 @@ use waybill_protocol::error::Refusal;
 use waybill_types::txn::{Ending, Marker};
 use waybill_types::{LedgerEntry, Outcome, Rejection};
 
-/// Answers for each partition of each marker.
+/// Tries the abort in each partition of each marker, and returns one result per partition.
 pub async fn handle(
     session: &Session,
     exchange: &Exchange,

@@ -1,7 +1,7 @@
-//! SASL authentication, which precedes all other requests on a SASL listener.
+//! This module authenticates a client with SASL, before it may send any other request on a SASL listener.
 //!
-//! Only ApiVersions, SaslHandshake and SaslAuthenticate are served here, in small frames; anything else ends the
-//! connection, as in Kafka. The caller limits the time.
+//! Only ApiVersions, SaslHandshake and SaslAuthenticate are served here, and only in small frames. Anything else ends
+//! the connection, as in Kafka. The caller sets the time limit for the login.
 
 use crate::api::{self, sasl_authenticate, sasl_handshake};
 use crate::server::connection::Incoming;
@@ -18,7 +18,7 @@ use waybill_protocol::wire::request::{DecodeError, Request};
 use waybill_protocol::wire::response::Response;
 use waybill_protocol::wire::versions::Api;
 
-/// What a client without a session may ask for.
+/// The APIs that a client may use before it has logged in.
 pub(super) const SERVED: [Api; 3] = [Api::ApiVersions, Api::SaslHandshake, Api::SaslAuthenticate];
 
 /// A user, and the dialogue in which they may re-authenticate.

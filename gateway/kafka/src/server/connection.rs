@@ -1,7 +1,8 @@
-//! One client's connection: frames in, responses out in the order of the requests.
+//! This module serves one client's connection: it reads frames, and writes the responses in the order of the requests.
 //!
-//! Like Kafka, we handle one request per connection at a time, except that Produce requests overlap. Each is *begun* in
-//! order, which fixes the order of its batches, and answered in order once its batches are on the ledger.
+//! Like Kafka, we handle one request per connection at a time, except that Produce requests overlap. Each Produce
+//! request is *begun* in order, which fixes the order of its batches, and is answered in order once its batches are on
+//! the ledger.
 
 use bytes::Bytes;
 use metrics::Histogram;
@@ -30,27 +31,30 @@ mod incoming;
 pub(crate) use admit::drive;
 pub(crate) use incoming::Incoming;
 
-/// How long requests take: the time that Kafka calls `TotalTimeMs`.
+/// The name of the histogram of request latencies, which corresponds to Kafka's `TotalTimeMs`.
 pub const REQUEST_SECONDS: &str = "waybill_kafka_request_total_time_seconds";
-/// In-flight Produce requests per connection. Beyond this we stop reading the socket, unless the node has spare
-/// capacity, since more batches in flight means fuller blocks.
+/// How many Produce requests a connection may have in flight before we stop reading its socket. It may exceed this
+/// while the node has spare capacity, since more batches in flight make fuller blocks.
 const IN_FLIGHT_MAX: usize = 64;
-/// Spare capacity is not used once the oldest request has waited this long, since further ones could time out here.
+/// A connection stops using spare capacity once its oldest request has waited this long, since further requests could
+/// time out in its queue.
 const BACKLOG_MAX: Duration = Duration::from_secs(5);
-/// A request with more elements in its arrays than this waits for its share of the node's memory, …
+/// The most array elements that a request may have without first waiting for a share of the node's memory for decoding.
 const FREE_ELEMENTS_MAX: usize = 4096;
-/// … which is this much for each.
+/// The memory in bytes that is reserved for each array element of a request that exceeds `FREE_ELEMENTS_MAX`.
 const ELEMENT_BYTES: usize = 512;
 
 type Answer = Result<Option<Response>, ConnectionError>;
 
-/// The answers to Produce requests, in order. Their batches go on by themselves, so only the first is polled: the others then need
+/// The pending responses to a connection's Produce requests, oldest first.
+///
+/// Queued batches make progress without these futures being polled. Only the first is polled, so the others need
 /// neither a timer nor a wake-up.
 #[derive(Default)]
 struct InFlight(VecDeque<BoxFuture<'static, Answer>>);
 
 impl InFlight {
-    /// Cancel-safe.
+    /// Waits for the oldest response, or returns `None` if no request is in flight. It is cancel-safe.
     async fn next(&mut self) -> Option<Answer> {
         let answer = self.0.front_mut()?.await;
         self.0.pop_front();
@@ -61,7 +65,7 @@ impl InFlight {
 struct Connection<R, W> {
     broker: Arc<Broker>,
     incoming: Incoming<R>,
-    /// The memory for decoded requests and their responses.
+    /// This client's share of the node's memory for decoded requests and their responses.
     decoding: Share,
     writer: W,
     caller: Caller,
@@ -69,7 +73,7 @@ struct Connection<R, W> {
     dialogue: Option<Dialogue>,
     stop: Tasks,
     times: Times,
-    /// The client is over its quota, and its socket is not read until then.
+    /// If the client is over its quota, the time until which its socket is not read.
     muted_until: Option<tokio::time::Instant>,
 }
 
@@ -101,7 +105,8 @@ impl Times {
 }
 
 impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
-    /// Returns the context of the request for a [`handover`], if that is what ends it.
+    /// Serves requests until the connection ends. If it ends because the client asks for a [`handover`], this returns
+    /// that request's context.
     async fn serve(&mut self) -> Result<Option<Context>, ConnectionError> {
         let mut in_flight = InFlight::default();
         let stop = self.stop.clone();
@@ -130,8 +135,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                         Box::pin(self.refuse_oversized(claimed)).await?.ok_or(error)?;
                         continue;
                     }
-                    // The frame holds its share of the budget until the request is answered, or its batches have their
-                    // own.
+                    // `_place` holds the frame's share of the memory budget until the request is answered or, for
+                    // Produce, until its batches have reserved memory of their own.
                     let Some((frame, _place)) = frame? else { return self.drain(&mut in_flight).await.map(|()| None) };
                     if self.has_expired_for(&frame) {
                         self.drain(&mut in_flight).await?;
@@ -159,13 +164,16 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         self.dialogue.as_ref()?.session_end()
     }
 
-    /// As in Kafka, an idle connection outlasts its session: clients log in again only when they have something to send.
+    /// Returns whether the SASL session has expired and this frame is not part of a new login.
+    ///
+    /// As in Kafka, expiry is checked only when a request arrives, so an idle connection outlasts its session. Clients
+    /// log in again only when they have something to send.
     fn has_expired_for(&self, frame: &[u8]) -> bool {
         let is_login = || authenticate::SERVED.iter().any(|api| frame.starts_with(&api.key().to_be_bytes()));
         self.session_end().is_some_and(|end| end <= tokio::time::Instant::now() && !is_login())
     }
 
-    /// Whether to read another request.
+    /// Returns whether the connection may read another request, given how many Produce requests it has in flight.
     fn has_room(&self) -> bool {
         let ours = &self.times.produce_since;
         let keeps_up = || ours.front().is_some_and(|(since, _)| since.elapsed() < BACKLOG_MAX);
@@ -213,7 +221,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
             _ => None,
         };
         if let Some((max_wait_ms, end)) = max_wait_ms.zip(self.session_end()) {
-            // Or it could wait for records that arrive after the session.
+            // End the wait with the SASL session. Otherwise the fetch could return records that arrive after the
+            // session has expired.
             let left_ms = (end - tokio::time::Instant::now()).as_millis();
             *max_wait_ms = (*max_wait_ms).min(i32::try_from(left_ms).unwrap_or(i32::MAX));
         }

@@ -1,7 +1,8 @@
-//! The private request with which Waybill's commands leave Kafka's protocol, once they have logged in as any client does.
+//! This module defines the private request with which Waybill's commands switch from Kafka's protocol to HTTP.
 //!
-//! ApiVersions does not list it. It has a version 1 header and no body, and its response is an error code. After code 0 the
-//! connection belongs to a [`Handler`], and still counts towards the listener's limits.
+//! A command first logs in as any Kafka client does. ApiVersions does not list the request. It has a version 1 header
+//! and no body, and its response is just an error code. After code 0 the connection belongs to a [`Handler`], but still
+//! counts towards the listener's limits.
 
 use std::io;
 use std::sync::Arc;
@@ -11,27 +12,27 @@ use waybill_protocol::wire::frame::{RequestHeader, Share};
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::Socket;
 
-/// "WB", far above Kafka's own keys.
+/// The request's API key, which is "WB" in ASCII and far above Kafka's own keys.
 pub const API_KEY: i16 = 0x5742;
-/// The only version: HTTP/1.1 follows.
+/// The request's only version, after which the connection speaks HTTP/1.1.
 pub const VERSION: i16 = 0;
 /// Kafka's ILLEGAL_SASL_STATE: the listener wants a login first.
 pub const NOT_LOGGED_IN: i16 = 34;
 /// Kafka's UNSUPPORTED_VERSION.
 pub(super) const UNSUPPORTED: i16 = 35;
 
-/// Serves a connection until it ends. It must close one that is idle.
+/// A function that serves a handed-over connection until it ends. It is responsible for closing an idle connection.
 pub type Handler = Arc<dyn Fn(Handover) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A connection that has left Kafka's protocol.
 pub struct Handover {
-    /// What follows the response.
+    /// The connection, positioned just after the handover's response.
     pub socket: Box<dyn Socket>,
-    /// Who is at its other end.
+    /// The context of the handover request, which identifies the client.
     pub context: Context,
-    /// Its access to the node's memory for large requests.
+    /// The client's share of the node's memory for large requests.
     pub share: Share,
-    /// Stops when the node does.
+    /// The tasks that signal when the node stops.
     pub stop: Tasks,
 }
 

@@ -1,4 +1,4 @@
-//! Accepts Kafka clients, up to a limit, and gives each connection its task.
+//! This module accepts Kafka clients up to a limit, and starts a task for each connection.
 
 use rustls::ServerConfig;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl BoundListener {
         Ok(BoundListener { socket, acceptor: Acceptor { listener, tls } })
     }
 
-    /// The listener.
+    /// Returns the listener that this socket serves.
     pub fn listener(&self) -> &Arc<Listener> {
         &self.acceptor.listener
     }
@@ -82,7 +82,8 @@ async fn serve_listener(
     commands: Handler,
     stop: Tasks,
 ) {
-    // No group of `stop`, which would cancel them before they are drained.
+    // The connections get their own set of tasks. As a group of `stop`, they would be cancelled before they had
+    // drained.
     let connections = Tasks::default();
     loop {
         let accepted = tokio::select! {
@@ -92,7 +93,7 @@ async fn serve_listener(
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of file descriptors, most likely: give others time to close.
+                // The process has most likely run out of file descriptors, so give other connections time to close.
                 tracing::warn!(%error, "a connection cannot be accepted");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;

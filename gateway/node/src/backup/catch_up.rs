@@ -1,13 +1,20 @@
-//! What a restored node must catch up on before it serves partners, and before it gives anybody the batches that it has received.
+//! Holds a restored node back from serving payloads until it has caught up with the ledgers.
 //!
-//! Its payloads are older than the ledgers, which may have erased some since. So on each partition it orders an entry that
-//! changes nothing. Once it has executed that, it has executed every erasure, hold and change of readers before it. The system
-//! ledger needs no such step: a restore ends only when the node's copy has the change that admits it. A ledger that was taken over
-//! without some organisation may lack what only that one knows, so there only the operator can end the wait. The same holds for a
-//! ledger that takes no entry of ours any more, because its owner has left or has ended our access. Partners' batches need only
-//! their own partition, since an owner that still orders entries there has not deleted the topic.
+//! The restored payloads are older than the ledgers, which may have erased some of them since. So the node neither
+//! serves partners nor hands out received batches until it has passed a *barrier* on the partition: it submits an entry
+//! that changes nothing. Once it has executed that entry, it has also executed every earlier erasure, hold and change
+//! of readers.
 //!
-//! It then ends the Kafka transactions that the lost node has left open.
+//! - The system ledger needs no barrier, because a restore ends only when the node's copy has the change that admits
+//!   the node.
+//! - A ledger that was taken over without some organisation may lack entries that only that organisation knows, so only
+//!   the operator can end the wait there.
+//! - The operator must also end the wait on a ledger that no longer takes our entries, because its owner has left or
+//!   has ended our access.
+//! - Received batches wait only for their own partition, since an owner that still sequences entries there has not
+//!   deleted the topic.
+//!
+//! After catching up, the node ends the Kafka transactions that the lost node left open.
 
 use crate::ledgers::is_executed;
 use crate::participation;
@@ -31,7 +38,7 @@ use waybill_types::txn::{Ending, Marker, TxnId};
 use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Takeover, codec_struct};
 
 const FILE: &str = "restored";
-/// Where a successor that has inherited a disk notes the time of the newest backup whose content it has.
+/// The file in which a successor that has inherited a disk notes the time of the newest backup whose content it has.
 pub const INHERITED_BACKUP_FILE: &str = "inherited-backup";
 const PARTITIONS_AT_ONCE: usize = 64;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -40,20 +47,20 @@ const ENTRIES_AT_ONCE: i64 = 1024;
 /// How far a node's clock may be ahead of a ledger's time.
 const CLOCK_AHEAD_MS_MAX: u64 = 120_000;
 
-/// How far a restore has come. It is stored in the data directory.
+/// The progress of a restore, which is stored in the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreState {
-    /// The node whose backup it is from.
+    /// The node whose backup was restored.
     pub predecessor: NodeId,
     /// The moment that the backup shows, in milliseconds since 1970.
     pub backup_ms: u64,
     /// Whether `waybill restore` has finished. The node does not start before that.
     pub is_finished: bool,
-    /// Whether the operator has confirmed that partners are served anyway.
+    /// Whether the operator has confirmed that partners may be served before the node has caught up.
     pub is_confirmed: bool,
-    /// The partitions on which it has not caught up.
+    /// The partitions on which the node has not caught up yet.
     pub behind: BTreeSet<LedgerId>,
-    /// Lower producer ids are those of lost nodes.
+    /// The first producer id of this node. Lower ids were issued by lost nodes.
     pub first_producer_id: i64,
     /// See [`Inheritance::committed`](waybill_ledger::organisation::Inheritance::committed).
     pub committed: BTreeSet<(i64, u64)>,
@@ -61,11 +68,11 @@ pub struct RestoreState {
 codec_struct!(RestoreState { predecessor, backup_ms, is_finished, is_confirmed, behind, first_producer_id, committed });
 
 impl RestoreState {
-    /// Why a node does not start while it is being restored.
+    /// The error with which a node refuses to start while its restore is unfinished.
     pub const UNFINISHED: &str =
         "its restore is not finished: run the same `waybill restore` or `waybill recover` again";
 
-    /// That of a restore that has done nothing yet.
+    /// Returns the state of a restore that has done nothing yet.
     pub fn begun(predecessor: NodeId, backup_ms: u64) -> Self {
         let behind = BTreeSet::new();
         let committed = BTreeSet::new();
@@ -80,7 +87,7 @@ impl RestoreState {
         }
     }
 
-    /// Reads that of the node with this data directory. `None` if it was not restored.
+    /// Reads the state from a data directory. Returns `None` if the node was not restored.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
         let bytes = match std::fs::read(dir.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -91,13 +98,14 @@ impl RestoreState {
         state.map(Some).ok_or_else(|| io::Error::other(damaged))
     }
 
-    /// Stores it durably.
+    /// Stores the state durably in a data directory.
     pub fn save(&self, dir: &Path) -> io::Result<()> {
         files::replace(&dir.join(FILE), &files::with_checksum(&self.to_bytes()), Readers::All)
     }
 }
 
-/// A node's [`RestoreState`] while it runs. Clones share it. The default is that of a node that was not restored.
+/// The [`RestoreState`] of a running node, shared between clones. The default value stands for a node that was not
+/// restored.
 #[derive(Clone, Default)]
 pub struct RestoreCatchUp(Option<Arc<Shared>>);
 
@@ -111,7 +119,7 @@ struct Shared {
 }
 
 impl RestoreCatchUp {
-    /// That of the node with this data directory. Fails if it is being restored.
+    /// Loads the state from a data directory. Fails if a restore there is unfinished.
     pub fn load(dir: &Path) -> io::Result<Self> {
         match RestoreState::load(dir)? {
             Some(state) if !state.is_finished => Err(io::Error::other(RestoreState::UNFINISHED)),
@@ -119,7 +127,7 @@ impl RestoreCatchUp {
         }
     }
 
-    /// Begins with this state, which is saved in `dir` with each change.
+    /// Starts from the given state, and saves it in `dir` after each change.
     pub fn new(dir: &Path, state: RestoreState) -> Self {
         let (knows_erasures, saving) = Default::default();
         RestoreCatchUp(Some(Arc::new(Shared { dir: dir.to_owned(), state: state.into(), knows_erasures, saving })))
@@ -130,7 +138,7 @@ impl RestoreCatchUp {
         Some(self.0.as_ref()?.state.read().predecessor)
     }
 
-    /// Whether this node has inherited all that a predecessor's backup of this time can have.
+    /// Whether this node has inherited everything that its predecessor's backup from `backup_ms` can contain.
     pub fn has_inherited(&self, backup_ms: u64) -> bool {
         self.0.as_ref().is_some_and(|it| {
             backup_ms <= SmallFile::new(it.dir.join(INHERITED_BACKUP_FILE)).load().unwrap_or(it.state.read().backup_ms)
@@ -142,12 +150,13 @@ impl RestoreCatchUp {
         self.0.as_ref().map(|it| it.state.read()).is_some_and(|it| !it.is_confirmed && it.behind.contains(&ledger))
     }
 
-    /// Whether nobody must get the partners' batches of this partition yet.
+    /// Whether the batches that we have received on this partition must still be withheld from everybody.
     pub fn withholds_received(&self, ledger: LedgerId) -> bool {
         self.withholds(ledger) && self.0.as_ref().is_some_and(|it| !it.knows_erasures.read().contains(&ledger))
     }
 
-    /// The partitions that this node follows or has received batches of, and [withholds](Self::withholds), in words.
+    /// Describes the partitions that this node [withholds](Self::withholds), among those that it follows or has
+    /// received batches of.
     pub fn withheld(&self, node: &Node) -> Vec<String> {
         let Some(shared) = &self.0 else { return Vec::new() };
         let mut behind = shared.state.read().behind.clone();
@@ -163,17 +172,18 @@ impl RestoreCatchUp {
         behind.into_iter().map(|ledger| super::describe(&node.global().system(), ledger)).collect()
     }
 
-    /// Serves partners from now on, whatever has been erased or revoked.
+    /// Records the operator's decision to serve partners from now on, even if the node has missed erasures or
+    /// revocations.
     pub async fn confirm(&self) -> io::Result<()> {
         self.change(|state| state.is_confirmed = true).await
     }
 
-    /// Lets the node start.
+    /// Marks the restore as finished, which allows the node to start.
     pub async fn finish(&self) -> io::Result<()> {
         self.change(|state| state.is_finished = true).await
     }
 
-    /// Returns when nothing is left to catch up on or to end.
+    /// Repeats `round` until the node has caught up on every partition and has ended the lost node's transactions.
     pub async fn follow(self, node: Node) {
         let (Some(shared), mut pauses) = (&self.0, Backoff::new(PAUSE_MIN, PAUSE_MAX)) else { return };
         while !self.round(&node).await || !shared.state.read().behind.is_empty() {
@@ -181,7 +191,9 @@ impl RestoreCatchUp {
         }
     }
 
-    /// One attempt at everything. True if only partitions are left that this node does not follow, or only reads.
+    /// Makes one attempt to pass every outstanding barrier and to end the lost node's transactions.
+    ///
+    /// Returns true if the only partitions left are ones that this node does not follow, or only reads.
     pub async fn round(&self, node: &Node) -> bool {
         let (Some(shared), roster, system) = (&self.0, node.roster(), node.global().system()) else { return true };
         let RestoreState { backup_ms, is_confirmed, .. } = *shared.state.read();
@@ -198,11 +210,11 @@ impl RestoreCatchUp {
             if !knows_revocations && !self.withholds_received(replica.ledger) {
                 continue;
             }
-            // Nothing is ordered on an orphan until it is taken over.
+            // A ledger that has lost its replicas sequences nothing until it is taken over.
             if roster.has_lost(&replica.reader.membership()) {
                 continue;
             }
-            // The others would take the entry of a former reader for an attack.
+            // The other replicas would treat an entry from a former reader as an attack.
             if !participation::reads(node, &replica) && !may_have_sent(&replica.reader, node.org()) {
                 continue;
             }
@@ -246,7 +258,7 @@ impl RestoreCatchUp {
     }
 }
 
-/// A ledger's takeovers after this time.
+/// Returns a ledger's takeovers from `time_ms` on.
 pub fn takeovers_since(reader: &Reader, time_ms: u64) -> Result<Vec<Takeover>, ReadError> {
     let takeovers: Vec<_> = reader.takeovers().collect::<Result<_, _>>()?;
     Ok(takeovers.into_iter().filter(|(at_ms, _)| *at_ms >= time_ms).map(|(_, takeover)| takeover).collect())
@@ -256,8 +268,11 @@ fn is_followed(replica: &ReplicaHandle) -> bool {
     replica.progress().borrow().takes_part()
 }
 
-/// Ends the open transactions of lost nodes. One is committed if the backup or any partition shows that it was, so none is aborted
-/// before all partitions have been heard, or `may_abort` for another reason. True if none is left.
+/// Ends the open transactions of lost nodes, and returns true if none is left.
+///
+/// A transaction is committed if the backup or any partition shows its commit. Aborting is therefore safe only once the
+/// node has caught up on every partition that it writes to, or the operator has confirmed. The caller says so with
+/// `may_abort`.
 async fn end_txns(node: &Node, state: &RestoreState, may_abort: bool) -> bool {
     let mut replicas = node.replicas();
     let mut is_done = true;
@@ -286,7 +301,7 @@ async fn end_txns(node: &Node, state: &RestoreState, may_abort: bool) -> bool {
     is_done
 }
 
-/// The marker for a transaction that is open on `reader` from this offset on.
+/// Builds the marker that ends a transaction which is open on `reader` from offset `first` on.
 fn marker(
     replicas: &[ReplicaHandle],
     reader: &Reader,
@@ -307,7 +322,10 @@ pub fn may_have_sent(reader: &Reader, org: &OrgId) -> bool {
     reader.ledger() != LedgerId::SYSTEM && reader.config().is_some_and(|config| may_write(&config, org))
 }
 
-/// Searches a partition backwards, as far as the time at which the transaction began, which is its number.
+/// Whether a partition shows that a transaction was committed.
+///
+/// The search goes backwards, and stops at the time at which the transaction began. The transaction's number is that
+/// time.
 fn shows_commit(reader: &Reader, txn: &TxnId) -> Result<bool, ReadError> {
     let start = reader.log_start_offset();
     let mut end = reader.log_end_offset();

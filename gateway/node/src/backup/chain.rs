@@ -1,4 +1,4 @@
-//! Brings a backup's blocks of one ledger up to date, and the countersignatures that receipts show with them.
+//! Updates a backup's copy of one ledger's blocks, and of the countersignatures that receipts need.
 
 use super::format::{Blocks, Chain, Evidence, LastBlock};
 use super::partition::{Copier, PIECE_BYTES, SMALL_PIECE_BYTES};
@@ -10,7 +10,8 @@ use waybill_types::Height;
 const COUNTERSIGNED_PER_PIECE: usize = 16_384;
 
 impl Copier<'_> {
-    /// Makes the backup begin the ledger anew if its chain is a branch that this node has left.
+    /// Drops the ledger from the backup if the backup's blocks are a branch that this node has left, so that it is
+    /// copied afresh.
     pub(super) fn forget_branch(&mut self) -> Result<(), Failure> {
         let reader = &self.replica.reader;
         let ledger = self.replica.ledger;
@@ -30,7 +31,7 @@ impl Copier<'_> {
         self.out.index.evidence.remove(&self.replica.ledger);
     }
 
-    /// Brings the blocks up to a certified height.
+    /// Copies the ledger's new blocks into the backup, up to the height `certified`.
     pub(super) async fn copy_chain(&mut self, certified: Height) -> Result<(), Failure> {
         let reader = &self.replica.reader;
         let unusable = self.unusable;
@@ -85,7 +86,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// They arrive after their blocks, so they have pieces of their own.
+    /// Copies the new countersignatures. They have pieces of their own, because they arrive after their blocks.
     async fn copy_countersignatures(&mut self, chain: &Chain) -> Result<(), Failure> {
         let global = self.node.global();
         let ledger = self.replica.ledger;

@@ -1,6 +1,6 @@
-//! The index of a backup, and what the command and the node say to each other.
+//! Defines a backup's index, and the messages between `waybill backup` and the node.
 //!
-//! The index is not encrypted. It shows ids, offsets, heights and sizes, and no name of a topic, group or user.
+//! The index is not encrypted. It shows ids, offsets, heights and sizes, but no name of a topic, group or user.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use waybill_types::{
 pub const REQUEST_BYTES_MAX: usize = 256 << 20;
 
 const MAGIC: &[u8] = b"waybill-backup\n";
-/// Version 1, of release 0.3, ends before [`Index::statement`].
+/// The version of the index format. Version 1, which release 0.3 wrote, ends before [`Index::statement`].
 const VERSION: u8 = 2;
 
 /// An encrypted file of a backup.
@@ -25,42 +25,42 @@ const VERSION: u8 = 2;
 pub struct Piece {
     /// The hash of its bytes, which is also its name.
     pub digest: Digest,
-    /// Its size.
+    /// The size of the encrypted file.
     pub size_bytes: u64,
 }
 codec_struct!(Piece { digest, size_bytes });
 
 impl Piece {
-    /// Describes these bytes.
+    /// Computes the digest and size of an encrypted file.
     pub fn of(bytes: &[u8]) -> Self {
         Piece { digest: Hasher::digest(b"waybill-backup-piece-v1", bytes), size_bytes: bytes.len() as u64 }
     }
 }
 
-/// What a backup consists of.
+/// The table of contents of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Index {
-    /// The network.
+    /// The network to which the node belongs.
     pub network: NetworkId,
-    /// The organisation.
+    /// The organisation that runs the node.
     pub org: OrgId,
-    /// The node.
+    /// The node that was backed up.
     pub node: NodeId,
     /// The root to which the pieces are encrypted.
     pub root: PublicKey,
-    /// The moment that it shows, in milliseconds since 1970.
+    /// The moment that the backup shows, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Holds the [`State`]. `None` while the run is unfinished.
+    /// The piece that holds the [`State`]. `None` while the run is unfinished.
     pub state: Option<Piece>,
-    /// The ledgers of which it has anything.
+    /// Our own batches and the blocks, for each ledger of which the backup has anything.
     pub ledgers: BTreeMap<LedgerId, Kept>,
-    /// The node's statement of the history that it is from.
+    /// The node's signed statement of its history at the time of the backup.
     pub statement: Option<Statement>,
-    /// How many entries of the organisation's ledger its state shows at most. 0 in version 1.
+    /// An upper bound on the number of entries of the organisation ledger that the snapshot reflects. 0 in version 1.
     pub organisation_entries: u64,
     /// The partners' batches that the organisation has signed for. The chains of their ledgers are in `ledgers`. Empty in version 1.
     pub received: BTreeMap<LedgerId, Kept>,
-    /// What belongs to each chain besides its blocks. Empty in version 1.
+    /// The last block and the countersignatures of each chain. Empty in version 1.
     pub evidence: BTreeMap<LedgerId, Evidence>,
 }
 codec_struct!(Index {
@@ -80,32 +80,36 @@ codec_struct!(Index {
 /// What a backup has of one ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// In the order of their offsets.
+    /// The pieces that hold batches, in the order of their offsets.
     pub batches: Vec<Batches>,
-    /// The offset up to which they are complete. Received ones may be added or replaced after it without any change of the ledger.
+    /// The offset up to which `batches` is complete. Beyond it, received batches may be added or replaced without any
+    /// change of the ledger.
     pub end: Offset,
-    /// They show the erasures up to this height,
+    /// The height up to which the pieces reflect the ledger's erasures.
     pub erased_through: Height,
-    /// and the rewrites below this leaf.
+    /// The leaf below which the pieces reflect the ledger's rewrites.
     pub rewritten_below: u64,
-    /// The ledger itself, if it is the system ledger, or our organisation orders it alone or has sent or received on it.
+    /// The ledger's blocks. A backup has them for the system ledger, and for ledgers that our organisation sequences
+    /// alone or has sent or received on.
     pub chain: Option<Chain>,
 }
 codec_struct!(Kept { batches, end, erased_through, rewritten_below, chain });
 
-/// A piece that holds a list of [`Exported`](waybill_connector::backup::Exported) batches: ours within some offsets. Received
-/// ones each come after their sender.
+/// A piece that holds the batches within a range of offsets, as a list of
+/// [`Exported`](waybill_connector::backup::Exported). In a piece of received batches, each batch is preceded by its
+/// sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batches {
-    /// The piece.
+    /// The file that holds the batches.
     pub piece: Piece,
-    /// The first of the offsets.
+    /// The first offset of the range.
     pub first: Offset,
-    /// The offset after the last.
+    /// The offset after the end of the range.
     pub end: Offset,
-    /// The hash of the commitments of those that it holds. It is out of date once the ledger gives another.
+    /// The hash of the commitments of the batches in the piece. The piece is out of date once the ledger yields a
+    /// different hash.
     pub fingerprint: Digest,
-    /// How many batches within these offsets it lacks.
+    /// The number of batches within the range that the piece should have, but lacks.
     pub lacking: u64,
 }
 codec_struct!(Batches { piece, first, end, fingerprint, lacking });
@@ -116,27 +120,27 @@ impl Batches {
     }
 }
 
-/// A certified ledger.
+/// The certified blocks of one ledger in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
-    /// Its cluster.
+    /// The cluster that sequences the ledger.
     pub cluster: ClusterId,
     /// The replicas of its first epoch.
     pub first: Membership,
-    /// What replaces its oldest blocks, if they are cut off.
+    /// The piece that replaces the oldest blocks, if the ledger has been cut.
     pub cut: Option<Blocks>,
-    /// The blocks from there on.
+    /// The pieces with the blocks after the cut, or with all blocks if there is no cut.
     pub blocks: Vec<Blocks>,
 }
 codec_struct!(Chain { cluster, first, cut, blocks });
 
 impl Chain {
-    /// Its pieces, in the order in which they are executed.
+    /// Returns the chain's pieces, in the order in which a restore executes them.
     pub fn pieces(&self) -> impl Iterator<Item = &Blocks> {
         self.cut.iter().chain(&self.blocks)
     }
 
-    /// Its last block.
+    /// Returns the height of the chain's last block, or 0 if it has none.
     pub fn height(&self) -> Height {
         self.pieces().map(|blocks| blocks.last).max().unwrap_or(0)
     }
@@ -145,19 +149,20 @@ impl Chain {
 /// What belongs to a [`Chain`] besides its blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
-    /// Its last block, unless that is cut off.
+    /// The chain's last block, unless that block has been cut off.
     pub last: Option<LastBlock>,
     /// Pieces that each hold a list of [`Countersigned`](waybill_ledger::witness::Countersigned) checkpoints, in order.
     pub countersignatures: Vec<Blocks>,
 }
 codec_struct!(Evidence { last, countersignatures });
 
-/// Tells whether a ledger still continues a chain. It does not once the node has left a branch.
+/// Identifies the end of a chain, so that a later run can tell whether the ledger still continues it. That fails once
+/// the node has left a branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastBlock {
-    /// Its height.
+    /// The block's position in its ledger.
     pub height: Height,
-    /// Its epoch.
+    /// The epoch in which the block was sequenced.
     pub epoch: Epoch,
     /// The hash of its header.
     pub head: Digest,
@@ -167,14 +172,14 @@ codec_struct!(LastBlock { height, epoch, head });
 /// A piece that holds a list of [`Stretch`](waybill_consensus::node::Stretch)es, or of their countersignatures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Blocks {
-    /// The piece.
+    /// The file that holds the list.
     pub piece: Piece,
-    /// The height that it leads to.
+    /// The height of the last block that the piece covers.
     pub last: Height,
 }
 codec_struct!(Blocks { piece, last });
 
-/// What each run copies whole.
+/// The part of a backup that every run copies in full.
 #[derive(Clone, Debug)]
 pub struct State {
     /// A snapshot of the organisation ledger.
@@ -187,7 +192,7 @@ pub struct State {
 codec_struct!(State { organisation, changes, files });
 
 impl Index {
-    /// Every piece that it names.
+    /// Returns every piece that the index names.
     pub fn pieces(&self) -> impl Iterator<Item = Piece> {
         let of_ledgers = self.ledgers.values().chain(self.received.values()).flat_map(|kept| {
             let blocks = kept.chain.iter().flat_map(Chain::pieces).map(|blocks| blocks.piece);
@@ -197,14 +202,14 @@ impl Index {
         self.state.into_iter().chain(of_ledgers).chain(countersignatures)
     }
 
-    /// Removes all that it has of the ledgers that are not to be kept.
+    /// Removes from the index every ledger for which `is_kept` is false.
     pub(super) fn retain(&mut self, is_kept: impl Fn(LedgerId) -> bool) {
         self.ledgers.retain(|ledger, _| is_kept(*ledger));
         self.received.retain(|ledger, _| is_kept(*ledger));
         self.evidence.retain(|ledger, _| is_kept(*ledger));
     }
 
-    /// Its file: `magic | version | key | index | signature`.
+    /// Signs the index, and returns its file: `magic | version | key | index | signature`.
     pub(super) fn sign(&self, identity: &Identity) -> Bytes {
         let key = identity.public_key();
         self.file(key, |digest| identity.sign_as(&key, digest))
@@ -233,19 +238,19 @@ fn later_fields() -> Bytes {
 /// An index, and the key that has signed it. The reader must check that the root has certified that key for this node.
 #[derive(Clone, Debug)]
 pub struct Signed {
-    /// The index.
+    /// The decoded index.
     pub index: Index,
-    /// The node, with that key.
+    /// The node that the index names, with the key that signed the file.
     pub signer: Member,
 }
 
-/// Why a file is no index.
+/// Why a file cannot be read as an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IndexError {
-    /// It has changed since it was signed.
+    /// The file is malformed, or has changed since it was signed.
     #[error("is damaged")]
     Damaged,
-    /// It is intact, and has another version.
+    /// The file is intact, but has a version that this release does not know.
     #[error("was written by a later release of Waybill")]
     Later,
 }
@@ -276,12 +281,12 @@ impl Signed {
 pub struct BackupRequest {
     /// The files of the indexes that the destination has: the last whole backup's, and then an unfinished one's.
     pub indexes: Vec<Bytes>,
-    /// Their pieces that are missing or damaged.
+    /// The pieces of those indexes that are missing or damaged at the destination.
     pub unusable: BTreeSet<Digest>,
 }
 codec_struct!(BackupRequest { indexes, unusable });
 
-/// A part of the node's answer. Each goes after its length in four bytes.
+/// A part of the node's answer. On the wire, each frame is preceded by its length in four bytes.
 #[derive(Clone, Debug)]
 pub enum Frame {
     /// A new piece.
@@ -292,7 +297,7 @@ pub enum Frame {
     Done {
         /// The file of its index.
         index: Bytes,
-        /// What it lacks.
+        /// The partitions of which the backup lacks something.
         lacking: Vec<Lacking>,
     },
     /// The run has failed for this reason.
@@ -304,15 +309,15 @@ codec_enum!(Frame { 1 => Piece(it), 2 => Progress(it), 3 => Done { index, lackin
 #[derive(Clone, Debug, derive_more::Display)]
 #[display("{partition}: {what}")]
 pub struct Lacking {
-    /// Its topic and number, in words.
+    /// The partition's topic and number, as text for the operator.
     pub partition: String,
-    /// What, and why.
+    /// What the backup lacks, and why.
     pub what: String,
 }
 codec_struct!(Lacking { partition, what });
 
 impl Frame {
-    /// Its length and its encoding.
+    /// Encodes the frame, preceded by its length.
     pub fn to_wire(&self) -> Bytes {
         let mut wire = vec![0; 4];
         self.encode(&mut wire);
@@ -321,7 +326,7 @@ impl Frame {
         wire.into()
     }
 
-    /// Takes the first frame off what has been received, if that is whole.
+    /// Removes the first frame from the buffer. Returns `None` until the whole frame has arrived.
     pub fn take(received: &mut bytes::BytesMut) -> Result<Option<Self>, waybill_types::DecodeError> {
         let Some(length) = received.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) else {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! When and where a node was last backed up, as `waybill backup` has told it.
+//! Remembers when and where the node was last backed up, as reported by `waybill backup`.
 
 use std::io;
 use std::path::Path;
@@ -10,32 +10,32 @@ use waybill_types::codec_struct;
 /// A finished run.
 #[derive(Clone, Debug)]
 pub struct Completed {
-    /// The moment that it shows, in milliseconds since 1970.
+    /// The moment that the backup shows, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Its folder or bucket, as the command's machine names it.
+    /// The backup's folder or bucket, as it is named on the machine that ran the command.
     pub destination: String,
 }
 codec_struct!(Completed { time_ms, destination });
 
-/// The last of them.
+/// The node's most recent finished backup, which is noted in a file of the data directory.
 pub struct LastBackup {
     file: SmallFile,
     last: Mutex<Option<Completed>>,
 }
 
 impl LastBackup {
-    /// That of the node with this data directory.
+    /// Loads the note of the last backup from a data directory.
     pub fn open(dir: &Path) -> Self {
         let file = SmallFile::new(dir.join("last-backup"));
         LastBackup { last: Mutex::new(file.load()), file }
     }
 
-    /// `None` if the node knows of none.
+    /// Returns the last backup, or `None` if the node knows of no backup.
     pub fn get(&self) -> Option<Completed> {
         self.last.lock().clone()
     }
 
-    /// Resolves when it is durable.
+    /// Records a finished backup, and resolves when the note is durable.
     pub async fn set(&self, completed: Completed) -> io::Result<()> {
         self.file.store(&completed).await.map(|()| *self.last.lock() = Some(completed))
     }

@@ -1,17 +1,18 @@
-//! The node's side of backups. The commands `waybill backup` and `waybill restore` do the rest.
+//! This is the node's side of backups; `waybill backup` and `waybill restore` do the rest.
 //!
-//! A backup is an *index*, which the node has signed, and the *pieces* that it names by their hashes. Each piece is encrypted to the
-//! organisation's root, and never changes. So whoever carries or stores a backup can check it, but can neither read nor alter it.
+//! A backup consists of an *index*, which the node has signed, and the *pieces* that the index names by their hashes.
+//! Each piece is encrypted to the organisation's root, and never changes. Anyone who carries or stores a backup can
+//! therefore check it, but can neither read nor alter it.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `format` | the index, and what the command and the node say to each other |
-//! | `run` | one run: whose backup it continues, and the moment that it shows |
-//! | `partition` | which of a ledger's pieces stay, and the new ones |
-//! | `selection` | which batches a backup should have, and which of their payloads |
-//! | `chain` | the same for a ledger's blocks and countersignatures |
+//! | `format` | the index, and the messages between the command and the node |
+//! | `run` | one run: which backup it continues, and the moment that it captures |
+//! | `partition` | which of a ledger's pieces can stay, and writing the new ones |
+//! | `selection` | which batches a backup should have, and which version of each payload |
+//! | `chain` | the pieces that hold a ledger's blocks and countersignatures |
 //! | `last` | when and where the node was last backed up |
-//! | `catch_up` | what a successor must catch up on before it serves partners, and what it has received |
+//! | `catch_up` | what a successor must catch up on before it serves partners or hands out received batches |
 
 mod catch_up;
 mod chain;
@@ -32,7 +33,7 @@ pub use run::{Backups, BeginError, EXTRACT_FILE, OwnFile, REMOVAL_FILE, Run, S3_
 use waybill_ledger::state_machine::SystemState;
 use waybill_types::LedgerId;
 
-/// A ledger in words.
+/// Describes a ledger for the operator, such as `orders, partition 3`.
 pub fn describe(system: &SystemState, ledger: LedgerId) -> String {
     match system.topic(ledger.topic) {
         Some(topic) => format!("{}, partition {}", topic.name, ledger.partition),

@@ -1,7 +1,8 @@
 //! Brings a backup's pieces of one ledger up to date.
 //!
-//! The node cannot read its earlier pieces. It compares their fingerprints with the ledger, and writes a piece again from its own
-//! stores if any batch in it has been erased, rewritten or deleted. Sent and received batches have separate pieces.
+//! The node cannot read the pieces that it wrote earlier. Instead it compares their fingerprints with the ledger, and
+//! writes a piece again from its own stores if any batch in it has been erased, rewritten or deleted. Sent and received
+//! batches have separate pieces.
 
 use super::format::{Batches, Kept};
 use super::run::{Failure, Output};
@@ -25,28 +26,31 @@ use waybill_types::digest::Hasher;
 use waybill_types::plural::{agreeing, count};
 use waybill_types::{Commitment, Digest, Height, LedgerId, Offset, OrgId};
 
-/// A piece ends with the batch or the blocks that bring it to this size. It is what one erased record costs.
+/// The size at which a piece is closed. Erasing one record makes the next run write about this much again.
 pub(super) const PIECE_BYTES: usize = 8 << 20;
-/// A ledger's last piece is written again with what is new while it is smaller, so that frequent runs leave few files.
+/// While a ledger's last piece is smaller than this, a run extends it instead of adding another, so that frequent runs
+/// leave few files.
 pub(super) const SMALL_PIECE_BYTES: u64 = 1 << 20;
-/// What a batch takes in a piece besides its payload.
+/// The space that a batch takes in a piece besides its payload.
 const BATCH_BYTES: usize = 128;
 /// How long a ledger may take to certify what it has executed. A node with many busy partitions waits for four seconds.
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(15);
-/// A younger batch that is not here may be on its way from another of our nodes.
+/// The age below which a missing batch may still be on its way from another of our nodes.
 const ARRIVES_WITHIN_MS: u64 = 10_000;
 const FINGERPRINT: &[u8] = b"waybill-backup-batches-v1";
 
 /// The state of a ledger that a backup is to show.
 pub(super) struct Point {
-    /// Whether a successor may have only the backup to go on from. The point is then a certified one.
+    /// Whether a successor may have nothing but the backup to continue the ledger from. If so, the point is a certified
+    /// block.
     pub is_ours: bool,
-    /// Whether the backup gets the blocks too. Those of a ledger that others order are evidence, and may go beyond the point.
+    /// Whether the backup gets the blocks too. If others sequence the ledger, its blocks serve as evidence, and may go
+    /// beyond the point.
     has_chain: bool,
     height: Height,
     tree_size: u64,
     offsets: Range<Offset>,
-    /// The log's end at that moment. It is beyond `offsets` if the certificate did not come.
+    /// The log end offset at that moment. It is beyond `offsets` if the newest blocks were not certified in time.
     log_end: Offset,
 }
 
@@ -71,7 +75,7 @@ impl Point {
             return executed;
         }
         let height = certified(replica).await;
-        // Otherwise a batch that we have just signed for would be left out as unsigned.
+        // Flush deferred evidence, or a batch that we have just signed for would be left out as unsigned.
         let outstanding = hurrying::before_copying(node, vec![replica.ledger]).await;
         hurrying::log(node, &outstanding, "a backup goes on");
         let executed = Point { has_chain: has_chain(), ..executed };
@@ -80,13 +84,14 @@ impl Point {
             Ok(Some(header)) => {
                 Point { height, tree_size: header.tree_size, offsets: offsets.start..header.next_offset, ..executed }
             }
-            // It has no block yet, or none after its cut.
+            // The ledger has no certified block yet, or none after its cut.
             _ => Point { height, offsets: offsets.start..offsets.start, ..executed },
         }
     }
 }
 
-/// Waits for a while until what a replica has executed is certified. Returns its last certified block.
+/// Waits up to `CERTIFIED_WITHIN` until the replica's executed blocks are certified. Returns the height of its last
+/// certified block.
 async fn certified(replica: &ReplicaHandle) -> Height {
     let height = replica.reader.executed_height();
     let mut progress = replica.progress();
@@ -122,7 +127,7 @@ struct Open {
     batches: Vec<(OrgId, Exported)>,
     size_bytes: usize,
     lacking: u64,
-    /// Whether one that it lacks will probably be here soon.
+    /// Whether a batch that the piece lacks will probably be here soon.
     awaits: bool,
 }
 
@@ -180,13 +185,15 @@ impl Copier<'_> {
         all.entry(self.replica.ledger).or_default()
     }
 
-    /// Whether anything was erased, dropped or rewritten after this block, which has this many leaves.
+    /// Whether anything was erased, dropped or rewritten after the block at `height`, at which the tree has `tree_size`
+    /// leaves.
     fn has_changed(&self, height: Height, tree_size: u64) -> bool {
         let reader = &self.replica.reader;
         reader.erasures().newest().max(reader.uploads().newest_drop()) > height || reader.rewritten_below() > tree_size
     }
 
-    /// Returns whether it lacks batches that will probably be here soon.
+    /// Updates the pieces of sent or received batches. Returns whether they lack batches that will probably be here
+    /// soon.
     async fn copy_batches(&mut self, point: &Point, origin: Origin) -> Result<bool, Failure> {
         let mut awaits = false;
         let mut settled = point.offsets.end;
@@ -196,9 +203,10 @@ impl Copier<'_> {
             let may_differ = self.has_changed(erased_through, rewritten_below)
                 || !selection.is_followed()
                 || self.replica.reader.erasures().has_own();
-            // First, so that the next run looks again at whatever changes during this one.
+            // Find the settled offset before copying, so that the next run looks again at anything that changes during
+            // this run.
             let first = if may_differ && origin == Origin::Received { 0 } else { end };
-            // A batch that an erasure took whole is back once we have pulled its rewrite.
+            // A batch that an erasure removed whole comes back once we have pulled its rewrite.
             self.kept(origin).end = first;
             settled = selection.settled_until(first..point.offsets.end.max(end)).await?;
             for offsets in self.outdated(selection, may_differ).await? {
@@ -213,8 +221,9 @@ impl Copier<'_> {
         Ok(awaits)
     }
 
-    /// The offsets to write again, up to the end of the last piece. Neighbours are written together, so that what compaction has
-    /// shrunk is joined.
+    /// Returns the ranges of offsets that must be written again, up to the end of the last piece.
+    ///
+    /// Adjacent ranges are merged, which joins the pieces that compaction has shrunk.
     async fn outdated(&mut self, selection: Selection<'_>, may_differ: bool) -> Result<Vec<Range<Offset>>, Failure> {
         let Kept { batches: earlier, end: settled, .. } = self.kept(selection.origin).clone();
         let mut outdated: Vec<Range<Offset>> = Vec::new();
@@ -254,7 +263,7 @@ impl Copier<'_> {
         if let Some(last) = last.filter(|it| it.piece.size_bytes < SMALL_PIECE_BYTES) {
             let mut again = Open::at(last.first);
             self.fill(selection, &mut again, last.end).await?;
-            // Otherwise the piece may have the only copy of a batch.
+            // Replace the small piece only if the new one is complete: the old one may have the only copy of a batch.
             if again.lacking == 0 {
                 open = again;
             }
@@ -262,7 +271,9 @@ impl Copier<'_> {
         self.replace(selection, open, end).await
     }
 
-    /// Sends pieces from the beginning of this one up to an offset, in place of those that the index has there.
+    /// Sends new pieces from the start of `open` up to `end`, and puts them in the index in place of the old ones.
+    ///
+    /// Returns whether they lack batches that will probably be here soon.
     async fn replace(&mut self, selection: Selection<'_>, mut open: Open, end: Offset) -> Result<bool, Failure> {
         let mut awaits = false;
         loop {
@@ -284,7 +295,8 @@ impl Copier<'_> {
             let kept = self.kept(selection.origin);
             let from = kept.batches.partition_point(|it| it.end <= offsets.start);
             let to = kept.batches.partition_point(|it| it.first < offsets.end).max(from);
-            // What is left of a piece stays as a place to be written again, should the run end here.
+            // The rest of a partly replaced piece is marked as lacking, so that the next run writes it again if this
+            // run ends here.
             let overlapped = kept.batches[from..to].last().filter(|it| it.end > offsets.end);
             let rest = overlapped.map(|it| Batches { first: offsets.end, lacking: 1, ..it.clone() });
             kept.batches.splice(from..to, new.into_iter().chain(rest));
@@ -298,7 +310,7 @@ impl Copier<'_> {
         }
     }
 
-    /// Adds batches until the piece is full, or has all before this offset.
+    /// Adds batches until the piece is full, or has every batch before `end`.
     async fn fill(&self, selection: Selection<'_>, open: &mut Open, end: Offset) -> Result<(), Failure> {
         let reader = &self.replica.reader;
         let mut pages = selection.pages(open.offsets.end..end);
@@ -322,7 +334,7 @@ impl Copier<'_> {
             let erasures = erasures_in_log(self.node, reader)?;
             let now_ms = self.node.clock().now_ms();
             for ((entry, _), batch) in wanted.iter().zip(exported) {
-                // Its payload still holds the erased records.
+                // Until the batch is rewritten, its payload still holds the erased records.
                 let awaits_rewrite = erasures.await_rewrite(entry);
                 if let Some(batch) = batch.filter(|_| !awaits_rewrite) {
                     open.size_bytes += batch.size_bytes() + BATCH_BYTES;
@@ -332,7 +344,7 @@ impl Copier<'_> {
                 let now = reader.entry_at(entry.base_offset)?;
                 let is_replaced =
                     now.is_none_or(|now| now.send.commitment != entry.send.commitment || !reader.is_live(&now));
-                // A receiver pulls a rewrite some time after it is ordered, and a copy's key comes after its payload.
+                // A reader pulls a rewrite some time after it is sequenced, and a copy's key arrives after its payload.
                 let is_arriving = selection.origin == Origin::Received
                     && selection.connector.holdings(std::slice::from_ref(entry)).await?.iter().any(|holding| {
                         holding.former.is_some() || holding.has_current && entry.send.sealing().is_some()

@@ -1,7 +1,8 @@
-//! One run of a backup: whose backup it continues, and the moment that it shows.
+//! Carries out one run of a backup, which continues the destination's previous backup if it can.
 //!
-//! The organisation ledger is copied first, and then the end of every partition is noted, before anything else is read. So no group's
-//! offset and no decided transaction is ahead of the records, however long the copying takes.
+//! A run first takes a snapshot of the organisation ledger, and then notes the end of every partition, before it reads
+//! anything else. As a result, no group's offset and no decided transaction in the backup is ahead of the records,
+//! however long the copying takes.
 
 use super::catch_up::RestoreCatchUp;
 use super::format::{BackupRequest, Batches, Frame, Index, IndexError, Lacking, Piece, Signed, State};
@@ -28,7 +29,7 @@ const TURN_WITHIN: Duration = Duration::from_secs(5);
 const STALLED_AFTER: Duration = Duration::from_secs(600);
 /// An interrupted run loses at most this much work.
 const PROGRESS_EVERY: Duration = Duration::from_secs(30);
-/// How long a run waits in all for batches that are about to be rewritten, or to arrive from our other nodes.
+/// The total time that a run waits for batches that are about to be rewritten, or to arrive from our other nodes.
 const SETTLING_MAX: Duration = Duration::from_secs(20);
 const SETTLING_PAUSE: Duration = Duration::from_millis(250);
 const ORGANISATION_WITHIN: Duration = Duration::from_secs(5);
@@ -40,11 +41,12 @@ pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
 pub struct OwnFile {
     /// `node.toml`, `connector.toml`, or the setting that names it.
     pub name: String,
-    /// Where it is.
+    /// The file's location on this node.
     pub path: PathBuf,
 }
 
-/// The file among a node's keys that decrypts the secrets of access keys. Unlike the others, a successor inherits it.
+/// The file among a node's keys that decrypts the secrets of access keys. Unlike the other keys, it passes to a
+/// successor.
 pub const S3_KEY_FILE: &str = "s3.key";
 
 /// The file in the data directory with the changes of a [`Departure`](waybill_ledger::roster::Departure), if the system ledger here
@@ -67,7 +69,7 @@ pub struct Backups {
     turn: Arc<Mutex<()>>,
 }
 
-/// A run that has its turn.
+/// A run that has the node's turn: no other run begins until it is dropped.
 pub struct Run {
     of: Backups,
     out: Output,
@@ -80,7 +82,8 @@ pub struct Run {
 
 /// The stream of frames to the command.
 pub(super) struct Output {
-    /// Begins as the previous backup's. At any time it names only pieces that the destination has.
+    /// The index under construction, which starts as a copy of the previous backup's. It only ever names pieces that
+    /// the destination has.
     pub index: Index,
     identity: Arc<Identity>,
     lock: RootLock,
@@ -100,13 +103,13 @@ pub enum BeginError {
     /// Some nodes have yet to be upgraded.
     #[error("backups need rules 0.3: `waybill network rules` shows who has yet to upgrade")]
     RulesTooOld,
-    /// The operator should ask this other node.
+    /// This node stores no payloads, so the operator should back up the named node instead.
     #[error("this node stores no payloads: back up node {0} instead")]
     NoPayloads(NodeId),
     /// The root's key is no valid point for encryption.
     #[error("nothing can be encrypted to the key of this organisation's root")]
     UnusableRoot,
-    /// Another command has the turn.
+    /// Another backup of this node is running.
     #[error("another backup of this node is under way: try again when it has ended")]
     UnderWay,
     /// The destination's index cannot be decoded.
@@ -122,7 +125,7 @@ pub enum BeginError {
     OtherNode {
         /// The node in the index.
         theirs: NodeId,
-        /// Its organisation.
+        /// The organisation in the index.
         org: OrgId,
         /// This node.
         ours: NodeId,
@@ -141,7 +144,7 @@ pub enum BeginError {
 }
 
 impl Backups {
-    /// `connector` is the one in this process.
+    /// Prepares to take backups. `connector` is the embedded connector, if this process has one.
     pub fn new(
         node: Node,
         identity: Arc<Identity>,
@@ -208,7 +211,9 @@ impl Backups {
         Ok(Run { of: self.clone(), out, has_received, unusable, _turn })
     }
 
-    /// The index in this file, if a backup of this node may replace it. A successor may replace that of a node which the root has dismissed.
+    /// Decodes an index, and checks that a backup of this node may replace it.
+    ///
+    /// A successor may replace the backup of a node that the root has dismissed.
     fn check(&self, file: &Bytes) -> Result<Index, BeginError> {
         let Signed { index, signer } = Signed::open(file).map_err(BeginError::UnreadableIndex)?;
         let node = &self.node;
@@ -253,7 +258,7 @@ impl Run {
         self.out.index.statement = Some(node.history().statement().await?);
         // The first progress frame claims the destination for this node.
         self.out.note_progress().await?;
-        // Without a majority of our nodes, this copy is as good as any.
+        // If a majority of our nodes does not answer, our copy of the organisation ledger is as good as any.
         let _ = node.organisation_barrier(ORGANISATION_WITHIN).await;
         self.out.index.time_ms = node.clock().now_ms();
         if !node.is_hidden() && node.replica(LedgerId::SYSTEM).is_none_or(|system| system.lost_blocks().is_some()) {
@@ -271,7 +276,8 @@ impl Run {
             join_all(replicas.iter().map(|replica| Point::now(&node, self.of.connector.as_deref(), replica))).await;
         let state = self.state(organisation).await?;
 
-        // As everywhere, only evidence removes anything: a replica may be absent because it has not started yet.
+        // Remove a ledger only on proof that its topic is gone. A replica may be absent merely because it has not
+        // started yet.
         self.out.index.retain(|ledger| !system.is_deleted(ledger.topic));
         self.out.index.received.retain(|ledger, _| self.has_received && !node.has_dropped(ledger.topic));
         let running: BTreeSet<_> = replicas.iter().map(|replica| replica.ledger).collect();
@@ -299,7 +305,7 @@ impl Run {
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
     }
 
-    /// The ledgers with batches that belong into the backup, and no running replica to copy them from.
+    /// Returns the ledgers that have batches which belong in the backup, but no running replica to copy them from.
     async fn stopped_with_evidence(&self, running: &BTreeSet<LedgerId>) -> Result<Vec<LedgerId>, Failure> {
         let node = &self.of.node;
         let global = node.global();
@@ -319,8 +325,9 @@ impl Run {
         Ok(found)
     }
 
-    /// Of the ledgers that have no running replica, removes the pieces of received batches that the global ledger shows to have
-    /// erased or deleted ones. Without a replica they cannot be written again.
+    /// Removes pieces of received batches that contain erased or deleted records, on ledgers without a running replica.
+    ///
+    /// The global ledger shows which pieces are affected. They cannot be written again, because that needs a replica.
     fn remove_erased_of_stopped(&mut self, running: &BTreeSet<LedgerId>) -> Result<(), Failure> {
         let global = self.of.node.global();
         for (ledger, kept) in self.out.index.received.iter_mut().filter(|(ledger, _)| !running.contains(ledger)) {
@@ -336,7 +343,7 @@ impl Run {
         Ok(())
     }
 
-    /// Returns what the backup lacks of it.
+    /// Copies one ledger, and retries while that may help. Returns a description of what the backup still lacks of it.
     async fn copy_ledger(
         &mut self,
         replica: &ReplicaHandle,
@@ -355,7 +362,7 @@ impl Run {
         loop {
             let shortfall = copier.copy(&point).await?;
             attempts += 1;
-            // Each ledger gets a second attempt, also after others have used up the time.
+            // Each ledger gets a second attempt, even if other ledgers have used up the time.
             if !shortfall.may_pass || *pauses_left == 0 && attempts > 1 {
                 return Ok(shortfall.what);
             }
@@ -378,7 +385,8 @@ impl Run {
         let reading = spawn_blocking("backup", move || {
             let mut files = BTreeMap::new();
             for OwnFile { name, path } in own.into_iter().chain(s3_key.filter(|key| key.path.exists())) {
-                // Opened, so that the root alone can restore. The piece is encrypted to it.
+                // A key file is decrypted here, so that the root alone is enough to restore. The piece is encrypted to
+                // the root.
                 let content =
                     waybill_identity::key_file::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
                 files.insert(name, content.into());
@@ -403,7 +411,7 @@ impl Output {
         Ok(piece)
     }
 
-    /// Sends the index as it is, if that is due.
+    /// Sends the unfinished index, at most once per `PROGRESS_EVERY`, so that a later run can resume from it.
     pub async fn note_progress(&mut self) -> Result<(), Failure> {
         if self.progress_at <= Instant::now() {
             self.send(Frame::Progress(self.index.sign(&self.identity))).await?;

@@ -1,4 +1,4 @@
-//! Which of a partition's batches a backup should have, and which of their payloads.
+//! Decides which of a partition's batches a backup should have, and which version of each payload.
 
 use super::run::Failure;
 use crate::deletion::erasures_in_log;
@@ -24,12 +24,12 @@ pub(super) struct Selection<'a> {
     pub origin: Origin,
 }
 
-/// What a backup should have of some offsets.
+/// The batches that a backup should have within a range of offsets.
 #[derive(Default)]
 pub(super) struct Page {
     /// Each batch with the payload to take.
     pub wanted: Vec<(Arc<BatchEntry>, Commitment)>,
-    /// The offset up to which that list is complete.
+    /// The offset up to which `wanted` is complete.
     pub next: Offset,
     /// The first batch for which the list may change although the ledger does not rewrite, erase or delete it.
     first_unsettled: Option<Offset>,
@@ -70,7 +70,8 @@ impl SelectedPages<'_> {
 }
 
 impl<'a> Selection<'a> {
-    /// The first offset that may have such a batch. Expired files stay for sinks.
+    /// Returns the first offset at which a selected batch may lie. It can be below the log start, because expired files
+    /// stay for sinks.
     pub fn start(self) -> Result<Offset, Failure> {
         let reader = &self.replica.reader;
         Ok(match self.origin {
@@ -79,7 +80,8 @@ impl<'a> Selection<'a> {
         })
     }
 
-    /// A replica that no longer follows its ledger hears of no erasure. The stores do, from the global ledger.
+    /// Whether the replica still follows its ledger. If not, it misses new erasures, although the stores still learn of
+    /// them from the global ledger.
     pub fn is_followed(self) -> bool {
         let progress = *self.replica.progress().borrow();
         progress.takes_part() && !progress.halted
@@ -90,12 +92,12 @@ impl<'a> Selection<'a> {
         SelectedPages { selection: self, end: offsets.end, pages: self.replica.reader.pages(offsets) }
     }
 
-    /// The first offset within these that has such a batch.
+    /// Returns the offset of the first selected batch within `offsets`.
     pub async fn first(self, offsets: Range<Offset>) -> Result<Option<Offset>, Failure> {
         self.search(offsets, |page| Some(page.wanted.first()?.0.base_offset)).await
     }
 
-    /// The offset up to which these will keep their batches and payloads until the ledger changes them.
+    /// Returns the offset up to which the selection within `offsets` will stay the same until the ledger changes it.
     pub async fn settled_until(self, offsets: Range<Offset>) -> Result<Offset, Failure> {
         if self.origin == Origin::Sent {
             return Ok(offsets.end);
@@ -103,7 +105,9 @@ impl<'a> Selection<'a> {
         Ok(self.search(offsets.clone(), |page| page.first_unsettled).await?.unwrap_or(offsets.end))
     }
 
-    /// Gets the received batches that this node lacks from our other nodes, or else from their senders. The export shows the outcome.
+    /// Gets the received batches that this node lacks from our other nodes, or failing that from their senders.
+    ///
+    /// Failed transfers are not reported here: the export that follows shows which batches are still missing.
     pub async fn complete(self, wanted: &[(Arc<BatchEntry>, Commitment)]) -> Result<(), Failure> {
         if self.origin == Origin::Sent {
             return Ok(());
@@ -159,7 +163,7 @@ impl<'a> Selection<'a> {
             if earlier.is_some() || !holding.is_whole() || !self.replica.reader.is_live(&entry) {
                 unsettled(&entry);
             }
-            // We may never have had that key.
+            // With `KeyOnReceipt`, we may never have been given the key, so its absence is not a loss.
             let lacks_only_key = holding.has_current && entry.send.sealing() == Some(Sealing::KeyOnReceipt);
             let is_owed = wants.want(&entry) == Want::Yes && !lacks_only_key;
             let payload = earlier.or((holding.is_whole() || is_owed).then_some(entry.send.commitment));
@@ -169,7 +173,8 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// The replaced payload that our consumers get until its rewrite has passed the check, unless it has erased records.
+/// Returns the replaced payload that our consumers get until its rewrite has passed the check, unless that payload has
+/// erased records.
 fn earlier_payload(entry: &BatchEntry, holding: Holding, erasures: &Erasures) -> Option<Commitment> {
     let version = entry.former().get(holding.former.filter(|_| holding.can_read_former)?)?;
     (version.erased_through >= erasures.newest_in(entry)).then_some(version.commitment)

@@ -1,4 +1,4 @@
-//! What the blocks of one ledger after some height contain.
+//! Summarises a branch: the blocks of one ledger after some height, and the entries in them that matter.
 
 use std::fmt;
 use std::ops::Range;
@@ -15,30 +15,31 @@ use waybill_types::plural::count;
 /// Blocks of this node that the ledger goes on without.
 #[derive(Clone, Debug)]
 pub struct Branch {
-    /// The ledger with the branch.
+    /// Reads our copy of the ledger, which still includes the branch.
     pub reader: Reader,
-    /// The last block that is not part of it.
+    /// The last block before the branch.
     pub shared: Height,
-    /// The last block that stays certified when the branch is left. The successor may never serve those up to `shared` again.
+    /// The last block that stays certified when the branch is left. The successor may never serve the blocks from there
+    /// up to `shared` again.
     pub(super) certified: Height,
     /// The offsets of its batches.
     pub offsets: Range<Offset>,
     name: String,
     /// How many entries after `certified` our organisation has signed.
     pub(super) own_entries: u64,
-    /// Those of them that are submitted again afterwards.
+    /// Our entries that must be submitted again after the branch is left.
     pub(super) repeated: Vec<LedgerEntry>,
     /// The blocks in which other organisations have restricted or erased something.
     pub(super) restricting: Vec<Height>,
 }
 
 impl Branch {
-    /// Reads all its blocks.
+    /// Reads all blocks after `shared` as a branch.
     pub fn after(node: &Node, reader: &Reader, shared: Height) -> Result<Self, ReadError> {
         Self::of_takeover(node, reader, shared, shared)
     }
 
-    /// The same where certificates above a height are left out too.
+    /// Like `after`, for a takeover that also leaves out the certificates above the height `certified`.
     pub(super) fn of_takeover(
         node: &Node,
         reader: &Reader,
@@ -95,7 +96,8 @@ impl fmt::Display for Branch {
     }
 }
 
-/// What of an entry must stay in force on the other branch. That has the same batches before the offset `end`.
+/// Returns the part of an entry that must stay in force once the branch is left. Both histories have the same batches
+/// before the offset `end`.
 pub(super) fn restriction(entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
     match entry {
         LedgerEntry::Erase(mut erase) if erase.first < end => {
@@ -113,7 +115,7 @@ pub(super) fn restriction(entry: LedgerEntry, end: Offset) -> Option<LedgerEntry
                 change.added.retain(|rule| !rule.allow);
                 (change.removed.len() + change.added.len() > 0).then_some(SystemChange::AlterAccess(change))
             }
-            // Roots have signed it, and it may remove an organisation.
+            // A change of the network is kept, because roots have signed it and it may remove an organisation.
             change @ SystemChange::ChangeNetwork(_) => Some(change),
             change => change.only_restricts().then_some(change),
         }
@@ -122,11 +124,11 @@ pub(super) fn restriction(entry: LedgerEntry, end: Offset) -> Option<LedgerEntry
     }
 }
 
-/// What we submit again of an entry of ours.
+/// Returns what we must submit again for one of our own entries in a branch, if anything.
 pub(super) fn repeated(node: &Node, entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
     let LedgerEntry::System(change) = &entry else { return restriction(entry, end) };
     match change {
-        // The organisation's ledger forwards these again by itself, in their order.
+        // The change is still queued on the organisation ledger, which forwards it again in the right order.
         SystemChange::Numbered(numbered)
             if node.organisation().home().queue().iter().any(|it| it.numbered == *numbered) =>
         {

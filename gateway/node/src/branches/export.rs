@@ -1,4 +1,4 @@
-//! Writes a branch to files that need no node.
+//! Writes a branch to files that can be read without a node.
 //!
 //! ```text
 //! blocks             its blocks and certificates, as the ledger encodes them
@@ -34,7 +34,7 @@ const BATCHES_PER_FILE: usize = 64;
 const FILE_BYTES: u64 = 16 << 20;
 pub(super) const EXTENSIONS: [&str; 2] = ["jsonl", "receipt"];
 
-/// Files with records.
+/// A pair of exported files, `.jsonl` and `.receipt`, with one sender's records in a range of offsets.
 #[derive(Clone, Debug)]
 pub(super) struct Content {
     pub ledger: LedgerId,
@@ -52,7 +52,7 @@ impl Content {
     }
 }
 
-/// Writes a directory below `parent`. Without a connector it gets no records.
+/// Writes a branch to a new directory below `parent`. Without a connector, the directory gets no records.
 pub(super) async fn write(
     node: &Node,
     connector: Option<&Connector>,
@@ -101,7 +101,8 @@ pub(super) async fn write(
     Ok(written)
 }
 
-/// The next few entries of a branch, if it has more. They have one sender, who may erase them.
+/// Returns the next few entries of a branch, if it has more. They all have the same sender, because a sender can erase
+/// only its own records.
 fn entries_of_next_file(pages: &mut Pages<'_>) -> Result<Option<Vec<Arc<BatchEntry>>>, Failure> {
     let mut entries = pages.next_page()?;
     entries.truncate(entries.iter().take_while(|entry| entry.sender == entries[0].sender).count());

@@ -1,4 +1,4 @@
-//! Decides when a running node leaves a branch.
+//! Decides when a running node leaves a branch, and restarts the node to rewind its ledgers.
 
 use super::branch::repeated;
 use std::collections::BTreeMap;
@@ -21,7 +21,8 @@ use crate::log_limiter::LogLimiter;
 use waybill_types::plural::count;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Leaving restarts the node, so a partner must not be able to cause it more often than this in a day.
+/// How often in a day the node leaves branches without an operator. Leaving restarts the node, so a partner must not be
+/// able to cause it at will.
 const UNASKED_PER_DAY_MAX: usize = 4;
 const HALTED_WITHIN: Duration = Duration::from_secs(10);
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -32,13 +33,14 @@ pub struct Follower {
     rewinds: SmallFile,
     notices: Notices,
     keeps_erased: bool,
-    /// `None` once the node is about to start again.
+    /// The branches that the node has not left yet. `None` once the node is about to restart.
     pending: Mutex<Option<BTreeMap<LedgerId, Pending>>>,
 }
 
 struct Pending {
     diverged: Diverged,
-    /// The branch of the ledger that was taken over, and then those that go with it. An extract has only the latter.
+    /// The branch of the ledger that was taken over, followed by the partitions that depend on it. For an extract,
+    /// there are only those partitions.
     branches: Vec<Branch>,
 }
 
@@ -68,7 +70,8 @@ impl Pending {
         own.into_iter().chain(self.branches.iter().map(Branch::to_string))
     }
 
-    /// Halts its partitions. Those that go with the system ledger have taken writes so far.
+    /// Halts the affected partitions. Partitions that depend on a branch of the system ledger have accepted writes
+    /// until now.
     async fn halt(&self, node: &Node) -> Result<(), Failure> {
         let partitions =
             self.branches.iter().map(|branch| branch.reader.ledger()).filter(|ledger| *ledger != LedgerId::SYSTEM);
@@ -84,13 +87,15 @@ impl Pending {
     }
 }
 
-/// Whether the next start in this data directory takes ledgers back.
+/// Whether the next start in this data directory will rewind any ledger.
 pub fn will_rewind(data_dir: &Path) -> bool {
     SmallFile::new(data_dir.join(REWINDS_FILE)).load::<Rewinds>().is_some_and(|rewinds| !rewinds.is_empty())
 }
 
-/// A ledger's branch. That of the system ledger is followed by the whole partitions that were registered in it, except our own that were
-/// private before: those are published again.
+/// Returns a branch, followed by the branches that depend on it.
+///
+/// Partitions that were registered in a branch of the system ledger are left out whole. The exception is our own
+/// partitions that were private before, which are published again.
 pub fn with_dependants(node: &Node, branch: Branch) -> Result<Vec<Branch>, Failure> {
     let ledger = branch.reader.ledger();
     let shared = branch.shared;
@@ -101,7 +106,8 @@ pub fn with_dependants(node: &Node, branch: Branch) -> Result<Vec<Branch>, Failu
     Ok(branches)
 }
 
-/// Our partitions that a state of the system ledger lacks, each as a whole.
+/// Returns our partitions that the given state of the system ledger does not know, each as a branch from its first
+/// block.
 fn unknown_to(node: &Node, system: &Arc<SystemState>) -> Result<Vec<Branch>, Failure> {
     let system = system.with_home(&node.organisation().home());
     let mut replicas = node.replicas();
@@ -110,7 +116,7 @@ fn unknown_to(node: &Node, system: &Arc<SystemState>) -> Result<Vec<Branch>, Fai
 }
 
 impl Follower {
-    /// Starts its task, and answers other followers.
+    /// Starts the follower's task, and the service through which other followers show us their branches.
     pub fn start(
         branches: Branches,
         data_dir: &Path,
@@ -136,7 +142,8 @@ impl Follower {
         follower
     }
 
-    /// Leaves all branches on an operator's word. Returns where their files are, or `None` if there was none.
+    /// Leaves all branches at an operator's command. Returns the directory of their files, or `None` if there was no
+    /// branch.
     pub async fn leave_all(&self) -> Result<Option<&Path>, Failure> {
         Ok(self.leave(|_| true).await?.then(|| self.branches.dir()))
     }
@@ -184,7 +191,7 @@ impl Follower {
         }
         let all: Vec<_> = pending.values().flat_map(Pending::describe).collect();
         self.notices.set(Kind::LeftOut, (!all.is_empty()).then(|| Problem::left_out(all)));
-        // One restart should do for all partitions of a successor.
+        // Wait until a pass finds no new branch, so that one restart covers all partitions of a successor.
         let is_complete = pending.len() == known;
         drop(guard);
 
@@ -209,7 +216,7 @@ impl Follower {
         Ok(blocking(move || global.adopt(&extract)).await?)
     }
 
-    /// True if any branch was chosen. The node then starts again.
+    /// Leaves the branches that `is_chosen` selects, and restarts the node. Returns false if it selects none.
     async fn leave(&self, is_chosen: impl Fn(&Pending) -> bool) -> Result<bool, Failure> {
         let mut guard = self.pending.lock().await;
         let mut branches = Vec::new();

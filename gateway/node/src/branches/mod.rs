@@ -1,17 +1,18 @@
-//! *Branches*: blocks of this node that a takeover has left out.
+//! Handles *branches*: blocks of this node that a takeover has left out.
 //!
 //! ```text
 //! the successor hears of its own restrictions there -> the branch is written to files -> the node starts again, with the ledger rewound
 //!     -> it follows the takeover -> it submits its own restrictions again
 //! ```
-//! The node does that unasked only if its organisation has signed nothing in the branch. Otherwise a partner could roll it back.
+//! The node leaves a branch without an operator's command only if its organisation has signed nothing in the branch.
+//! Otherwise a partner could use a takeover to roll back our entries.
 //!
 //! | module | job |
 //! |---|---|
-//! | `branch` | what a branch contains |
-//! | `export` | writes it to files |
-//! | `restrictions` | keeps its erasures, revocations and holds in force |
-//! | `following` | decides when a running node leaves one |
+//! | `branch` | summarises what a branch contains |
+//! | `export` | writes a branch to files |
+//! | `restrictions` | keeps a branch's erasures, revocations and holds in force |
+//! | `following` | decides when a running node leaves a branch |
 
 mod branch;
 mod export;
@@ -39,7 +40,7 @@ use restrictions::Shown;
 
 /// The directory of the branches' files in a data directory.
 pub const DIR: &str = "branches";
-/// The file beside it that says what is still to be done for them.
+/// The file in the data directory that records the work still to be done for branches.
 pub const STATE_FILE: &str = "branches.state";
 
 /// A message for the operator: the disk or a store has failed.
@@ -58,20 +59,22 @@ pub struct Branches {
 struct State {
     /// Our entries that are yet to be submitted again, in their order.
     repeated: Vec<(LedgerId, LedgerEntry)>,
-    /// The blocks from which a successor has taken such entries.
+    /// The hashes of the blocks from which this node, as a successor, has already taken such entries.
     heard: BTreeSet<Digest>,
-    /// What successors have yet to hear from us.
+    /// The messages that we still have to deliver to successors.
     untold: Vec<(NodeId, Bytes)>,
-    /// The keys of payloads that are in files now, and still in the stores, where no erasure would find them any more.
+    /// The keys of payloads that have been written to files but are still in the stores. They must be destroyed there,
+    /// because no erasure would find them any more.
     exported: Vec<Commitment>,
     content: Vec<Content>,
-    /// When the node has lately left branches, in milliseconds since 1970.
+    /// The times at which the node has recently left branches, in milliseconds since 1970.
     left_ms: Vec<u64>,
 }
 codec_struct!(State { repeated, heard, untold, exported, content, left_ms });
 
 impl Branches {
-    /// Those in this data directory. `connector` is the one in this process.
+    /// Loads the state of the branches in a data directory. `connector` is the embedded connector, if this process has
+    /// one.
     pub fn open(ledgers: Ledgers, connector: Option<Arc<Connector>>, data_dir: &Path) -> Self {
         let file = SmallFile::new(data_dir.join(STATE_FILE));
         Branches {
@@ -83,7 +86,7 @@ impl Branches {
         }
     }
 
-    /// Where their files are.
+    /// Returns the directory that holds the branches' files.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -129,7 +132,8 @@ impl Branches {
         self.change(|state| state.exported.retain(|key| !keys.contains(key))).await
     }
 
-    /// Notes what a successor must hear of a branch. That outlasts the branch, since the successor may be off.
+    /// Notes the restrictions in a branch that the successor must be told of. The note outlasts the branch, since the
+    /// successor may be down.
     async fn note_restrictions(&self, successor: NodeId, branch: Branch) -> Result<(), Failure> {
         let shown = blocking(move || restrictions::to_show(&branch)).await?;
         self.change(|state| {
@@ -156,11 +160,12 @@ impl Branches {
         Ok(())
     }
 
-    /// As a successor: takes a follower's blocks.
+    /// On a successor, takes the blocks that a follower shows, and queues our restrictions in them to be submitted
+    /// again.
     async fn hear(&self, shown: Shown) -> Result<(), Failure> {
         let node = self.ledgers.consensus.clone();
         let ledger = shown.start.ledger;
-        // After an error the follower shows them again. After a success it never does.
+        // Errors must be returned: the follower shows the blocks again after an error, but never after a success.
         let mut found = blocking(move || restrictions::ours_in(&node, &shown)).await?;
         let heard = self.state.lock().await.heard.clone();
         found.retain(|(block, _)| !heard.contains(block));
@@ -183,7 +188,7 @@ impl Branches {
         let mut kept = 0;
         for (ledger, entry) in repeated {
             if !waiting.contains(&ledger) && restrictions::submit(&self.ledgers, ledger, entry).await {
-                // Others only append.
+                // The index is still valid, because other tasks only append to the list.
                 self.change(|state| drop(state.repeated.remove(kept))).await?;
             } else {
                 waiting.insert(ledger);
@@ -193,7 +198,7 @@ impl Branches {
         Ok(())
     }
 
-    /// Deletes the files with records whose offsets the ledger has skipped, and erased since.
+    /// Deletes the exported files with records whose offsets the ledger has skipped and has since erased.
     async fn carry_out_erasures(&self) -> Result<(), Failure> {
         let kept = self.state.lock().await.content.clone();
         for content in kept {

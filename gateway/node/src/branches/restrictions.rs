@@ -1,7 +1,8 @@
 //! Keeps the erasures, revocations and holds of a branch in force: each organisation submits its own again.
 //!
-//! A successor learns of those of its predecessor from the followers that have them. It takes only blocks that its lost replicas have
-//! certified and that its own history lacks, and each only once, so nobody can bring back an old revocation.
+//! A successor learns of its predecessor's restrictions from the followers that still have them. It takes only blocks
+//! that its lost replicas have certified and that its own history lacks, and each block only once, so nobody can replay
+//! an old revocation.
 
 use std::time::Duration;
 
@@ -50,13 +51,13 @@ pub(super) fn to_show(branch: &Branch) -> Result<Vec<Shown>, Failure> {
     Ok(shown)
 }
 
-/// False if it must be tried again.
+/// Shows a branch's blocks to the successor. Returns false if the call must be tried again.
 pub(super) async fn tell(node: &Node, successor: NodeId, shown: Bytes) -> bool {
     node.call(successor, Service::Branch, shown, TIMEOUT).await.is_ok()
 }
 
-/// Our organisation's restrictions in blocks that a takeover has left out, by the hash of their block. Empty for any
-/// other blocks.
+/// Returns our organisation's restrictions in the shown blocks, with the hash of each block. The result is empty unless
+/// a takeover has left those blocks out.
 pub(super) fn ours_in(node: &Node, shown: &Shown) -> Result<Vec<(Digest, Vec<LedgerEntry>)>, Failure> {
     let Some(shared) = last_shared(node, shown)? else { return Ok(Vec::new()) };
     let roster = node.roster();
@@ -74,7 +75,8 @@ pub(super) fn ours_in(node: &Node, shown: &Shown) -> Result<Vec<(Digest, Vec<Led
     Ok(found)
 }
 
-/// Our last block before these. `None` unless they are of a branch that our own lost replicas have certified.
+/// Returns our last block before the shown ones, or `None` unless they belong to a branch that our own lost replicas
+/// have certified.
 fn last_shared(node: &Node, Shown { start, restricting }: &Shown) -> Result<Option<Header>, Failure> {
     let epoch = start.certificate.checkpoint.epoch;
     let Some((replica, first)) = node.replica(start.ledger).zip(start.blocks.first()) else { return Ok(None) };
@@ -82,7 +84,7 @@ fn last_shared(node: &Node, Shown { start, restricting }: &Shown) -> Result<Opti
     let Some(shared) = replica.reader.header(first.header.height.saturating_sub(1))? else { return Ok(None) };
     let is_branch = first.header.previous == shared.hash()
         && takeovers_since(&replica.reader, 0)?.iter().any(|takeover| takeover.epoch > epoch)
-        // A partner that has ordered the blocks could have put any old envelope of ours into them.
+        // If only partners had sequenced the blocks, they could have put any old envelope of ours into them.
         && lost.members.iter().any(|member| member.org == *node.org())
         && is_left_out(&replica, &lost, start)?
         && is_left_out(&replica, &lost, restricting)?;
@@ -93,7 +95,7 @@ fn last_shared(node: &Node, Shown { start, restricting }: &Shown) -> Result<Opti
 fn is_left_out(replica: &ReplicaHandle, lost: &Membership, range: &Anchor) -> Result<bool, Failure> {
     let reader = &replica.reader;
     let checkpoint = &range.certificate.checkpoint;
-    // They may have begun further epochs in the branch.
+    // The lost replicas may have begun further epochs in the branch.
     let signers = Membership { epoch: checkpoint.epoch, ..lost.clone() };
     if checkpoint.cluster != replica.cluster || range.certificate.verify(&signers).is_err() {
         return Ok(false);
@@ -111,7 +113,9 @@ fn is_left_out(replica: &ReplicaHandle, lost: &Membership, range: &Anchor) -> Re
     Ok(true)
 }
 
-/// False if it must be tried again. The ledger may well reject it, if it has it already.
+/// Submits an entry from a branch again. Returns false if that must be retried.
+///
+/// A rejection counts as done, because the ledger may well have the entry already.
 pub(super) async fn submit(ledgers: &Ledgers, ledger: LedgerId, entry: LedgerEntry) -> bool {
     let node = &ledgers.consensus;
     let LedgerEntry::System(change) = entry else {
@@ -132,7 +136,8 @@ pub(super) async fn submit(ledgers: &Ledgers, ledger: LedgerId, entry: LedgerEnt
     !ordered.is_err_and(|failure| matches!(failure.refusal, Refusal::QuorumUnavailable | Refusal::RequestTimedOut))
 }
 
-/// The state machine forgets an erasure when the log start passes it, and would then take it again.
+/// Whether the ledger has already recorded this erasure. The state machine forgets an erasure when the log start passes
+/// it, and would then accept it a second time.
 fn is_recorded(node: &Node, ledger: LedgerId, entry: &LedgerEntry) -> Result<bool, Failure> {
     let LedgerEntry::Erase(erase) = entry else { return Ok(false) };
     let ours = (erase.records_only.then(|| node.org()), erase.first, erase.last);

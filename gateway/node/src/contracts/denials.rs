@@ -13,28 +13,30 @@ use waybill_ledger::state_machine::Topic;
 use waybill_sandbox::Hook;
 use waybill_types::TopicId;
 
-/// How many topics' denials wait for the event log, which may never be started. The stalest makes room.
+/// The most topics whose denials wait for the event log, which may never be started. Beyond that, the stalest topic is
+/// dropped.
 const TOPICS_MAX: usize = 512;
 
 static LOGGED: LazyLock<LogLimiter<TopicId>> = LazyLock::new(LogLimiter::default);
 
 /// The latest batch of a topic that `transform` or `check` has denied.
 pub struct Denial {
-    /// Its topic.
+    /// The topic to which the batch was produced.
     pub topic: Arc<Topic>,
-    /// Its partition.
+    /// The number of the partition to which the batch was produced.
     pub partition: u32,
     /// The hook that denied it.
     pub hook: Hook,
-    /// Why.
+    /// The reason for the denial.
     pub reason: String,
-    /// When, in milliseconds since 1970.
+    /// The time of the denial, in milliseconds since 1970.
     pub time_ms: u64,
-    /// How many batches it stands for.
+    /// The number of the topic's batches that were denied since the event log last took denials, including this one.
     pub count: u64,
 }
 
-/// A node's denials that are not in the event log yet. Those of `on_produce` get there from the ledger instead.
+/// A node's denials that are not in the event log yet. Denials by `on_produce` reach the event log from the ledger
+/// instead.
 #[derive(Default)]
 pub struct Denials {
     pending: Mutex<BTreeMap<TopicId, Denial>>,
@@ -42,7 +44,7 @@ pub struct Denials {
 }
 
 impl Denials {
-    /// Waits until there are any, and takes them all. For one caller.
+    /// Waits until there are denials, and takes them all. Only one task may call this.
     pub async fn take(&self) -> Vec<Denial> {
         while self.pending.lock().is_empty() {
             self.added.notified().await;

@@ -1,4 +1,4 @@
-//! The gateway's part in topics' contracts. The hooks that replicas run are in the ledger.
+//! Does the gateway's part of the work for topics' contracts. The hooks that replicas run are in the ledger crate.
 //!
 //! | module | does |
 //! |---|---|
@@ -58,8 +58,10 @@ fn declare(
     Ok(Box::new(Declaration { module: module.hash(), runtime: module.runtime(), principal, input: None }))
 }
 
-/// The contract's reason for denying a batch in a block after this one, which is also logged.
-/// A separate connector may report that before our replica has it.
+/// Finds and logs the contract's reason for denying a batch in a block after the height `after`.
+///
+/// It waits briefly for that block, because a separate connector may report the denial before our replica has executed
+/// it.
 pub async fn denial(partition: &Partition, after: Height, batch: Commitment) -> String {
     let replica = &partition.replica;
     let reason = || {

@@ -1,4 +1,4 @@
-//! Releases and rejects quarantined batches.
+//! Submits an operator's decision to release or reject quarantined batches.
 
 use crate::ledgers::{Ledgers, Partition, order};
 use futures_util::future::join_all;
@@ -12,7 +12,7 @@ use waybill_types::{Height, LedgerEntry, Offset, OrgId, Outcome, Rejection};
 /// Why no decision was submitted.
 #[derive(Debug, thiserror::Error)]
 pub enum DecideError {
-    /// The operator's reason has so many bytes.
+    /// The operator's reason is too long. The field is its length in bytes.
     #[error("the reason has {0} bytes, and the limit is {DECISION_REASON_BYTES_MAX}")]
     ReasonTooLong(usize),
     /// This node does not have the key for users' pseudonyms yet.
@@ -29,16 +29,16 @@ pub enum NotDecided {
     /// The topic's contract has refused it, for this reason.
     #[error("the contract denies it: {0}")]
     ContractDenied(String),
-    /// It is for the topic's owner to decide.
+    /// Only the topic's owner may decide.
     #[error("only {0} can decide this")]
     NotOwner(OrgId),
     /// The decision came too late.
     #[error("it has already been decided, or the deadline has passed")]
     NoLongerQuarantined,
-    /// The ledger has rejected it for now.
+    /// The ledger has rejected the decision for now, because the contract is being replaced.
     #[error("the topic's contract is being replaced: try again")]
     ContractChanging,
-    /// The ledger may still execute it.
+    /// The partition's replicas did not answer. The ledger may still execute the decision.
     #[error("the partition's cluster does not answer: see `waybill contract holds`, and try again")]
     NotOrdered(#[source] SubmitError),
 }

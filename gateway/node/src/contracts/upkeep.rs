@@ -1,6 +1,7 @@
 //! Loads missing contract modules into partitions, and ends quarantines at their deadlines.
 //!
-//! The topic's owner does both immediately. If it is down, every other organisation on the ledger stands in.
+//! The topic's owner does both immediately. If the owner is down, every other organisation on the ledger stands in for
+//! it.
 
 use crate::ledgers::is_executed;
 use bytes::Bytes;

@@ -1,18 +1,21 @@
-//! Learns which partitions this node has, and runs the workers of each.
+//! The controller learns which partitions this node has, and runs the workers of each.
 //!
 //! | worker | runs for | ends when |
 //! |---|---|---|
-//! | [`reconciling`](crate::reconcile) | each partition that the node knows of, also without a replica | nothing is left of a deleted one |
+//! | [`reconciling`](crate::reconcile) | each partition that the node knows of, even without a replica | nothing is left of a deleted partition |
 //! | [`claims`] | each replica | the replica stops or halts |
-//! | [`checking`](payloads) | each replica of a topic with a contract | the same |
-//! | [`contracts`](upkeep) | each replica with a contract, or with batches in quarantine | it has neither, or stops |
+//! | [`checking`](payloads) | each replica of a topic with a contract | the replica stops or halts |
+//! | [`contracts`](upkeep) | each replica with a contract, or with batches in quarantine | the replica has neither, or stops |
 //!
-//! The first three need the connector in this process.
+//! The first three workers need the connector in this process.
 //!
 //! # Invariants
-//! - **A worker is a task of its own**, in a span with its topic and partition. After a panic it starts again, and no other does.
-//! - **Workers end by themselves**, so none is cut off in the middle of a step. Only the node's stop cancels them.
-//! - **An idle partition costs the controller nothing.** It looks at a partition only when an event names it, or a worker has ended.
+//! - **Each worker is a task of its own**, in a span with its topic and partition. After a panic, only that worker is
+//!   restarted.
+//! - **Workers decide for themselves when to end**, so no worker is cut off in the middle of a step. They are cancelled
+//!   only when the node stops.
+//! - **An idle partition costs the controller nothing.** It looks at a partition only when an event names it, or a
+//!   worker has ended.
 
 mod supervisor;
 
@@ -32,11 +35,11 @@ use waybill_types::{Height, LedgerId};
 
 /// What the workers that handle payloads need. Only a node with the connector in its own process has it.
 pub struct PayloadWork {
-    /// That connector.
+    /// The embedded connector.
     pub connector: Arc<Connector>,
-    /// Keeps its stores in agreement with the ledgers.
+    /// Keeps the connector's stores in agreement with the ledgers.
     pub reconciler: Arc<Reconciler>,
-    /// Runs contracts on the batches that it receives.
+    /// Runs contracts on the batches that the connector receives.
     pub checker: Arc<Checker>,
 }
 
@@ -46,10 +49,11 @@ pub fn start(node: &Node, payload_work: Option<PayloadWork>, tasks: &Tasks) {
     let reconciler = payload_work.map(|work| work.reconciler);
     let controller = Controller { node: node.clone(), reconciler, tasks: tasks.clone() };
     if controller.reconciler.is_some() {
-        // Not essential, since it reads what other organisations have put on the global ledger.
+        // This task is not essential: it reads what other organisations have put on the global ledger, and that must
+        // not end the process.
         tasks.restarting(reconcile::TASK, controller.clone(), Controller::follow_global_ledger);
     }
-    // Essential, since a new supervisor would not know the running workers, and would start each a second time.
+    // This task is essential: a new supervisor would not know the running workers, and would start each a second time.
     tasks.essential("deliveries", controller.follow_replicas(supervisor));
 }
 
@@ -105,7 +109,8 @@ impl Controller {
         }
     }
 
-    /// Follows the partitions that grow on the global ledger or are deleted. The stores may have payloads of theirs without a replica.
+    /// Wakes the reconciler for partitions that grow on the global ledger or are deleted. The stores may hold their
+    /// payloads even without a replica.
     async fn follow_global_ledger(self) {
         let global = self.node.global();
         let mut looks = reconcile::looks();
@@ -138,7 +143,8 @@ impl Controller {
         }
     }
 
-    /// A start finds all partitions that were ever deleted, and most of them need no worker any more.
+    /// Starts workers for the deleted partitions that still need one. At a start, the list has every partition that was
+    /// ever deleted, and most are done with.
     async fn reconcile_deleted((this, deleted): (Self, Vec<LedgerId>)) {
         let Some(reconciler) = &this.reconciler else { return };
         for ledger in deleted {

@@ -1,4 +1,4 @@
-//! Keeps one task for each worker that a replica wants.
+//! The supervisor keeps one task running for each worker that a replica needs.
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -16,13 +16,14 @@ pub(super) trait Replica: Clone + Send + 'static {
     /// Names the topic and the partition in the log.
     fn span(&self) -> Span;
 
-    /// False for the successor of a replica that was retired, although it has the same ledger.
+    /// Whether both handles refer to the same replica. A replica that replaces a retired one differs from it, although
+    /// the ledger is the same.
     fn is_same(&self, other: &Self) -> bool;
 }
 
 /// One kind of work that is done for a replica.
 pub(super) struct Worker<R> {
-    /// Of its tasks, in the log, the metrics and `/readyz`.
+    /// The name of the worker's tasks in the log, the metrics and `/readyz`.
     name: &'static str,
     is_wanted: Box<dyn Fn(&R) -> bool + Send>,
     run: Arc<dyn Fn(R) -> BoxFuture<'static, ()> + Send + Sync>,
@@ -50,9 +51,10 @@ type Key = (LedgerId, &'static str);
 pub(super) struct Supervisor<R> {
     workers: Vec<Worker<R>>,
     tasks: Tasks,
-    /// The newest replica for which each worker runs. One for an earlier replica may still be ending.
+    /// The newest replica for which each worker runs. A task for an earlier replica may still be ending.
     running: HashMap<Key, R>,
-    /// One for each task. `None` if the node's stop has cancelled it.
+    /// One future for each task, which resolves when the task ends. It yields `None` if the task was cancelled because
+    /// the node stops.
     endings: FuturesUnordered<BoxFuture<'static, Option<(Key, R)>>>,
 }
 
@@ -72,7 +74,7 @@ impl<R: Replica> Supervisor<R> {
             if self.running.get(&key).is_some_and(|running| running.is_same(replica)) {
                 continue;
             }
-            // The condition reads what other organisations have ordered, so a panic in it must not end the process.
+            // The condition reads what other organisations have sequenced, so a panic in it must not end the process.
             if contain_now(worker.name, || (worker.is_wanted)(replica)) != Ok(true) {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Cuts this node's ledgers as `ledger.retention` and `evidence.retention` say.
+//! Cuts old blocks and evidence from this node's ledgers, as `ledger.retention` and `evidence.retention` require.
 
 use crate::unarchived;
 use std::error::Error;
@@ -12,20 +12,21 @@ use waybill_ledger::global::CutLimits;
 use waybill_tasks::blocking;
 use waybill_types::{LedgerId, Offset};
 
-/// Blocks may stay longer than their retention by this fraction of it, …
+/// The number of passes per retention period. Blocks may outlast their retention by the interval between two passes.
 const LOOKS_PER_RETENTION: u32 = 10;
-/// … within these bounds.
+/// The shortest and the longest interval between two passes.
 const LOOK_EVERY_MIN: Duration = Duration::from_secs(1);
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(3600);
 
-/// A node's receipt archive is on the organisation's ledger this soon after its start.
+/// The time after a node's start within which its receipt archive is registered on the organisation ledger.
 const ARCHIVES_KNOWN_AFTER: Duration = Duration::from_secs(10);
-/// Removing evidence goes over all that is kept of transactions, so it may be rarer.
+/// The longest interval between two removals of evidence. They may be rarer than cuts, because each goes over all that
+/// is kept of transactions.
 const FORGET_EVERY_MAX: Duration = Duration::from_secs(24 * 3600);
 /// How many batches are destroyed together.
 const BATCHES_AT_ONCE: usize = 16_384;
 
-/// For how long a node keeps what concerns deleted batches.
+/// How long a node keeps the blocks and the evidence of deleted batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     blocks: Duration,
@@ -35,7 +36,7 @@ pub struct Retention {
 impl Retention {
     /// From `ledger.retention` and `evidence.retention`. `None` if everything is kept.
     pub fn of(blocks: Option<Duration>, own_evidence: Option<Duration>) -> Option<Self> {
-        // Blocks contain the evidence.
+        // Blocks contain the evidence, so they must not be kept longer than it.
         Some(Retention { blocks: blocks.into_iter().chain(own_evidence).min()?, own_evidence })
     }
 }
@@ -43,8 +44,10 @@ impl Retention {
 /// Up to which time, in milliseconds since 1970, a ledger may be cut.
 pub type CutLimit = fn(&Node, LedgerId) -> Result<u64, Box<dyn Error + Send + Sync>>;
 
-/// Runs until the node stops. `connector` is the one in this process, if there is one. `events_limit` keeps the blocks whose events are not
-/// collected yet.
+/// Cuts the ledgers periodically, until the node stops.
+///
+/// `connector` is the embedded connector, if this process has one. `events_limit` protects the blocks whose events are
+/// not collected yet.
 pub async fn follow(
     node: Node,
     connector: Option<Arc<Connector>>,
@@ -56,7 +59,7 @@ pub async fn follow(
         tokio::time::sleep(LOOK_EVERY_MIN).await;
     }
     node.time().first_look().await;
-    // An archive that was set up with this start must be able to say so.
+    // Give a receipt archive that was set up with this start time to register, before evidence is removed.
     if retention.own_evidence.is_some() {
         tokio::time::sleep(ARCHIVES_KNOWN_AFTER).await;
     }
@@ -119,8 +122,9 @@ async fn forget(
     Ok(blocking(move || global.forget(ledger, time_ms)).await?)
 }
 
-/// Destroys what the stores still have of those batches' payloads. Their removal has left bytes behind, and without
-/// their commitments a later erasure could not find those.
+/// Destroys what the stores still have of the batches whose evidence is about to be removed.
+///
+/// Removing a payload leaves bytes behind, and a later erasure could not find them once the commitments are gone.
 async fn destroy_remains(
     node: &Node,
     connector: &Connector,

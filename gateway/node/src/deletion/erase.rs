@@ -1,5 +1,6 @@
-//! Erasure removes records before their retention ends. A topic's owner can erase whole batches, and a sender also
-//! single records of its own.
+//! Erasure removes records before their retention ends.
+//!
+//! A topic's owner can erase whole batches. A sender can also erase single records of its own.
 
 use crate::kept_files::extended_log_start;
 use crate::ledgers::Partition;
@@ -26,7 +27,7 @@ pub enum EraseError {
         "a reason of 1 to {ERASE_REASON_BYTES_MAX} bytes is needed: it stays on the ledger, so do not include personal data"
     )]
     InvalidReason,
-    /// The operator's offsets are not within these.
+    /// The operator's offsets are outside this range, which is what the partition has.
     #[error("the partition has the offsets from {} up to {}, exclusive", .0.start, .0.end)]
     OutOfRange(Range<Offset>),
     /// We neither own the topic nor have sent the records.
@@ -34,7 +35,7 @@ pub enum EraseError {
     NotOurs {
         /// The topic's name.
         topic: String,
-        /// Whose it is.
+        /// The topic's owner.
         owner: OrgId,
         /// Our organisation.
         org: OrgId,
@@ -42,27 +43,28 @@ pub enum EraseError {
     /// The operator's offsets overlap this erasure.
     #[error("offsets {} to {} are erased already: leave them out", .0.start(), .0.end())]
     AlreadyErased(RangeInclusive<Offset>),
-    /// The partition has reached its limit.
+    /// The partition has reached its limit of erasures.
     #[error(
         "the partition cannot have more than {ERASURES_MAX} erasures: delete its oldest records with kafka-delete-records"
     )]
     TooManyErasures,
-    /// Another erasure was ordered first.
+    /// Another erasure of these records was sequenced first.
     #[error("somebody else has just erased some of them")]
     Overtaken,
-    /// The ledger checks have rejected it.
+    /// The ledger checks have rejected the erasure.
     #[error("the partition's ledger refused it: {0:?}")]
     Rejected(Outcome),
-    /// The ledger may still execute it.
+    /// The partition's replicas did not answer. The ledger may still execute the erasure.
     #[error("the partition's cluster does not answer: try again")]
     NotOrdered(#[from] SubmitError),
-    /// Only whole batches can be erased without their ledger, and the operator has named part of these.
+    /// Without the partition's ledger only whole batches can be erased, and the operator has named only part of this
+    /// range.
     #[error(
         "a removal has put the partition's ledger out of reach, so a batch cannot be rewritten and goes whole: name the offsets {}-{} to \
          erase these records with their neighbours", .0.start(), .0.end()
     )]
     OnlyWhole(RangeInclusive<Offset>),
-    /// The operator's offsets are those of no batch that this node knows.
+    /// This node knows of no batch at the operator's offsets.
     #[error("this node knows of no batch at these offsets")]
     NoBatch,
     /// Too few of our nodes are up.
@@ -76,8 +78,10 @@ pub enum EraseError {
     Unreadable(#[from] ReadError),
 }
 
-/// Erases exactly these records if `org` sent them all. Otherwise, if it owns the topic, erases the whole batches that
-/// contain them. Files go whole. Returns the erased offsets.
+/// Erases the records at `offsets`, and returns the offsets that were erased.
+///
+/// If `org` sent all of the records, exactly those are erased. Otherwise, if `org` owns the topic, the whole batches
+/// that contain them are erased. Files are always erased whole.
 pub async fn erase(
     partition: &Partition,
     org: &OrgId,
@@ -120,8 +124,10 @@ pub async fn erase(
     order_all(partition, vec![erase], deadline).await.map(|()| first..=last)
 }
 
-/// Erases whole files or uploads, which `org` has sent unless it owns the topic. Each is dropped, and gets an erasure at its
-/// manifest or else at its first batch, which every organisation confirms for all of its pieces.
+/// Erases whole files or uploads. Unless `org` owns the topic, it must have sent them.
+///
+/// Each file is dropped, and gets one erasure: at its manifest, or at its first batch if it has no manifest. Every
+/// organisation confirms that erasure for all of the file's pieces.
 pub async fn erase_files(
     partition: &Partition,
     org: &OrgId,
@@ -176,7 +182,7 @@ fn check_room(erasures: usize) -> Result<(), EraseError> {
     Ok(())
 }
 
-/// Submits all before it waits for any.
+/// Submits all entries at once, and then waits until each is executed.
 async fn order_all(partition: &Partition, entries: Vec<LedgerEntry>, deadline: Instant) -> Result<(), EraseError> {
     #[cfg(feature = "misbehave")]
     let entries = if crate::misbehave::feigns_erasures() { Vec::new() } else { entries };
@@ -191,8 +197,10 @@ async fn order_all(partition: &Partition, entries: Vec<LedgerEntry>, deadline: I
     Ok(())
 }
 
-/// The log start, except that any party may keep what is deleted, for a [sink](crate::kept_files) or a
-/// [receipt archive](crate::unarchived). That can be erased until the ledger is cut.
+/// Returns the first offset that can still be erased.
+///
+/// Under rules that allow it, this lies before the log start, as far back as the ledger's cut. The reason is that any
+/// party may keep deleted records for a [sink](crate::kept_files) or a [receipt archive](crate::unarchived).
 pub fn first_erasable(reader: &Reader) -> Result<Offset, ReadError> {
     if reader.rules().is_some_and(Rules::deleted_records_can_be_erased) {
         extended_log_start(reader, 0)

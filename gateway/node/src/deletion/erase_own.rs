@@ -1,7 +1,8 @@
-//! Erases the organisation's own copies of batches, where a removal has made an erasure on their ledger impossible.
+//! Erases our own copies of batches when the removal of an organisation has put their ledger out of reach.
 //!
-//! It is recorded on the organisation's ledger, so all its nodes and backups follow, and no partner hears of it. A rewritten batch needs
-//! a new commitment on its ledger, so batches go whole.
+//! Such an erasure is recorded on the organisation ledger, so all our nodes and backups carry it out, and no partner
+//! hears of it. Batches are erased whole, because a rewritten batch would need a new commitment on the partition's
+//! ledger.
 
 use super::erase::{EraseError, check_reason};
 use crate::ledgers::Ledgers;
@@ -15,8 +16,10 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::Topic;
 use waybill_types::{LedgerId, Offset, OrgId};
 
-/// Whether these offsets can only be erased here: we have been removed, or their owner or all their senders have, and the ledger
-/// would not take the erasure from us.
+/// Whether erasing our own copies is the only way to erase these offsets.
+///
+/// That is so if the ledger would not take the erasure from us because of a removal: of our organisation, of the
+/// topic's owner, of all the senders, or of too many replicas.
 pub async fn is_the_only_way(
     ledgers: &Ledgers,
     topic: &Topic,
@@ -41,7 +44,8 @@ pub async fn is_the_only_way(
     Ok(roster.is_alone() || has_lost_orderers || has_lost_partner && !(is_entitled && is_followed))
 }
 
-/// Erases our copies of the batches or files that have these offsets. Returns the first and the last offset of those.
+/// Erases our copies of the batches or files that have these offsets. Returns the range from the first to the last
+/// erased offset.
 pub async fn erase(
     ledgers: &Ledgers,
     ledger: LedgerId,
@@ -49,7 +53,7 @@ pub async fn erase(
     reason: &str,
 ) -> Result<RangeInclusive<Offset>, EraseError> {
     check_reason(reason)?;
-    // A removed organisation stays under the rules that it had, so there its own nodes' releases decide.
+    // A removed organisation stays under the rules that it had, so the releases of its own nodes decide instead.
     let node = &ledgers.consensus;
     let system = ledgers.system();
     let all_know =
@@ -86,7 +90,7 @@ async fn whole_batches(
         add(&mut ranges, entry);
     })
     .await?;
-    // On a ledger our own records go one by one, so an operator does not expect to lose their neighbours.
+    // An ordinary erasure takes our own records one by one, so an operator would not expect to lose their neighbours.
     if let Some((first, last)) = ranges.first().zip(ranges.last()).filter(|_| splits_ours) {
         return Err(EraseError::OnlyWhole(first.0..=last.1));
     }
@@ -110,7 +114,7 @@ fn add(ranges: &mut Vec<(Offset, Offset)>, entry: &BatchEntry) {
     }
 }
 
-/// Shows each batch that has any of these offsets, in order.
+/// Calls `see` for each batch that has any of these offsets, in order.
 async fn visit(
     ledgers: &Ledgers,
     ledger: LedgerId,

@@ -1,7 +1,7 @@
-//! The erasures that concern a partition's log.
+//! Finds all erasures that concern the batches in a partition's log.
 //!
-//! The state machine drops an erasure once the log start has passed it. Its batch stays if the log begins within that,
-//! and a payload of it may still have the erased record.
+//! The state machine drops an erasure once the log start has passed it. But if the log starts in the middle of a batch,
+//! the batch stays, and one of its payloads may still have the erased record.
 
 use std::ops::RangeInclusive;
 use waybill_consensus::node::Node;
@@ -10,7 +10,8 @@ use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasures;
 use waybill_types::{Offset, Rules};
 
-/// The erasures in all batches of the log. Whatever keeps or copies a payload must go by these.
+/// Returns the erasures in all batches of the log. Any code that keeps or copies a payload must use these, and not only
+/// the state machine's.
 pub fn erasures_in_log(node: &Node, reader: &Reader) -> Result<Erasures, SourceError> {
     let in_force = reader.erasures();
     let deleted =
@@ -19,7 +20,7 @@ pub fn erasures_in_log(node: &Node, reader: &Reader) -> Result<Erasures, SourceE
     Ok(in_force.with(dropped.into_iter().flatten().filter(|erasure| erasure.sender.is_some())))
 }
 
-/// The offsets before the log start that are in the same batch as it.
+/// Returns the deleted offsets of the log's first batch, if the log starts in the middle of it.
 pub(super) fn deleted_of_first_batch(reader: &Reader) -> Result<Option<RangeInclusive<Offset>>, ReadError> {
     let log_start = reader.log_start_offset();
     let first = if log_start > 0 { reader.entry_at(log_start)? } else { None };

@@ -1,9 +1,9 @@
-//! Everything that decides to remove data. The stores follow through [`reconcile`](crate::reconcile).
+//! These modules decide which data to remove. The stores then follow through [`reconcile`](crate::reconcile).
 //!
 //! | module | removes |
 //! |---|---|
 //! | [`retention`] | batches that are too old or too many, from the log |
-//! | [`erase`] | records that somebody wants gone |
+//! | [`erase`] | records that their topic's owner or their sender wants destroyed |
 //! | [`cleaner`] | compacted and erased records, by rewriting their batches |
 //! | [`cutting`] | the blocks of deleted batches, from the ledgers |
 

@@ -1,6 +1,6 @@
-//! Enforces `retention.ms` and `retention.bytes`, by ordering a new log start on each partition's ledger.
+//! Enforces `retention.ms` and `retention.bytes` by sequencing a new log start on each partition's ledger.
 //!
-//! One of the owner's nodes does this. If a deletion is an hour overdue, any other node may order it.
+//! One of the owner's nodes normally submits the entry. If a deletion is an hour overdue, any other node may submit it.
 
 use futures_util::stream::{self, StreamExt};
 use std::time::Duration;
@@ -37,7 +37,8 @@ pub async fn follow(node: Node, check_every: Duration) {
     }
 }
 
-/// Reads the ledgers' databases.
+/// Returns the partitions whose log start is due to move, each with its new log start. This blocks, since it reads the
+/// ledgers' databases.
 fn all_due(
     node: &Node,
     replicas: Vec<ReplicaHandle>,
@@ -51,7 +52,7 @@ fn all_due(
 /// A partition's new log start, if retention moves it forward.
 fn due(node: &Node, replica: &ReplicaHandle, now_ms: u64, check_every: Duration) -> Option<Offset> {
     let reader = &replica.reader;
-    // Files expire whole, which takes their catalogue.
+    // Topics of files are skipped: files expire whole, and that needs their catalogue.
     let config = reader.config().filter(|config| !config.has_files)?;
     if config.owner == *node.org() && node.looks_after(replica.ledger) {
         // The state machine's configuration lacks `retention.bytes` of a compacted topic.
@@ -81,8 +82,9 @@ async fn shorten(replica: ReplicaHandle, log_start: Offset, as_of_ms: u64) {
     }
 }
 
-/// Orders the deletion of everything before an offset, and waits until our replica has executed it. Retention gives the time
-/// that it has gone by.
+/// Sequences the deletion of everything before `log_start`, and waits until our replica has executed it.
+///
+/// Retention passes `as_of_ms`, the time against which it has judged the batches' age.
 pub async fn delete_before(
     replica: &ReplicaHandle,
     log_start: Offset,
@@ -102,7 +104,7 @@ pub async fn delete_before(
         if error == SubmitError::TimedOut { Refusal::RequestTimedOut } else { Refusal::QuorumUnavailable }
     })?;
     match outcome {
-        // Another node may already have done it.
+        // Another node may already have moved the log start.
         Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded) => Ok(()),
         Outcome::Rejected(Rejection::NotAuthorised) => Err(Refusal::TopicDenied.into()),
         Outcome::Rejected(Rejection::OffsetOutOfRange) => Err(Refusal::OffsetOutOfRange.into()),

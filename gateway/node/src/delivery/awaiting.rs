@@ -1,4 +1,4 @@
-//! Decides when a consumer's fetch keeps pulls open for the batches to come, and from which connectors.
+//! Decides when a consumer's fetch keeps pulls open for future batches, and at which connectors.
 
 use crate::holds;
 use crate::ledgers::Partition;
@@ -10,14 +10,17 @@ use waybill_ledger::state_machine::may_read;
 use waybill_storage::hint::Hint;
 use waybill_types::{NodeId, Offset, Rules};
 
-/// From a nearer sender ordinary pulls are nearly as quick, and cheaper, since each takes many batches.
+/// The round trip from which pulls are kept open. From a nearer sender, ordinary pulls are nearly as quick, and
+/// cheaper, since each takes many batches.
 pub const FAR: Duration = Duration::from_millis(5);
-/// How long a pull stays open after a fetch. On a lazy topic that only bridges the time until the consumer's next one.
+/// How long a pull stays open after a fetch. On a lazy topic, a shorter time only bridges the gap until the consumer's
+/// next fetch.
 pub const LINGER: Duration = Duration::from_secs(10);
 const LAZY_LINGER: Duration = Duration::from_millis(250);
-/// A consumer that is further behind will not ask for new batches soon.
+/// How far a consumer may lag and still have pulls kept open. One that is further behind will not ask for new batches
+/// soon.
 const BEHIND_BYTES_MAX: u64 = 16 << 20;
-/// The senders of so many of the last batches are expected to send the next.
+/// The number of recent batches whose senders are expected to send the next batch.
 const RECENT_BATCHES: usize = 8;
 
 /// The connectors from which a consumer at this offset awaits batches, and how long their pulls outlast its fetch.

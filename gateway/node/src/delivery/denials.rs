@@ -1,7 +1,8 @@
-//! Alerts about partners that have tried to pull what they may not read.
+//! Raises alerts about partners that have tried to pull batches which they may not read.
 //!
-//! A partner may learn of its new permission before this node does. Our `Refuse` is ordered behind all that the partner had seen
-//! of the partition, so a denial is judged once that is executed here, or by what this node knows if that takes too long.
+//! A partner may learn of its new permission before this node does. Our `Refuse` is sequenced after everything that the
+//! partner had seen of the partition, so we judge a denial only once that entry is executed here. If that takes too
+//! long, we go by what this node knows.
 
 use crate::ledgers::ORDERED_WITHIN;
 use tokio::sync::oneshot;
@@ -12,7 +13,7 @@ use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::state_machine::may_read;
 use waybill_types::entry::Refuse;
 
-/// A pull that was refused because its organisation is no reader.
+/// A pull that was refused because the calling organisation is not a reader of the topic.
 pub(super) struct Denial {
     pub replica: ReplicaHandle,
     pub refuse: Refuse,

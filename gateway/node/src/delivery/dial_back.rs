@@ -1,4 +1,6 @@
-//! Carries a puller's request for a connection over the link, to a node that it cannot dial.
+//! Asks a node that our connector cannot dial to open the connection from its side.
+//!
+//! The request travels over the link between the two nodes.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use waybill_links::{CallError, Service};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How this node's pulls ask.
+/// Returns the callback with which this node's pulls ask another node to dial back.
 pub fn asking(node: &Node) -> AskToDialBack {
     let links = node.links().clone();
     Box::new(move |peer| {

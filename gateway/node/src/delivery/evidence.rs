@@ -1,4 +1,4 @@
-//! The connector's evidence on the node's ledgers.
+//! Gives the connector access to the node's ledgers, to record evidence and to look it up.
 
 use super::denials::{self, Denial};
 use super::{Deleted, awaiting, owed, retrieves};
@@ -43,9 +43,9 @@ impl NodeLedgers for EvidenceLedgers {
                     continue;
                 }
                 let Some(replica) = self.0.replica(ledger) else { continue };
-                // Only a denial waits for the outcome. Receipts show the others.
+                // Only a denial waits for its outcome. The outcomes of the other entries show in receipts.
                 let executed = match &entry {
-                    // The ledger takes no name of an organisation that it has never had to do with.
+                    // The ledger does not accept the name of an organisation that has never had anything to do with it.
                     LedgerEntry::Refuse(refuse) if !replica.reader.submitters().include(&refuse.to) => None,
                     _ => submit_when_ready(&replica, || entry.clone())
                         .await
@@ -99,7 +99,8 @@ impl NodeLedgers for EvidenceLedgers {
             return connectors.next();
         }
         let better = load.better_than(holder, connectors)?;
-        // The others are sent their copies when the batch arrives. The holder may not even have executed its block yet.
+        // Under these rules, the sender's other nodes get their copies when the batch arrives. The holder may not even
+        // have executed its block yet.
         if system.rules().deliver_at_once() {
             return Some(better);
         }
@@ -214,6 +215,8 @@ impl NodeLedgers for EvidenceLedgers {
     }
 }
 
+/// Returns the offsets of a reader's `Receive` that covers `offset`, unless it signs for the wrong content.
+///
 /// A `Receive` that cannot be checked, because the ledger is cut there, counts as true.
 fn truly_received(
     reader: &Reader,

@@ -3,10 +3,10 @@
 //! | module | does |
 //! |---|---|
 //! | [`permissions`] | decides who may pull |
-//! | [`evidence`], `retrieves`, `owed` | put what was served and received on the ledgers |
+//! | [`evidence`], `retrieves`, `owed` | record on the ledgers which batches were served and received |
 //! | [`awaiting`] | decides which pulls are kept open for a consumer |
-//! | `unsigned` | finds what is stored without a note of its receipt |
-//! | [`unpulled`] | counts what would never arrive if a partner were removed |
+//! | `unsigned` | finds stored batches that have no note of their receipt |
+//! | [`unpulled`] | counts the batches that would never arrive if a partner were removed |
 //! | `denials` | raises alerts about pulls that were not allowed |
 //! | [`claims`] | demands missing batches, and disputes false receipts |
 

@@ -1,9 +1,9 @@
-//! Puts the receipts that our connector owes on their ledgers, whatever has become of the batches and of our grant.
+//! Puts the receipts that our connector owes on their ledgers, even if the batches or our grant are gone.
 //!
 //! | our part in the topic | a receipt |
 //! |---|---|
 //! | we follow its ledger | is submitted by our replica |
-//! | it has been revoked, or we have declined it | goes to a replica in a [call](Node::submit_late_receipt) |
+//! | our grant has been revoked, or we have declined the topic | goes to a replica in a [call](Node::submit_late_receipt) |
 //! | the topic is deleted, or its owner or we have left the network | is given up, with an alert |
 
 use crate::ledgers::submit_when_ready;
@@ -44,11 +44,12 @@ async fn attempt(node: &Node, ledger: LedgerId, entries: Vec<LedgerEntry>) -> Re
         give_up(node, ledger, &owed, reason);
         return Ok(true);
     }
-    // Our replica of a topic to which we are a party has yet to start, or has halted until the next start.
+    // We are still a party, so try again later: our replica has yet to start, or has halted until the next start.
     if !node.global().is_closed_to(ledger, node.org()) {
         return Ok(false);
     }
-    // The replica takes the block with our signature, if the topic's blocks are not only for its parties.
+    // Keep our replica, so that it gets the block with our signature, unless the topic's blocks are only for its
+    // parties.
     node.keep_replica(ledger);
     for entry in owed {
         match node.submit_late_receipt(ledger, entry.clone()).await {
@@ -76,8 +77,9 @@ fn abandoned(node: &Node, ledger: LedgerId) -> Option<&'static str> {
     is_abandoned.then_some("the topic's owner has left the network")
 }
 
-/// Waits for the outcomes for as long as our replica follows the ledger. It repeats its envelopes itself while the
-/// replicas are down.
+/// Submits receipts through our replica, and waits for their outcomes for as long as it follows the ledger.
+///
+/// No retry is needed here, because the replica resends its envelopes while the other replicas are down.
 async fn through_replica(node: &Node, replica: &ReplicaHandle, entries: Vec<LedgerEntry>) -> Result<bool, Failure> {
     let reader = &replica.reader;
     let was_taken_over = reader.takeovers().next().transpose()?.is_some();
@@ -87,7 +89,7 @@ async fn through_replica(node: &Node, replica: &ReplicaHandle, entries: Vec<Ledg
             // A crash has cost our replica some blocks, which it is fetching again.
             return Ok(false);
         }
-        // A takeover may have left the batches out. Their sender would then take our signature for a false one.
+        // A takeover may have left the batches out. Their sender would then regard our signature as false.
         let is_left_out = match &entry {
             LedgerEntry::Receive(receive) if was_taken_over => reader.signs_for_content(receive)? == Some(false),
             _ => false,

@@ -1,4 +1,4 @@
-//! The sender's check of every pull, against its own ledgers.
+//! Checks every pull against the sender's own copies of the ledgers.
 
 use super::Deleted;
 use crate::holds;
@@ -38,12 +38,12 @@ impl OwnLedgers {
         OwnLedgers { is_behind: Box::new(is_behind), ..self }
     }
 
-    /// Only our own nodes get a dropped file that is kept for a sink.
+    /// Returns the entry of a dropped file that is kept for a sink. Only our own nodes get such a file.
     fn kept_for(&self, org: &OrgId, replica: &ReplicaHandle, entry: &BatchEntry) -> Option<Arc<BatchEntry>> {
         kept_files::readable(&self.node, &replica.reader, entry).filter(|_| org == self.node.org())
     }
 
-    /// The replica of a ledger whose batch at this offset `org` may have.
+    /// Checks that `org` may have the batch at this offset, and returns the ledger's replica and configuration.
     fn readable(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<(ReplicaHandle, Arc<Config>), Refusal> {
         let system = self.node.global().system();
         let is_shown = org == self.node.org() || system.shows_topic(org, ledger.topic);
@@ -52,18 +52,19 @@ impl OwnLedgers {
         if (self.is_behind)(ledger) && org != self.node.org() {
             return Err(Refusal::NotReached);
         }
-        // The owner's revocation applies at once, even before the partition has ordered it.
+        // The owner's revocation applies at once, even before the partition has sequenced it.
         let now_ms = self.node.time().latest_ms();
         let topic = system.topic(ledger.topic);
         let is_revoked = topic.is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
         let is_held = topic.is_some_and(|topic| holds::pauses(topic, &config, org, PartnerOperation::Read));
         let is_reader = !is_revoked && may_read(&config, org);
         let deleted = Deleted::of(&replica.reader);
-        // This runs before every write, and usually needs no lookup of the batch.
+        // This function runs before every write, so the usual case avoids looking the batch up.
         if is_reader && !is_held && offset >= deleted.before && deleted.erasures.is_empty() {
             return Ok((replica, config));
         }
-        // Any other refusal would be final, and some are recorded on the ledger.
+        // If the ledger cannot be read, answer `NotReached`. Any other refusal would be final, and some are recorded on
+        // the ledger.
         let entry = replica.reader.entry_at(offset).or_log("a pull must be repeated").ok_or(Refusal::NotReached)?;
         let entry = entry.filter(|entry| entry.base_offset <= offset);
         // A sender may get its own batches back, even from a topic that it may not read.
@@ -91,7 +92,7 @@ impl OwnLedgers {
         }
     }
 
-    /// What the grant, the holds and the contract allow.
+    /// Returns a permit for the batch at this offset, if the grant, the holds and the contract all allow it.
     fn granted(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal> {
         let (replica, config) = self.readable(org, ledger, offset)?;
         let entry = replica.reader.entry_at(offset).map_err(|error| {
@@ -124,7 +125,8 @@ impl OwnLedgers {
         Ok(permit)
     }
 
-    /// Our own nodes get the copy that is here of what we have sent or signed for, also without a grant.
+    /// Returns a permit for a batch that we have sent or signed for, if the caller is one of our own nodes. They need
+    /// no grant for it.
     fn own_copy(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Option<ReadPermit> {
         let node = Some(&self.node).filter(|node| node.org() == org)?;
         let permit = || {
@@ -177,9 +179,9 @@ impl Permissions for OwnLedgers {
     fn order(&self, ledger: LedgerId, sends: Vec<SendEntry>) -> Result<Submitted, Refusal> {
         let replica = self.node.replica(ledger).ok_or(Refusal::UnknownLedger)?;
 
-        // The gateway that has handed them over learns no cause, so it is logged here.
+        // The gateway that has handed the batches over is not told the cause, so it is logged here.
         let log = move |error: &SubmitError| tracing::debug!(%ledger, %error, "a gateway's batch has no outcome");
-        // Stop at the first one that does not fit, to keep their order.
+        // Stop at the first batch that cannot be submitted, to keep the batches in order.
         let submitted =
             sends.into_iter().map_while(|send| replica.submit(LedgerEntry::Send(send)).inspect_err(log).ok());
         let submitted: Vec<_> = submitted.collect();

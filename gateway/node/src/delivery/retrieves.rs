@@ -1,4 +1,4 @@
-//! Puts what the connector has served on a ledger, in the form that the ledger's rules demand.
+//! Records on a ledger which batches the connector has served, in the form that the ledger's rules demand.
 
 use crate::ledgers::submit_when_ready;
 use std::time::Duration;
@@ -66,9 +66,9 @@ struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Signer {
     Known,
-    /// The network has admitted the node or its new key. The ledger's replicas have yet to.
+    /// The network has admitted the node or its new key, but the ledger's replicas have not yet.
     Awaited,
-    /// It was dismissed, and the ledger has no key of it.
+    /// The node was dismissed, and the ledger has none of its keys.
     Gone,
 }
 
@@ -148,7 +148,8 @@ fn join(mut served: Vec<Retrieve>, may_span: impl Fn(Offset, Offset) -> bool) ->
         if next.receiver != joined.receiver {
             return false;
         }
-        // An open request expires, so it must not stand for a later batch than those that were served on it.
+        // Keep the earlier request: an open request expires, so it must not stand for a later batch than those served
+        // on it.
         if next.last <= joined.last {
             return true;
         }
@@ -163,7 +164,8 @@ fn join(mut served: Vec<Retrieve>, may_span: impl Fn(Offset, Offset) -> bool) ->
     served
 }
 
-/// A `Retrieve` says nothing about entries that are not its sender's batches.
+/// Whether `org` has sent no batch strictly between two offsets. A `Retrieve` may span such a gap, because it says
+/// nothing about entries that are not its sender's batches.
 fn sent_none_between(reader: &Reader, org: &OrgId, after: Offset, before: Offset) -> bool {
     let mut pages = reader.pages(after + 1..=before).page_size(GAP_ENTRIES_MAX + 1);
     let Some(entries) = pages.next_page().or_log("deliveries are reported separately") else {

@@ -1,4 +1,6 @@
-//! The batches between us and a partner that their reader has not signed for. If one of the two is removed, they never arrive.
+//! Counts the batches between us and a partner that their reader has not signed for.
+//!
+//! If either organisation is removed from the network, those batches never arrive.
 
 use crate::backup::describe;
 use std::collections::BTreeMap;
@@ -19,20 +21,20 @@ const COUNT_FOR: Duration = Duration::from_secs(5);
 pub struct Unpulled {
     /// The topic and the partition's number, in words.
     pub partition: String,
-    /// Who has sent the batches.
+    /// The organisation that sent the batches.
     pub sender: OrgId,
-    /// Who has not signed for them.
+    /// The organisation that has not signed for the batches.
     pub reader: OrgId,
-    /// The offsets within which they are.
+    /// The range of offsets within which the batches lie.
     pub offsets: RangeInclusive<Offset>,
-    /// How many they are.
+    /// The number of batches that the reader has not signed for.
     pub batches: u64,
 }
 
 /// The result of a count.
 #[derive(Debug, Default)]
 pub struct Count {
-    /// In the order of their partitions.
+    /// The unsigned batches, sorted by their partitions' names.
     pub unpulled: Vec<Unpulled>,
     /// Whether there may be more: the time has run out, or this node has no replica of some partitions.
     pub is_partial: bool,
@@ -49,7 +51,10 @@ pub enum CountError {
     Global(#[from] StoreError),
 }
 
-/// Counts in both directions, between us and an organisation. If that is our own, between us and all others. It blocks.
+/// Counts the unsigned batches in both directions between us and the organisation `leaving`. If that is our own, it
+/// counts between us and all others.
+///
+/// This function blocks.
 pub fn count(node: &Node, leaving: &OrgId) -> Result<Count, CountError> {
     let system = node.global().system();
     let us = node.org();

@@ -1,5 +1,6 @@
-//! Finds the partners' batches that are stored here, although no receipt for them is on the ledger or owed. A crash has
-//! come between storing the payload and noting its receipt, or the node was restored from a backup.
+//! Finds partners' batches that are stored here, although no receipt for them is on the ledger or owed.
+//!
+//! That happens if the node crashed between storing a payload and noting its receipt, or was restored from a backup.
 
 use super::Deleted;
 use crate::participation;
@@ -15,8 +16,9 @@ use waybill_types::Offset;
 /// How far back a restarted node looks.
 const ENTRIES_MAX: usize = 10_000;
 
-/// Has the connector sign for such batches, without pulling any. Where consumers decide what is pulled, they are among the newest, or
-/// directly behind our highest receipt.
+/// Asks the connector to sign for stored batches that have no receipt, without pulling any.
+///
+/// Where consumers decide what is pulled, such batches are among the newest, or directly after our highest receipt.
 pub(crate) async fn sign_for_stored(
     node: &Node,
     connector: &Connector,

@@ -1,10 +1,10 @@
-//! What our organisation has chosen as the reader of a topic, whoever owns it. No partner learns of these choices.
+//! Stores our organisation's choices as the reader of a topic, whoever owns it. No partner learns of them.
 //!
 //! | module | holds |
 //! |---|---|
-//! | this one | the choices, on the organisation's ledger |
-//! | `schedule` | when something is expected |
-//! | `silence` | the alert when it has not come |
+//! | this one | the choices, on the organisation ledger |
+//! | `schedule` | when a batch is expected |
+//! | `silence` | the alert when an expected batch has not come |
 
 mod schedule;
 mod silence;
@@ -22,7 +22,7 @@ use waybill_types::TopicId;
 /// The header in which consumers get the organisation that has sent a record.
 pub const SENDER_HEADER: &str = "waybill.sender";
 
-/// The choices as they are stored.
+/// The names under which the choices are stored.
 const HAS_SENDER: &str = "sender.header";
 const EXPECTS: &str = "expects";
 
@@ -31,7 +31,7 @@ const EXPECTS: &str = "expects";
 pub struct Expecting {
     /// What is expected.
     pub expectation: Expectation,
-    /// Since when, in milliseconds since 1970. Nothing was due before.
+    /// When the expectation was set, in milliseconds since 1970. Nothing was due before then.
     pub since_ms: u64,
 }
 
@@ -40,7 +40,7 @@ pub fn has_sender_header(ledgers: &Ledgers, topic: TopicId) -> bool {
     ledgers.organisation().reading(topic, HAS_SENDER).is_some()
 }
 
-/// Makes that choice for all our nodes.
+/// Sets for all our nodes whether consumers get the sender header with a topic's records.
 pub async fn set_sender_header(ledgers: &Ledgers, topic: TopicId, is_wanted: bool) -> Result<(), Refusal> {
     choices::set(ledgers, topic, HAS_SENDER, is_wanted.then(|| true.to_string())).await
 }
@@ -50,7 +50,8 @@ pub fn expecting(ledgers: &Ledgers, topic: TopicId) -> Option<Expecting> {
     serde_json::from_str(&ledgers.organisation().reading(topic, EXPECTS)?).ok()
 }
 
-/// Sets or removes that, for all our nodes. Repeating an expectation does not put its next deadline off.
+/// Sets or removes our expectation of a topic, for all our nodes. Repeating an expectation does not postpone its next
+/// deadline.
 pub async fn expect(ledgers: &Ledgers, topic: TopicId, expectation: Option<Expectation>) -> Result<(), Refusal> {
     if expecting(ledgers, topic).map(|it| it.expectation) == expectation {
         return Ok(());
@@ -60,7 +61,7 @@ pub async fn expect(ledgers: &Ledgers, topic: TopicId, expectation: Option<Expec
     choices::set(ledgers, topic, EXPECTS, stored).await
 }
 
-/// The topics with either choice.
+/// Returns the topics that have a sender header or an expectation.
 pub fn all(ledgers: &Ledgers) -> BTreeSet<TopicId> {
     let chosen = [HAS_SENDER, EXPECTS].into_iter().flat_map(|name| ledgers.organisation().readings(name));
     chosen.map(|(topic, _)| topic).collect()

@@ -1,4 +1,4 @@
-//! When a topic is to get something: every so often, or by a time on working days.
+//! Computes when a topic's next batch is due: at intervals, or by a time on working days.
 
 use jiff::civil::{Date, Time};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
@@ -9,11 +9,11 @@ use std::fmt;
 
 const DAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 const WORKING_DAYS: [bool; 7] = [true, true, true, true, true, false, false];
-/// Feeds are looked at every few seconds.
+/// The shortest interval that can be expected, since feeds are checked only every few seconds.
 const INTERVAL_MS_MIN: u64 = 10_000;
 const HOLIDAYS_MAX: usize = 366;
 
-/// What an operator has written. It has either `every`, or `by` and `zone`.
+/// An expectation as the operator has written it. It has either `every`, or `by` and `zone`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Expectation {
@@ -23,10 +23,11 @@ pub struct Expectation {
     /// The deadline on each working day, such as `09:00`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// From when a batch counts for it, if not from midnight. A time after the deadline is one of the day before.
+    /// The time from which a batch counts towards the deadline, by default midnight. A time later than the deadline
+    /// means the day before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The time zone of both, such as `Europe/Berlin`.
+    /// The time zone of `by` and `from`, such as `Europe/Berlin`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// The working days, such as `mon`, if not Monday to Friday.
@@ -40,7 +41,7 @@ pub struct Expectation {
 /// Why an expectation cannot be used. The text is for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
-    /// It has neither kind, or parts of both.
+    /// The expectation is neither an interval nor a daily deadline, or has parts of both.
     #[error("give either `every`, or `by` and `zone`. Only the latter take `from`, `days` and `holidays`")]
     Mixed,
     /// A value is not what its field takes.
@@ -62,7 +63,7 @@ enum Kind {
 }
 
 impl Expectation {
-    /// Checks it.
+    /// Checks the expectation, and turns it into a schedule.
     pub fn schedule(&self) -> Result<Schedule, ScheduleError> {
         let invalid = |text: &str, what| ScheduleError::Invalid(text.to_owned(), what);
         let time = |text: &String| {
@@ -103,7 +104,7 @@ impl Expectation {
     }
 }
 
-/// It continues "It expects something".
+/// The text continues the sentence "It expects something".
 impl fmt::Display for Expectation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Expectation { every, by, from, zone, days, holidays } = self;

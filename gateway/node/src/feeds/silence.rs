@@ -1,4 +1,6 @@
-//! Raises an alert when a topic has not got what we expect. The leader of the organisation's ledger does it.
+//! Raises an alert when an expected batch has not arrived on a topic.
+//!
+//! Only the leader of the organisation ledger does this.
 
 use super::{EXPECTS, Expecting, Schedule};
 use crate::health::Monitor;
@@ -23,11 +25,11 @@ const SKIPPED_MAX: usize = 64;
 
 /// An expectation, and what is known of its topic.
 struct Watched {
-    /// As it is stored.
+    /// The expectation as it is stored on the organisation ledger.
     text: String,
     expecting: Expecting,
     schedule: Schedule,
-    /// Kept here too, since the ledger may be cut before the next look.
+    /// The time of the newest batch. It is kept here too, since the ledger may be cut before the next check.
     last_ms: Option<u64>,
     look_at_ms: u64,
     raised_ms: Option<u64>,
@@ -39,7 +41,7 @@ pub async fn follow(ledgers: Ledgers, health: Monitor) {
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
         let stored = ledgers.organisation().readings(EXPECTS);
-        // What we have yet to fetch has not been silent.
+        // A node that is behind must not judge: the batches may be among those that it has yet to fetch.
         if stored.is_empty() || !ledgers.consensus.organisation_status().current().leads() || !health.is_current() {
             continue;
         }
@@ -106,7 +108,7 @@ pub fn overdue_since(expecting: &Expecting, last_ms: Option<u64>, now_ms: u64) -
     deadline_ms.filter(|deadline_ms| *deadline_ms <= now_ms)
 }
 
-/// When a topic's newest batch was ordered, in milliseconds since 1970. It may read the disk.
+/// Returns when a topic's newest batch was sequenced, in milliseconds since 1970. It may read the disk.
 pub fn last_batch_ms(node: &Node, topic: &Topic) -> Result<Option<u64>, SourceError> {
     topic.ledgers().try_fold(None, |newest_ms: Option<u64>, ledger| Ok(newest_ms.max(last_of_partition(node, ledger)?)))
 }

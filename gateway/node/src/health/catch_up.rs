@@ -1,10 +1,11 @@
-//! When a node can serve reads, and whether it has fetched what it missed.
+//! Decides when a node can serve reads, and whether it has fetched what it missed.
 //!
-//! A node can only have missed something while it was down or cut off. So it compares itself with the others after its start and
-//! whenever a peer comes back, and does nothing in between. It counts as behind only where it knows of blocks that it lacks and
-//! somebody is there to send them: the absence of others never makes it unready.
+//! A node can only have missed something while it was down or cut off. So it compares itself with the others after its
+//! start and whenever a peer comes back, and does nothing in between. It counts as behind only if it knows of blocks
+//! that it lacks and a peer is there to send them. The absence of other nodes never makes it unready.
 //!
-//! A member may have been off for weeks. If it reaches the core when it starts, it serves neither clients nor partners until it has caught up.
+//! A member may have been off for weeks. If it reaches the core when it starts, it serves neither clients nor partners
+//! until it has caught up.
 
 use super::Peer;
 use crate::ledgers::Ledgers;
@@ -23,7 +24,7 @@ use waybill_types::{Height, LedgerId, NodeId};
 pub(super) const CONTACT_TIME: Duration = Duration::from_secs(3);
 /// A node that was ready stays so for this long while it catches up. All nodes check at once when a peer comes back.
 const TOLERATED: Duration = Duration::from_secs(10);
-/// A peer answers only 16 of our calls at a time.
+/// The most ledgers whose heights are asked for at once. A peer answers only 16 of our calls at a time.
 const ASKED_AT_ONCE: usize = 8;
 /// Replicas that are still behind after this time are told to fetch their blocks, again and again.
 const REMIND_EVERY: Duration = Duration::from_secs(5);
@@ -57,7 +58,7 @@ pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
     let node = &ledgers.consensus;
     let contact_by = Instant::now() + CONTACT_TIME.saturating_sub(node.waited_for_peers()).max(PEERS_INTERVAL);
     let alone = async {
-        // What the others know is better than what is on our disk, so they get the time to tell it.
+        // The other nodes may know more than our disk does, so give them time to reach us first.
         tokio::time::sleep_until(contact_by).await;
         ledgers.watch(node.global_status(), || knows_its_topics(node).then_some(())).await;
     };
@@ -91,7 +92,10 @@ pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
     }
 }
 
-/// A member that returns with a backlog leaves all our nodes behind alike, and a load balancer would drop them all.
+/// Whether a returning peer is of the core or of our own organisation, so that this node may have been the one cut off.
+///
+/// Other peers must not make us unready. A member that returns with a backlog leaves all our nodes equally behind, and
+/// a load balancer would drop them all.
 fn may_have_been_cut_off(peers: &[Peer], returned: &[NodeId]) -> bool {
     peers.iter().any(|peer| peer.counts && returned.contains(&peer.node))
 }
@@ -118,7 +122,8 @@ fn online(node: &Node) -> Vec<NodeId> {
     node.contacts().into_iter().map(|contact| contact.node).collect()
 }
 
-/// Members that return can have more only of the ledgers that they order.
+/// Catches up after peers have returned. If they are all members, they can be ahead only on the ledgers that they
+/// sequence.
 async fn catch_up_with(node: &Node, returned: &[NodeId]) {
     let roster = node.roster();
     let system = node.global().system();
@@ -157,7 +162,7 @@ async fn await_replicas(node: &Node, ledgers: Vec<LedgerId>, leader_timeout: Dur
         if blocks < lacking.0 {
             lacking = (blocks, Instant::now());
         }
-        // A member has only the word of others for these heights.
+        // A member cannot verify these heights, so it gives up once it stops making progress.
         if node.is_member() && lacking.1.elapsed() > STALL_MAX {
             return;
         }

@@ -1,8 +1,8 @@
-//! Kafka's in-sync replicas: those that are connected and have signed a recent checkpoint.
+//! Tracks Kafka's in-sync replicas, which here are those that are connected and have signed a recent checkpoint.
 //!
-//! A certificate has only the signatures of a quorum, so a healthy replica is often missing from it. One that stays missing is
-//! asked how far it is: it has signed the checkpoints up to there, or fetched their certificates. An idle partition has no new
-//! checkpoints, so nobody is asked about it.
+//! A certificate has only the signatures of a quorum, so a healthy replica is often missing from it. A replica that
+//! stays missing is asked for its height. Up to that height it has either signed the checkpoints or fetched their
+//! certificates. An idle partition has no new checkpoints, so no replica is asked about it.
 
 use super::quorums::{Quorums, Stall};
 use futures_util::{StreamExt, stream};
@@ -144,7 +144,8 @@ impl Unconfirmed {
         online.into_iter().take(QUESTIONS_MAX).map(|(replica, _)| *replica).collect()
     }
 
-    /// A replica has told its height, or has not. The newest certificate is at `newest`.
+    /// Handles a replica's answer about its height, or the lack of one. `newest` is the height of the newest
+    /// certificate.
     fn on_answer(&mut self, replica: Replica, height: Option<Height>, newest: Height, now: Instant) {
         let Some(missed) = self.missed.get_mut(&replica) else { return };
         match height {

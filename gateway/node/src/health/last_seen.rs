@@ -1,4 +1,4 @@
-//! When each other organisation was last connected to this node.
+//! Remembers when each other organisation was last connected to this node.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,23 +9,23 @@ use waybill_consensus::node::{Node, SmallFile};
 use waybill_types::OrgId;
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// The file is written when an organisation goes, and otherwise this often. A restart loses what is newer.
+/// The file is written when an organisation disconnects, and otherwise this often. A restart loses any newer times.
 const STORE_EVERY_MS: u64 = 3_600_000;
 
-/// The times, in milliseconds since 1970.
+/// The time at which each other organisation was last connected, in milliseconds since 1970.
 pub struct LastSeen {
     file: SmallFile,
     times: Mutex<BTreeMap<OrgId, u64>>,
 }
 
 impl LastSeen {
-    /// Those of the node with this data directory.
+    /// Loads the times from a data directory.
     pub fn open(dir: &Path) -> Self {
         let file = SmallFile::new(dir.join("last-seen"));
         LastSeen { times: Mutex::new(file.load().unwrap_or_default()), file }
     }
 
-    /// `None` if this node has never noted it.
+    /// Returns when an organisation was last connected, or `None` if this node has never noted that.
     pub fn of(&self, org: &OrgId) -> Option<u64> {
         self.times.lock().get(org).copied()
     }

@@ -1,18 +1,19 @@
-//! Whether this node is fit to serve clients, and what is wrong around it.
+//! Determines whether this node is fit to serve clients, and what is wrong around it.
 //!
-//! A *fault* is this node's own, and makes `/readyz` answer 503. A *warning* is about other nodes, one partition or one task. It must not
-//! change the status: all nodes would see it at once, and a load balancer would drop them all.
+//! A *fault* is this node's own, and makes `/readyz` answer 503. A *warning* is about other nodes, one partition or one
+//! task. A warning must not change the status, because all nodes would see it at once, and a load balancer would drop
+//! them all.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `problem` | what can be wrong, in words |
 //! | `peers` | the other nodes, and this node's clock against theirs |
 //! | `last_seen` | when each partner was last connected |
-//! | `catch_up` | when clients are let in, and whether the node has what it has missed |
+//! | `catch_up` | when clients are let in, and whether the node has fetched what it missed |
 //! | [`disk`] | free space |
 //! | `in_sync` | which replicas of a partition keep up: Kafka's ISR |
-//! | `quorums` | which partitions cannot be written, and whom they wait for |
-//! | `progress` | the ledgers and consumers that wait |
+//! | `quorums` | which partitions cannot be written, and which nodes they wait for |
+//! | `progress` | the ledgers and consumers that are stuck |
 //! | `safety` | what the loss of one disk would cost |
 
 mod catch_up;
@@ -57,9 +58,9 @@ const LOG_AGAIN_AFTER: Duration = Duration::from_secs(600);
 /// Watches one node. Clones share their state.
 #[derive(Clone)]
 pub struct Monitor {
-    /// The partitions that cannot order anything now.
+    /// Tracks the partitions that cannot sequence anything now.
     pub quorums: Arc<Quorums>,
-    /// Set by the audit log.
+    /// Whether writing the audit log fails. The audit log sets it.
     pub audit_log_fails: Arc<AtomicBool>,
     /// The warnings that other tasks have found.
     pub notices: Notices,
@@ -106,7 +107,7 @@ impl Monitor {
         let halted = self.halted.lock().replicas();
         let halted_partitions = halted.iter().filter(|replica| replica.ledger != LedgerId::SYSTEM).count();
         let away: Vec<_> = peers.iter().filter(|peer| peer.counts && !peer.connected).collect();
-        // Against the median, so that a node with a wrong clock does not blame all others.
+        // Compare each clock with the median, so that a node with a wrong clock does not blame all others.
         let against_median = |peer: &Peer| Some((peer.clone(), peer.clock_offset_ms?.saturating_add(offset_ms)));
         let others = peers.iter().filter(|peer| !peer.is_self);
         let wrong_clocks: Vec<_> =
@@ -180,7 +181,7 @@ impl Monitor {
 
     /// Waits until the node can serve reads, with or without the others.
     pub async fn serves_reads(&self) {
-        // The sender is ours, so it is not dropped.
+        // The wait cannot fail, because we hold the channel's sender.
         let _ = self.stage.subscribe().wait_for(|stage| *stage != Stage::Starting).await;
     }
 

@@ -1,4 +1,4 @@
-//! The nodes of the network as this one sees them, and its clock against theirs.
+//! Describes the network's nodes as this node sees them, and compares its clock with theirs.
 
 use std::collections::BTreeMap;
 use waybill_consensus::node::{Contact, Node, NodeStatus};
@@ -8,23 +8,24 @@ use waybill_types::{NodeId, OrgId};
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[display("node {node} of {org}")]
 pub struct Peer {
-    /// Its id.
+    /// The node's number in the network.
     pub node: NodeId,
-    /// Its organisation.
+    /// The organisation that runs the node.
     pub org: OrgId,
     /// Whether it is this node.
     pub is_self: bool,
-    /// Whether it is of the core or of our own organisation. Any other may be off for weeks, and has no say in what time it is.
+    /// Whether the node belongs to the core or to our own organisation. Any other node may be off for weeks, and has no
+    /// say in what time it is.
     pub counts: bool,
     /// Whether its link is up and it responds. True for this node.
     pub connected: bool,
-    /// Its clock minus ours. `None` if it is not connected, or runs release 0.1.
+    /// The peer's clock minus ours. `None` if the peer is not connected, or runs release 0.1.
     pub clock_offset_ms: Option<i64>,
     /// The release that it last claimed to run. A partner chooses this text.
     pub release: Option<String>,
 }
 
-/// The nodes that this one links to. It is among them unless it has left.
+/// Returns the nodes to which this node links, and this node itself unless it has left the network.
 pub fn peers(node: &Node) -> Vec<Peer> {
     let contacts = node.contacts().into_iter().chain([Contact { node: node.id(), clock_offset_ms: Some(0) }]);
     let contacts: BTreeMap<NodeId, Contact> = contacts.map(|contact| (contact.node, contact)).collect();

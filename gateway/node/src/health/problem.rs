@@ -1,4 +1,4 @@
-//! What can be wrong, and how `/readyz`, the log and the web page say it.
+//! Lists what can be wrong with a node, in the words that `/readyz`, the log and the web page use.
 
 use super::{Peer, Unwritable};
 use crate::reconcile::{Copying, Refusing, Shortfall};
@@ -27,7 +27,7 @@ pub struct Health {
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[display("{text}")]
 pub struct Problem {
-    /// Its kind. A check finds at most one problem of each.
+    /// The kind of problem. A check finds at most one problem of each kind.
     pub kind: Kind,
     text: String,
 }
@@ -40,23 +40,23 @@ pub struct Problem {
 pub enum Kind {
     /// The node is no longer in the network.
     Left,
-    /// Most organisations refuse its certificate.
+    /// Most organisations refuse the node's certificate.
     Refused,
-    /// Its clock is off against the median of the organisations.
+    /// The node's clock is too far from the median of the organisations' clocks.
     Clock,
-    /// Its replica of the system ledger has stopped.
+    /// The node's replica of the system ledger has stopped.
     SystemHalted,
-    /// It cannot serve reads yet.
+    /// The node cannot serve reads yet.
     Starting,
-    /// It has not caught up.
+    /// The node has not caught up.
     Behind,
-    /// It is new, and does not have its organisation's payloads yet.
+    /// The node is new, and does not have its organisation's payloads yet.
     Copying,
-    /// Its organisation has been removed from the network, and it runs on alone.
+    /// The node's organisation has been removed from the network, and the node runs on alone.
     Removed,
     /// Other nodes are not connected.
     PeersAway,
-    /// Too few are connected to order anything on the system ledger.
+    /// Too few replicas are connected to sequence anything on the system ledger.
     NoQuorum,
     /// Too few of its organisation's nodes are connected to write the organisation ledger.
     NoMajority,
@@ -72,25 +72,25 @@ pub enum Kind {
     TooFewCopies,
     /// A store of payloads does not work.
     StoreFailing,
-    /// It lacks batches of its organisation, and whoever may have them does not answer.
+    /// The node lacks batches of its organisation, and the nodes or stores that may have them do not answer.
     PayloadsMissing,
     /// Batches of its organisation are lost.
     PayloadsLost,
-    /// It was restored from a backup, and serves partners nothing of some partitions yet.
+    /// The node was restored from a backup, and still withholds some partitions from partners.
     Restored,
     /// The last line of its audit log could not be written.
     AuditLogFailing,
     /// Work waits, and does not advance.
     Stalled,
-    /// It doubts its clock.
+    /// The node doubts its clock.
     TimeDoubted,
-    /// Ledgers that its organisation orders have run ahead of the clock.
+    /// Ledgers that the node's organisation sequences have run ahead of the clock.
     LedgerTime,
-    /// It has lost blocks of ledgers that it orders alone.
+    /// The node has lost blocks of ledgers that it sequences alone.
     BlocksLost,
     /// Ledgers of its organisation have lost their replicas.
     NeedsTakeover,
-    /// A takeover has left out blocks that it has.
+    /// A takeover has left out blocks that the node has.
     LeftOut,
     /// One of its certificates expires soon.
     CertificateExpires,
@@ -369,7 +369,7 @@ impl Problem {
     }
 }
 
-/// The first few, in order.
+/// Sorts the items and joins the first few into one line, which says how many more there are.
 pub fn some_of(mut items: Vec<String>) -> String {
     items.sort();
     if items.len() > TOPICS_NAMED_MAX {

@@ -1,4 +1,4 @@
-//! Notes the ledgers and consumers that wait, and finds the ledgers that need `waybill recover`.
+//! Notes which ledgers and consumers are stuck, and finds the ledgers that need `waybill recover`.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::ledgers::Ledgers;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// A consumer that needs a batch before any other. Unless the wait is [ended](Self::end), it counts as stuck there, also if the
-/// fetch is cancelled.
+/// A consumer's wait for the next batch that it needs. Unless the wait is [ended](Self::end), the consumer counts as
+/// stuck at that batch, even if the fetch is cancelled.
 pub struct ConsumerWait<'a> {
     node: &'a Node,
     entry: &'a BatchEntry,
@@ -23,12 +23,12 @@ pub struct ConsumerWait<'a> {
 }
 
 impl<'a> ConsumerWait<'a> {
-    /// Before the batch is read.
+    /// Begins a wait. Call it before the batch is read.
     pub fn begin(ledgers: &'a Ledgers, entry: &'a BatchEntry) -> Self {
         ConsumerWait { node: &ledgers.consensus, entry, has_ended: false }
     }
 
-    /// The consumer has the batch, or may skip it.
+    /// Ends the wait, because the consumer has the batch or may skip it.
     pub fn end(mut self) {
         self.has_ended = true;
     }
@@ -91,7 +91,8 @@ pub(super) async fn follow(node: &Node, quorums: &Quorums, notices: &Notices) {
     }
 }
 
-/// A ledger that has stopped or lacks a quorum is reported as that.
+/// Returns the position at which a ledger waits, and for what. A ledger that has stopped or lacks a quorum gives
+/// `None`, since other warnings report that.
 fn ledger_wait(replica: &ReplicaHandle, online: &[NodeId]) -> Option<(u64, String)> {
     let progress = *replica.progress().borrow();
     let (position, what) = match replica.oldest_unanswered() {

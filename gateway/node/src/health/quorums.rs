@@ -1,8 +1,8 @@
-//! Tells which partitions cannot order anything, and whom they wait for. Producers, Metadata, `/readyz`, the metrics and the web page
-//! all ask here.
+//! Tells which partitions cannot sequence anything, and which nodes they wait for.
 //!
-//! Mostly the links show it. A replica can also be connected and not vote. So after a time-out we submit a ledger entry
-//! without effect, and the partition counts as stalled until that is executed.
+//! Producers, Metadata, `/readyz`, the metrics and the web page all ask here. Usually the state of the links gives the
+//! answer, but a replica can also be connected and not vote. So after a time-out we submit a *probe*, a ledger entry
+//! without effect, and the partition counts as stalled until the probe is executed.
 
 use crate::ledgers::Partition;
 use dashmap::DashMap;
@@ -25,7 +25,8 @@ use waybill_types::{LedgerEntry, LedgerId, NodeId, OrgId, Rules};
 const WRITER_REMEMBERED: Duration = Duration::from_secs(600);
 /// How often a waiting request looks at the links.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long a probe may take, since the time-out before it may have been a short one.
+/// How long a probe may take before its partition counts as stalled. The time-out that caused the probe may have been a
+/// short one.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// Watches the clusters of a node's partitions.
@@ -59,7 +60,8 @@ pub enum WaitError {
 #[display("{cause}: it waits for {waits_for}")]
 pub struct Stall {
     cause: String,
-    /// The replicas that are away or, if all are connected, all others. It may need only some of them.
+    /// The replicas that are away or, if all are connected, all replicas but ours. The partition may need only some of
+    /// them.
     pub waits_for: Awaited,
 }
 
@@ -70,11 +72,11 @@ pub struct Awaited(pub BTreeMap<NodeId, OrgId>);
 /// Partitions of one topic that wait for the same nodes.
 #[derive(Clone, Debug)]
 pub struct Unwritable {
-    /// The topic.
+    /// The topic to which the partitions belong.
     pub topic: Arc<Topic>,
-    /// In ascending order.
+    /// The partitions' numbers, in ascending order.
     pub partitions: Vec<u32>,
-    /// The nodes.
+    /// The nodes that the partitions wait for.
     pub waits_for: Awaited,
 }
 
@@ -92,7 +94,7 @@ impl Quorums {
         &self.node
     }
 
-    /// Says why a batch would not be ordered now, if that is known.
+    /// Fails with the reason if it is known that a batch would not be sequenced now.
     pub fn check(&self, replica: &ReplicaHandle) -> Result<(), Stall> {
         self.check_among(replica, &self.online()).inspect_err(|_| self.note_refusal(replica))
     }
@@ -133,7 +135,8 @@ impl Quorums {
         found.into_values().collect()
     }
 
-    /// Waits for a batch that is under way since the first time, until the second or until too few replicas are connected.
+    /// Waits for a batch that has been under way from `since`. Gives up at `deadline`, or as soon as too few replicas
+    /// are connected.
     pub async fn wait<F: Future>(
         &self,
         partition: &Partition,

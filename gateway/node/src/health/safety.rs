@@ -1,4 +1,4 @@
-//! What the loss of one disk would cost.
+//! Describes for the operator what the loss of one disk would cost.
 
 use waybill_consensus::node::Node;
 use waybill_types::LedgerId;
@@ -9,7 +9,7 @@ use waybill_types::plural::count;
 /// From this many nodes that store payloads on, `acks=all` waits for two disks.
 const COPYING_NODES_MIN: usize = 3;
 
-/// In words that continue "The loss of one disk would cost".
+/// Describes the cost in words that continue the sentence "The loss of one disk would cost".
 pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {
     let system = node.global().system();
     let nodes = system.roster().nodes_of(node.org());

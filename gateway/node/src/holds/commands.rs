@@ -1,6 +1,7 @@
-//! Places and ends holds. Results are sentences for the operator.
+//! Places and ends holds, and returns each result as a sentence for the operator.
 //!
-//! `by` names who decides, for our own log. The ledger says only which organisation did: names of users never leave it.
+//! In each command, `by` names who decides, for our own log. The ledger says only which organisation decided, because
+//! users' names never leave their organisation.
 
 use super::{HoldError, HoldScope};
 use crate::ledgers::Ledgers;
@@ -15,7 +16,7 @@ use waybill_types::entry::SystemChange;
 use waybill_types::holds::{EndPartnerHold, HOLD_REASON_BYTES_MAX, HoldPartner};
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
-/// For all steps of one command. The command line waits 30 s.
+/// The time for all steps of one command. The command line waits 30 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Pauses what a partner does with one of our topics, in addition to what is paused already.
@@ -99,7 +100,8 @@ pub async fn revoke(
     Ok(format!("{partner}'s {} in {} are revoked{}{how}", scope.in_words(), topic.name, if_queued(ledgers)))
 }
 
-/// Removes the grants that name this very topic and partner. Wider ones are others' access, too: they stay, and are overridden.
+/// Builds the change that removes the grants for exactly this topic and partner. Wider grants give access to others
+/// too, so they stay, and a denial overrides them.
 fn revocation(grants: &BTreeSet<Grant>, topic: &str, partner: &OrgId, scope: HoldScope) -> AlterAccess {
     let literal = TopicPattern::Literal(topic.to_owned());
     let mut change = AlterAccess { removed: Vec::new(), added: Vec::new() };
@@ -161,7 +163,8 @@ fn checked(ledgers: &Ledgers, topic: TopicId, reason: &str) -> Result<(Arc<Topic
     Ok((topic.clone(), reason.to_owned()))
 }
 
-/// The state machine's objection, if it has one. Otherwise the change shows on this node when this returns.
+/// Sequences a change, and returns the state machine's rejection if there is one. Otherwise the change is visible on
+/// this node on return.
 async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Option<Rejection>, HoldError> {
     let outcome = registry::order(ledgers, change, deadline).await;
     if let Outcome::Rejected(rejection) = outcome.map_err(HoldError::NotOrdered)? {

@@ -1,4 +1,4 @@
-//! Why a hold was not placed or ended.
+//! Defines the errors of the commands that place and end holds.
 
 use super::{HoldScope, NEEDS_NEWER_RULES};
 use waybill_ledger::state_machine::PARTNER_HOLDS_MAX;
@@ -6,13 +6,13 @@ use waybill_protocol::error::Failure;
 use waybill_types::OrgId;
 use waybill_types::holds::HOLD_REASON_BYTES_MAX;
 
-/// Its text is for the operator, and says what to do where there is a remedy.
+/// Why a hold was not placed or ended. The text is for the operator, and says what to do where there is a remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum HoldError {
     /// Some nodes have yet to be upgraded.
     #[error("{NEEDS_NEWER_RULES}")]
     RulesTooOld,
-    /// The topic went while the command ran.
+    /// The topic was deleted while the command ran.
     #[error("the topic has been deleted")]
     TopicDeleted,
     /// The operator named a partner's topic.
@@ -20,7 +20,7 @@ pub enum HoldError {
     NotOurTopic {
         /// The topic's name.
         topic: String,
-        /// Whose it is.
+        /// The topic's owner.
         owner: OrgId,
     },
     /// The operator's reason is empty or too long.
@@ -31,7 +31,7 @@ pub enum HoldError {
     /// The operator named our own organisation.
     #[error("{partner} owns {topic}: a hold is for partners, and never touches the owner's clients")]
     OwnerNamed {
-        /// Whom the command names.
+        /// The organisation that the command names.
         partner: OrgId,
         /// The topic's name.
         topic: String,
@@ -39,7 +39,7 @@ pub enum HoldError {
     /// The partner has no such access.
     #[error("{partner} is allowed no {} in {topic}: `waybill audit --permissions` shows who is", .scope.in_words())]
     NothingToPause {
-        /// Whom the command names.
+        /// The partner that the command names.
         partner: OrgId,
         /// The topic's name.
         topic: String,
@@ -52,7 +52,7 @@ pub enum HoldError {
          `waybill topic alter {topic} --set waybill.pull=lazy`"
     )]
     NotLazy {
-        /// Whom the command names.
+        /// The partner that the command names.
         partner: OrgId,
         /// The topic's name.
         topic: String,
@@ -60,7 +60,7 @@ pub enum HoldError {
     /// The hold would change nothing.
     #[error("{partner}'s {} in {topic} are already on hold", .scope.in_words())]
     AlreadyHeld {
-        /// Whom the command names.
+        /// The partner that the command names.
         partner: OrgId,
         /// The topic's name.
         topic: String,
@@ -70,7 +70,7 @@ pub enum HoldError {
     /// There is no hold to end.
     #[error("{partner} is not on hold in {topic}: `waybill hold` lists who is")]
     NotHeld {
-        /// Whom the command names.
+        /// The partner that the command names.
         partner: OrgId,
         /// The topic's name.
         topic: String,

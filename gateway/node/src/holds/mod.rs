@@ -1,5 +1,7 @@
-//! Holds on partners: a topic's owner pauses a partner's pulls, its writes or both, and later releases or revokes it. Batches that a
-//! contract quarantines are in [`contracts::quarantine`](crate::contracts::quarantine).
+//! A hold lets a topic's owner pause a partner's pulls or writes, until it releases or revokes the partner.
+//!
+//! Batches that a contract quarantines are a different matter: see
+//! [`contracts::quarantine`](crate::contracts::quarantine).
 //!
 //! ```text
 //! operator or alert -> system ledger -> every sender's connector refuses the partner's pulls
@@ -7,7 +9,8 @@
 //!                                    -> the partner's own gateways tell their clients to try again
 //! ```
 //!
-//! Only the last step relies on the partner. This module also says who may pull ahead: a hold on pulls is of use only where nobody does.
+//! Only the last step relies on the partner. This module also says who may pull ahead of consumers, because a hold on
+//! pulls is of use only where no partner does that.
 
 mod commands;
 mod error;
@@ -36,9 +39,9 @@ pub const NEEDS_NEWER_RULES: &str =
 /// A hold that is in force.
 #[derive(Clone, Debug)]
 pub struct Held {
-    /// The topic, whose owner has placed it.
+    /// The topic, whose owner has placed the hold.
     pub topic: Arc<Topic>,
-    /// Who is held.
+    /// The partner that is on hold.
     pub partner: OrgId,
     /// What is paused.
     pub scope: HoldScope,
@@ -51,9 +54,9 @@ pub struct Held {
 /// How far a partner already has a partition's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Reach {
-    /// Which partition.
+    /// The partition's number.
     pub partition: u32,
-    /// The highest offset that it was served or has signed for. It may have skipped lower ones.
+    /// The highest offset that the partner was served or has signed for. It may have skipped lower offsets.
     pub last_offset: Option<Offset>,
     /// The offset that the partition's next record gets.
     pub end_offset: Offset,

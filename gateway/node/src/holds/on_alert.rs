@@ -1,6 +1,7 @@
 //! Places the holds that topics ask for with `waybill.hold.on.alert`.
 //!
-//! The leader of the organisation's ledger does it. It decides from the ledgers alone, so another node can take over at any point.
+//! The leader of the organisation ledger does this. It decides from the ledgers alone, so another node can take over at
+//! any point.
 
 use super::{HoldScope, place};
 use crate::ledgers::{Changes, Ledgers};
@@ -11,7 +12,8 @@ use waybill_ledger::findings::Subject;
 use waybill_ledger::organisation::alerts::Alert;
 use waybill_types::{OrgId, TopicId};
 
-/// What a partner does too much of. That it is slow is no reason to pause it.
+/// The detector's features that can lead to a hold. Both measure volume, because slowness is no reason to pause a
+/// partner.
 const FEATURES: [&str; 2] = ["pulled_bytes", "sent_bytes"];
 /// An alert that has not been repeated for this long places no hold, for instance when the setting has just been turned on.
 const RECENT_MS: u64 = 10 * 60_000;
@@ -39,7 +41,7 @@ pub async fn follow(ledgers: Ledgers) {
     }
 }
 
-/// False if one of them has to be tried again.
+/// Places the holds that current alerts ask for. Returns false if any must be tried again.
 async fn place_due(ledgers: &Ledgers) -> bool {
     let now_ms = ledgers.now_ms();
     let current: Vec<_> =
@@ -47,7 +49,7 @@ async fn place_due(ledgers: &Ledgers) -> bool {
     let mut is_done = true;
     for alert in &current {
         let Some((topic, partner, scope)) = due(ledgers, alert) else { continue };
-        // Every organisation can read the reason, and what the detector has learned is ours alone.
+        // Keep the reason vague: every organisation can read it, and the detector's findings are ours alone.
         let reason = format!("unusual behaviour (alert {})", alert.id);
         if let Err(error) = place(ledgers, topic, partner, scope, &reason, "waybill.hold.on.alert").await {
             tracing::warn!(alert = alert.id, %partner, %error, "the hold that an alert asks for is not placed yet");

@@ -8,7 +8,8 @@ use waybill_consensus::node::{Lack, Node, Outstanding};
 use waybill_types::plural::count;
 use waybill_types::{LedgerId, OrgId};
 
-/// A hub can have hundreds of partners that are away, and the sentences travel in a response's headers.
+/// The most sentences that are shown. A hub can have hundreds of partners that are away, and the sentences travel in a
+/// response's headers.
 const SENTENCES_MAX: usize = 10;
 const LEDGERS_NAMED_MAX: usize = 3;
 

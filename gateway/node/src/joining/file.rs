@@ -1,4 +1,4 @@
-//! A short list in a file of the data directory, with a checksum.
+//! Stores a short list in a file of the data directory, with a checksum.
 
 use bytes::Bytes;
 use std::io::{self, ErrorKind};
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use waybill_storage::files::{self, Readers};
 use waybill_types::Codec;
 
-/// Our disk has not taken a list. The list in memory is unchanged.
+/// A list could not be written to our disk. The list in memory is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[error("{} cannot be written: {error}", .file.display())]
 pub struct SaveError {
@@ -37,7 +37,7 @@ impl ListFile {
         })
     }
 
-    /// Durable when it returns.
+    /// Replaces the stored list, which is durable when this returns.
     pub fn save<T: Codec>(&self, list: Vec<T>) -> Result<(), SaveError> {
         let list = list.to_bytes();
         let mut saved = Ok(());

@@ -1,4 +1,4 @@
-//! The codes that this node has issued. It has their public keys only.
+//! Tracks the invitation codes that this node has issued. The node keeps only their public keys.
 
 use super::file::{ListFile, SaveError};
 use parking_lot::Mutex;
@@ -7,17 +7,18 @@ use waybill_identity::invitation::{Invitation, Pin, VALID_MS_MAX};
 use waybill_identity::proposal::LIFETIME_MS;
 use waybill_types::{Digest, NodeId, OrgId, PublicKey, codec_enum, codec_struct};
 
-/// Including those that are used or withdrawn. They are remembered for as long as a proposal lasts after they expire.
+/// The most codes that a node remembers, including used and withdrawn ones. After a code expires, it is remembered for
+/// the lifetime of a proposal.
 const ISSUED_MAX: usize = 4096;
-/// The command's clock is read at another moment than the node's.
+/// The tolerance on a code's expiry, because the command reads its clock at another moment than the node.
 const CLOCK_SLACK_MS: u64 = 60 * 60 * 1000;
 
 /// A code, and what has become of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issued {
-    /// What it is for.
+    /// The invitation that the code stands for.
     pub invitation: Invitation,
-    /// Its [words](Invitation::words).
+    /// The invitation's [words](Invitation::words), as text.
     pub words: String,
     /// Who has used it.
     pub usage: Usage,
@@ -29,11 +30,11 @@ codec_struct!(Issued { invitation, words, usage, is_signed });
 /// Whether a code is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
-    /// Not yet. It may have expired.
+    /// The code has not been used yet. It may have expired.
     Unused,
     /// The operator has taken it back.
     Withdrawn,
-    /// From now on it serves only this node.
+    /// A guest has used the code, which from now on works only for this node of the guest.
     Used {
         /// The guest's node.
         node: NodeId,
@@ -67,25 +68,25 @@ pub enum CodeError {
     NotSaved(#[from] SaveError),
 }
 
-/// Every change is on the disk before it counts.
+/// The codes that this node has issued. Every change is on the disk before it takes effect.
 pub struct Invitations {
     file: ListFile,
     issued: Mutex<Vec<Issued>>,
 }
 
 impl Invitations {
-    /// Loads those in a node's data directory.
+    /// Loads the issued codes from a data directory.
     pub fn open(dir: &Path) -> Self {
         let file = ListFile(dir.join("invitations"));
         Invitations { issued: Mutex::new(file.load()), file }
     }
 
-    /// All of them, oldest first.
+    /// Returns all issued codes, oldest first.
     pub fn all(&self) -> Vec<Issued> {
         self.issued.lock().clone()
     }
 
-    /// The one with this key.
+    /// Returns the code with this public key.
     pub fn find(&self, key: &PublicKey) -> Option<Issued> {
         self.issued.lock().iter().find(|issued| issued.invitation.key == *key).cloned()
     }

@@ -1,11 +1,11 @@
-//! What a node keeps while organisations and nodes join or leave.
+//! Holds the state that a node keeps while organisations and nodes join or leave.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `invitations` | the codes that this node has issued, and who has used them |
 //! | `proposals` | the changes of the network that wait for signatures |
-//! | `spreading` | passes those on to other nodes, and takes signed ones to the system ledger |
-//! | `file` | how both lists are stored |
+//! | `spreading` | passing proposals on to other nodes, and submitting signed ones to the system ledger |
+//! | `file` | how the lists of invitations and proposals are stored |
 
 mod file;
 mod invitations;

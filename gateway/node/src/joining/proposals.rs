@@ -1,4 +1,4 @@
-//! The changes of the network that wait for signatures, as this node knows them.
+//! Keeps this node's list of the changes of the network that wait for signatures.
 
 use super::file::{ListFile, SaveError};
 use crate::ledgers::Ledgers;
@@ -15,15 +15,16 @@ use waybill_ledger::roster::{ChangeError, MissingSignatures, Roster};
 use waybill_links::Service;
 use waybill_types::{Codec, Digest, NetworkChange, OrgId, Signature};
 
-/// Each is on the disk before another node is told that it has arrived.
+/// The proposals that this node knows. Each is on the disk before another node is told that it has arrived.
 pub struct Proposals {
     pub(super) ledgers: Ledgers,
     identity: Arc<Identity>,
     file: ListFile,
     docket: Mutex<Reviewed>,
-    /// Why the system ledger has not taken a signed one.
+    /// For each fully signed proposal that the system ledger has not taken, the reason why.
     pub(super) obstacles: Mutex<BTreeMap<Digest, String>>,
-    /// Has the one that was last changed at this node, as opposed to learned from another.
+    /// Signals every change. Its value is the proposal that was last changed at this node, as opposed to learned from
+    /// another.
     pub(super) changed: watch::Sender<Option<Digest>>,
 }
 
@@ -33,13 +34,13 @@ struct Reviewed(Docket, Option<(u64, u64)>);
 /// What our organisation's root adds to a proposal.
 #[derive(Clone, Debug)]
 pub struct Approval {
-    /// Its signature of the change.
+    /// The root's signature of the change.
     pub consent: Signature,
     /// See [`Proposal::certificate`].
     pub certificate: Option<(Bytes, Signature)>,
 }
 
-/// A proposal, for people.
+/// A proposal, described for operators.
 #[derive(Clone, Debug)]
 pub struct Pending {
     /// The proposal and its standing.
@@ -71,7 +72,7 @@ pub enum ProposalError {
         "the network hides its members, so only its core removes an organisation or changes another's role: ask it"
     )]
     OnlyCore,
-    /// It has passed, expired or been declined.
+    /// The proposal has passed, expired or been declined.
     #[error("this change is no longer pending: see `waybill status`")]
     NotPending,
     /// Our disk has failed.
@@ -80,7 +81,7 @@ pub enum ProposalError {
 }
 
 impl Proposals {
-    /// Loads those in a node's data directory, and takes others' from now on.
+    /// Loads the proposals from a data directory, and starts accepting proposals from other nodes.
     pub fn open(ledgers: Ledgers, identity: Arc<Identity>, dir: &Path) -> Arc<Self> {
         let file = ListFile(dir.join("proposals"));
         let node = ledgers.consensus.clone();
@@ -90,7 +91,8 @@ impl Proposals {
         let taking = proposals.clone();
         node.services().register_blocking(Service::NetworkChange, move |from, request| {
             let proposal = Proposal::from_bytes(&request).ok()?;
-            // Whether it fits would tell a hidden member who is in the network.
+            // A hidden member may only propose changes to itself. Whether another proposal fits would tell it who is in
+            // the network.
             if taking.ledgers.system().is_hidden(&from.org) && *proposal.subject() != from.org {
                 return None;
             }
@@ -150,12 +152,12 @@ impl Proposals {
         self.merge(proposal, true).map(drop)
     }
 
-    /// All of them, including declined ones.
+    /// Returns all proposals, including declined ones.
     pub fn all(&self) -> Vec<Filed> {
         self.with_docket(|docket, _| docket.all().cloned().collect())
     }
 
-    /// Those that can still pass, oldest first, and each change once.
+    /// Returns the proposals that can still pass, oldest first, with only one for each change.
     pub fn pending(&self) -> Vec<Pending> {
         let mut alive: Vec<_> = self.all().into_iter().filter(Filed::can_pass).collect();
         alive.sort_by_key(|filed| filed.proposal.made_ms);

@@ -1,6 +1,7 @@
-//! Passes proposals on to those who must sign them, and takes signed ones to the system ledger. Does nothing while there are none.
+//! Passes proposals on to the nodes that must sign them, and submits signed ones to the system ledger.
 //!
-//! Every node that has a proposal does both, so neither needs the sponsor or any one approver to stay up.
+//! Every node that has a proposal does both, so neither step needs the sponsor or any one approver to stay up. While
+//! there are no proposals, this module does nothing.
 
 use super::Proposals;
 use crate::ledgers::Ledgers;
@@ -18,12 +19,12 @@ use waybill_types::{Codec, Digest, NetworkChange, NodeId, Outcome, Rejection};
 /// How often to look for nodes that have come back, while there are proposals.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node that does not take a proposal is behind, or runs an earlier release.
+/// The pause after a node has not taken a proposal, which means that it is behind or runs an earlier release.
 const OFFER_AGAIN_AFTER: Duration = Duration::from_secs(10);
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long others leave a signed change to the node that has added the last signature.
 const STEP_IN_AFTER: Duration = Duration::from_secs(5);
-/// Each attempt that the state machine rejects stays on the ledger.
+/// The pause after a rejection. It is long, because each rejected attempt stays on the ledger.
 const AFTER_REJECTION: Duration = Duration::from_secs(600);
 
 /// Why a fully signed change is not in force.
@@ -38,14 +39,15 @@ pub enum OrderError {
     /// The state machine refuses it.
     #[error("too few replicas of the system ledger would be left: let others join first")]
     Rejected,
-    /// The same at a hidden member, which does not know all numbers.
+    /// The state machine refuses the change of a hidden member, which does not know all node numbers and may have
+    /// chosen one that is in use.
     #[error(
         "the core refuses it, probably since a hidden member's node has the new node's number: decline it, and create the node again"
     )]
     NumberTaken,
 }
 
-/// Orders a change that the roster accepts, and waits until it is in force at this node.
+/// Sequences a change that the roster accepts, and waits until it is in force at this node.
 pub async fn order(ledgers: &Ledgers, change: NetworkChange) -> Result<(), OrderError> {
     let before = ledgers.system().roster().revision();
     let deadline = Instant::now() + ORDER_TIMEOUT;
@@ -71,7 +73,7 @@ pub async fn follow(proposals: Arc<Proposals>) {
 #[derive(Default)]
 struct Told {
     taken: BTreeMap<Digest, Proposal>,
-    /// After it has not taken one.
+    /// The end of the pause that follows when the node has not taken a proposal.
     pause_until: Option<Instant>,
 }
 
@@ -84,7 +86,7 @@ async fn spread(proposals: &Proposals) {
         let all = proposals.all();
         let roster = node.roster();
         let connected: BTreeSet<_> = node.connected().into_iter().collect();
-        // One that comes back is told everything again, since it may have lost its file.
+        // A node that comes back is told everything again, since it may have lost its file.
         told.retain(|peer, _| connected.contains(peer));
         for peer in connected {
             told.entry(peer).or_default();
@@ -93,7 +95,7 @@ async fn spread(proposals: &Proposals) {
             let org = roster.owner(*peer)?;
             let concerns = |filed: &&Filed| {
                 let is_party = org == filed.proposal.subject() || roster.owner(filed.proposal.sponsor) == Some(org);
-                // Of a past one only the certificate matters, to the node that hands it over.
+                // A past proposal matters only for its certificate, which the sponsor's node hands over.
                 if filed.standing == Standing::Past {
                     *peer == filed.proposal.sponsor
                 } else {

@@ -1,4 +1,6 @@
-//! One-off misdeeds, aimed at the first batch of a topic's first partition. The outcome of each is logged.
+//! Carries out one-off misdeeds for tests, and logs the outcome of each.
+//!
+//! Every attempt is aimed at the first batch of a topic's first partition.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Plans the changes of names on the organisation's ledger. Under rules 0.4 each replaces only the entry that it was planned from, so a
-//! gateway that is behind cannot undo another's.
+//! Plans the changes of names on the organisation ledger.
+//!
+//! Under rules 0.4, each change replaces only the entry from which it was planned, so a gateway that is behind cannot
+//! undo another gateway's change.
 
 use super::facts::{Found, granted_name, prefix_entry};
 use super::rules::{Facts, Meaning, Use, decide};
@@ -42,7 +44,7 @@ impl Names<'_> {
         Some(self.binding(name, target, topic, by_client(&facts)))
     }
 
-    /// Binds a name at an operator's order, for writes too.
+    /// Binds a name at an operator's command. Such a binding allows writes too.
     pub fn bind(&self, name: &str, topic: PartnerTopic) -> Vec<NameChange> {
         vec![NameChange::Free(name.to_owned()), self.binding(name, None, topic, BoundBy::Operator)]
     }
@@ -126,7 +128,7 @@ impl Names<'_> {
         bindings.chain(reservations).chain([NameChange::Upgraded]).collect()
     }
 
-    /// The name keeps the id under which clients know it: some never accept another.
+    /// Plans a binding. The name keeps the id under which clients know it, because some clients never accept another.
     fn binding(&self, name: &str, was: Option<NameTarget>, topic: PartnerTopic, by: BoundBy) -> NameChange {
         if !self.system.rules().know_acceptance() {
             return NameChange::Bind(BindName { name: name.to_owned(), topic });
@@ -137,7 +139,7 @@ impl Names<'_> {
         replacement(name, was, NameTarget::Bound(Binding { topic, by, shown_as }))
     }
 
-    /// For a name without an entry.
+    /// Plans the reservation of a name that has no entry on the organisation ledger.
     fn reservation(&self, name: &str, awaited: Option<AwaitedTopic>) -> NameChange {
         if self.system.rules().know_acceptance() {
             return replacement(name, None, NameTarget::Reserved(awaited));

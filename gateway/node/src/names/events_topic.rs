@@ -1,14 +1,15 @@
-//! The name and id under which clients read the organisation's events.
+//! Defines the name and id of the topic from which clients read the organisation's events.
 
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
 
-/// Its name.
+/// The name of the events topic.
 pub const NAME: &str = "__waybill_events";
-/// Its id, in every organisation. A partner can give a topic any id, so one that has this id is ignored.
+/// The id of the events topic, in every organisation. A partner can give its own topic any id, so a partner's topic
+/// with this id is ignored.
 pub const ID: TopicId = TopicId(*b"__waybill_events");
 
-/// The error for an attempt to create, write, change or share it.
+/// Returns the error for an attempt to create, write, change or share the events topic.
 pub fn read_only(refusal: Refusal) -> Failure {
     Failure::new(
         refusal,

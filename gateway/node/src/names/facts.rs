@@ -1,4 +1,4 @@
-//! Looks up on the two ledgers what the [rules](super::rules) ask about a name.
+//! Gathers the facts that the [rules](super::rules) need about a name, from the system and organisation ledgers.
 
 use super::rules::{Facts, Sharing, Trust, Use, is_own_state};
 use super::{Names, PlainNames, events_topic};
@@ -23,7 +23,8 @@ pub(super) struct Found<'a> {
 
 impl Names<'_> {
     pub(super) fn look_up(&self, name: &str, wanted: Use) -> Found<'_> {
-        // Clients get schemas only through the topic that these describe, whose ACLs then apply.
+        // Schema topics are left out: clients get schemas only through the topic that they describe, whose ACLs then
+        // apply.
         if let Some(own) = self.system.topic_of(self.org, name).filter(|own| described_by(&own.name).is_none()) {
             return Found { facts: Facts { is_own: true, ..Facts::default() }, topic: Some(own), ..Found::default() };
         }

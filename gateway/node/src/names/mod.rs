@@ -1,18 +1,18 @@
 //! Resolves topic names for this organisation's clients.
 //!
-//! The first use of a partner's topic binds its name, so that no partner can change the meaning later. A name that resolves to nothing
-//! can be *awaited*: a client has asked for it, and it appears as an empty topic.
+//! The first use of a partner's topic binds its name, so that no partner can change the meaning later. A name that
+//! resolves to nothing can be *awaited*: a client has asked for it, and it appears as an empty topic.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `rules` | what a name means for one use: one pure function |
+//! | `rules` | what a name means for one use, as one pure function |
 //! | `facts` | what the ledgers say about a name |
 //! | this one | topics as clients know them: their names and ids |
 //! | `changes` | binding, reserving and awaiting names |
 //! | `naming` | names on a running node, and the errors that clients get |
-//! | `pauses` | the names that are not bound for a while, after a failure |
+//! | `pauses` | the names whose binding is paused after a failure |
 //! | [`upkeep`] | prefixes, the switch to rules 0.4, and what operators are told |
-//! | [`events_topic`] | the name of the organisation's events |
+//! | [`events_topic`] | the name of the topic with the organisation's events |
 
 mod changes;
 pub mod events_topic;
@@ -41,11 +41,12 @@ use waybill_types::{Codec, LedgerId, OrgId, TopicId};
 /// Which partners' topics clients can use by their plain names: `plain.names.of.partners`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlainNames {
-    /// Clients read those of every accepted partner, and write to those of the core.
+    /// Clients can read the topics of every accepted partner by their plain names, and write to those of the core.
     Unset,
-    /// Those of every partner.
+    /// Clients can use the plain names of every partner's topics.
     All,
-    /// Only those of these partners. Other partners' topics need the full name, such as `acme.orders`.
+    /// Clients can use plain names only for these partners' topics. Other partners' topics need the full name, such as
+    /// `acme.orders`.
     Of(Vec<OrgId>),
 }
 
@@ -173,9 +174,9 @@ pub enum UnresolvedName {
     Declined(PartnerTopic),
     /// A write must wait until this partner grants it.
     NotGranted(OrgId),
-    /// It is a plain name of this topic that carries no writes.
+    /// The name is a plain name of this partner's topic, under which clients may not write.
     NotForWrites(PartnerTopic),
-    /// It is one organisation's full name, and bound to this topic of another.
+    /// The name is a full name of one organisation, but is bound to this topic of another organisation.
     Suspended(PartnerTopic),
 }
 
@@ -189,7 +190,8 @@ pub struct Names<'a> {
     shown_ids: &'a ShownIds,
 }
 
-/// The topics of ids that clients were given in place of the real ones. It only saves a search, which a Fetch would make for each topic.
+/// Maps the ids that clients were given to the topics' real ids. It is only a cache, which saves a Fetch a search for
+/// each topic.
 #[derive(Default)]
 pub struct ShownIds(DashMap<TopicId, TopicId>);
 
@@ -303,7 +305,8 @@ impl<'a> Names<'a> {
         self.system.response_to_topic(self.org, &topic.owner, &topic.name).is_none().then(|| topic.clone())
     }
 
-    /// A name keeps the id that clients first saw. Otherwise only the plain name has the real one.
+    /// Returns the id that clients see for a topic under this name. A name keeps the id that clients first saw.
+    /// Otherwise only the plain name has the real id.
     fn shown_id(&self, topic: &Topic, name: &str, known_as: &str) -> TopicId {
         let is_upgraded = self.is_upgraded();
         let kept = |name: &str| match self.organisation.meaning(name)? {
@@ -313,7 +316,8 @@ impl<'a> Names<'a> {
         if let Some(id) = kept(name) {
             return id;
         }
-        // Under earlier rules the listed name has it, as at gateways that still run an earlier release.
+        // Under earlier rules the listed name has the real id, as it does at gateways that still run an earlier
+        // release.
         let is_first = name == if is_upgraded { &topic.name } else { known_as };
         let is_taken =
             || self.organisation.names_of(&partner_topic(topic)).iter().any(|other| kept(other) == Some(topic.id));

@@ -1,4 +1,6 @@
-//! The names of an organisation on a running node: snapshots of them, and their bindings on its ledger.
+//! Provides the organisation's names on a running node.
+//!
+//! It hands out snapshots for resolving names, and records bindings on the organisation ledger.
 
 use super::pauses::BindingPauses;
 use super::rules::{Sharing, Use};
@@ -110,7 +112,7 @@ impl Naming {
         Ok(self.alter(Vec::from_iter(change)).await?)
     }
 
-    /// Orders changes that [`Names`] has planned.
+    /// Sequences the changes that [`Names`] has planned.
     pub async fn alter(&self, changes: Vec<NameChange>) -> Result<(), Failure> {
         alter(&self.ledgers, changes).await
     }
@@ -185,7 +187,7 @@ impl Names<'_> {
     }
 }
 
-/// Orders changes of names on the organisation's ledger.
+/// Sequences changes of names on the organisation ledger.
 pub(crate) async fn alter(ledgers: &Ledgers, changes: Vec<NameChange>) -> Result<(), Failure> {
     if changes.is_empty() {
         return Ok(());

@@ -1,7 +1,7 @@
-//! Keeps clients from waiting in every request for a name that the organisation's ledger is slow to bind.
+//! Keeps clients from waiting in every request for a name that the organisation ledger is slow to bind.
 //!
-//! A pause concerns only the names that were tried. If it held for all, a client could write to another partner's topic
-//! without binding its name. After a revocation, that client would go on writing to a new topic of our own.
+//! A pause covers only the names that were tried. If it covered all names, a client could write to another partner's
+//! topic without binding its name. After a revocation, that client would go on writing to a new topic of our own.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -1,4 +1,6 @@
-//! What a name means for one use. [`decide`] is the table in `docs/concepts/names.md`, row by row.
+//! Decides what a name means for one use.
+//!
+//! [`decide`] implements the table in `docs/concepts/names.md`, row by row.
 
 use waybill_ledger::organisation::{AclOperation, BoundBy};
 
@@ -47,7 +49,8 @@ pub(super) struct Facts {
     pub is_bound_to_third_party: bool,
     /// A partner's rule names both the topic and us. Only needed for [`Use::Create`].
     pub is_granted_exactly: bool,
-    /// Of the partner's topic that it is bound to, that has this full name, or that was first shared under this plain name.
+    /// Whether we can use the partner's topic that the name could mean: the topic to which it is bound, whose full name
+    /// it is, or that was first shared under this plain name.
     pub sharing: Sharing,
     /// How far that partner is trusted with plain names.
     pub trust: Trust,
@@ -96,7 +99,7 @@ pub(super) enum Meaning {
     Suspended,
 }
 
-/// The first rule that applies counts.
+/// Returns what a name means, by the first rule that applies.
 pub(super) fn decide(facts: &Facts, wanted: Use) -> Meaning {
     let Facts { is_full, is_reserved, is_awaited, bound_by, sharing, trust, .. } = *facts;
     if facts.is_own {
@@ -125,7 +128,7 @@ pub(super) fn decide(facts: &Facts, wanted: Use) -> Meaning {
     }
     let carries_writes = match bound_by {
         Some(BoundBy::Operator | BoundBy::Upgrade) => true,
-        // Without this binding, a write would have stayed at home.
+        // Without this binding, a write would have gone to a topic of our own.
         Some(BoundBy::WaitingClient) => trust == Trust::Listed,
         None if is_reserved => return Meaning::Free,
         None if is_awaited && trust != Trust::Listed && (wanted == Use::Write || !reads) => return Meaning::Free,

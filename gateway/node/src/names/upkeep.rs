@@ -1,4 +1,6 @@
-//! Keeps the organisation's names in step with the network, and tells operators where a name no longer leads where it seems to.
+//! Keeps the organisation's names in step with the network.
+//!
+//! It also tells operators where a name no longer leads to the topic that it seems to mean.
 
 use super::rules::{Meaning, Sharing, Trust, Use, decide};
 use super::{Names, Naming, UnresolvedName, partner_topic};
@@ -10,7 +12,7 @@ use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
 
-/// Each look goes over all topics, so changes gather for this long.
+/// The pause in which changes accumulate, because each pass goes over all topics.
 const PAUSE: Duration = Duration::from_millis(250);
 /// Keeps a command of the organisation's ledger near a megabyte.
 const CHANGES_AT_ONCE: usize = 1_000;
@@ -18,7 +20,7 @@ const CHANGES_AT_ONCE: usize = 1_000;
 /// A plain name under which writes reach a partner, although neither `waybill access name` nor a setting says so.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutgoingName {
-    /// The name.
+    /// The plain name, as clients use it.
     pub name: String,
     /// Where the writes go.
     pub topic: PartnerTopic,
@@ -26,7 +28,9 @@ pub struct OutgoingName {
     pub is_from_earlier_rules: bool,
 }
 
-/// Must not begin before the node has caught up, or it would take a partner's name for an unused prefix.
+/// Updates the names after each change of the system ledger.
+///
+/// It must not start before the node has caught up, or it would mistake a partner's name for an unused prefix.
 pub async fn follow(naming: Naming) {
     let mut changes = naming.ledgers.consensus.system_changed();
     let mut told = BTreeSet::new();

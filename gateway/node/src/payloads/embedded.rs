@@ -1,4 +1,4 @@
-//! A connector in this process. Our own replica submits its batches.
+//! Implements `Payloads` for a connector in this process, whose batches our own replica submits.
 
 use super::{Payloads, Submitted, Submitter};
 use bytes::Bytes;
@@ -72,7 +72,8 @@ fn submit(replica: &ReplicaHandle, send: SendEntry, stored: Stored) -> Result<Su
     }))
 }
 
-/// What a producer is told. Kafka's codes cannot tell all causes apart, so the log has the cause.
+/// Converts a failed submission into the error for the producer. Kafka's codes cannot tell all causes apart, so the
+/// cause is logged.
 fn refusal(ledger: LedgerId, error: SubmitError) -> Refusal {
     tracing::debug!(%ledger, %error, "a batch has no outcome");
     match error {

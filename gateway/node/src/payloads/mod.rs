@@ -1,4 +1,6 @@
-//! The organisation's connector as requests use it. Whether it is embedded or a separate process shows nowhere else.
+//! This is the interface through which clients' requests use the organisation's connector.
+//!
+//! It hides from its callers whether the connector is embedded or runs as a separate process.
 
 mod embedded;
 mod records;
@@ -29,7 +31,7 @@ pub trait Payloads: Send + Sync {
     /// Resolves when the canonical batch made up of `parts` is as durable as `keeping` asks.
     fn keep(&self, parts: Vec<Bytes>, keeping: Keeping) -> BoxFuture<'_, Result<Stored, KeepError>>;
 
-    /// The way to a partition's ledger for batches that this connector has kept.
+    /// Returns the function that submits this connector's stored batches to a partition's ledger.
     fn submitter(&self, replica: ReplicaHandle) -> Submitter;
 
     /// Gets permitted batches in the order asked for, each verified against the ledger.
@@ -68,7 +70,7 @@ pub trait Payloads: Send + Sync {
 /// Submits batches in the order of the calls, and never waits.
 pub type Submitter = Box<dyn Fn(entry::SendEntry, Stored) -> Result<Submitted, Refusal> + Send + Sync>;
 
-/// Resolves when a submitted batch is on the ledger, or has failed. The batch goes on if this is dropped.
+/// Resolves when a submitted batch is on the ledger, or has failed. Dropping the future does not cancel the submission.
 pub type Submitted = BoxFuture<'static, Result<Executed, Refusal>>;
 
 /// How many of these batches to request from the connector together. At least one, unless there are none.
@@ -82,7 +84,8 @@ pub fn at_once(entries: &[Arc<BatchEntry>]) -> usize {
     fitting.count()
 }
 
-/// A freshly stored batch is still in two pieces, header and records, which are used without copying.
+/// Returns a verified payload as a canonical batch. A freshly stored batch is still in two pieces, header and records,
+/// which are used without copying.
 pub fn canonical(verified: &Verified) -> Result<Canonical, BatchError> {
     if let Some(plaintext) = verified.plaintext() {
         return Canonical::from_stored(plaintext.clone());

@@ -1,5 +1,6 @@
-//! Reads records for the APIs that need them. Slow reads run on blocking threads, so that they do not delay other
-//! clients.
+//! Reads the records of a batch for the APIs that need them.
+//!
+//! Slow reads run on blocking threads, so that they do not delay other clients.
 
 use std::sync::LazyLock;
 use tokio::sync::Semaphore;
@@ -28,7 +29,7 @@ pub async fn with_records<T: Send + 'static>(
     with_records_at_length(batch, look).await
 }
 
-/// The same, for work that is slow also on a small batch.
+/// Like `with_records`, but always on a blocking thread. It is for work that is slow even on a small batch.
 pub async fn with_records_at_length<T: Send + 'static>(
     batch: &Canonical,
     look: impl FnOnce(&Canonical) -> T + Send + 'static,

@@ -1,9 +1,11 @@
-//! Publishing through a separate connector process. The connector's node submits the batches, because only the node
-//! that holds a payload may announce it.
+//! Implements `Payloads` for a connector that runs as a separate process.
 //!
-//! Requests are sent in sequence, each with everything queued meanwhile, and do not wait for the outcomes of earlier
-//! ones. A producer is acknowledged once our own ledger has its batch. Duplicates and refusals, which add no batch
-//! there, are reported by the connector.
+//! The connector's node submits the batches, because only the node that holds a payload may announce it. Requests go
+//! out one after another, without waiting for earlier outcomes, and each carries everything that was queued since the
+//! last.
+//!
+//! A producer is acknowledged once our own ledger has its batch. Duplicates and refusals add no batch there, so the
+//! connector reports them.
 
 use super::{Payloads, Submitter};
 use bytes::Bytes;
@@ -39,7 +41,7 @@ const GRACE: Duration = Duration::from_secs(2);
 pub struct Separate {
     /// The client of that process.
     pub connector: Arc<SeparateConnector>,
-    /// Where batches are submitted to it.
+    /// The task group in which batches are submitted to the connector.
     pub tasks: Tasks,
 }
 
@@ -83,7 +85,7 @@ impl Payloads for Separate {
     }
 }
 
-/// A ledger entry that waits for its turn.
+/// A batch's `Send` entry that is queued for the next request to the connector.
 struct Waiting {
     send: SendEntry,
     executed: Waiter,
@@ -105,7 +107,8 @@ impl Waiters {
     }
 }
 
-/// Submits the queued batches until the queue closes. The connector reports the outcomes that are pending then.
+/// Submits the queued batches until the queue closes. Outcomes that are still pending then come from the connector's
+/// reports alone.
 async fn drive(Separate { connector, tasks }: Separate, replica: ReplicaHandle, queue: &mut mpsc::Receiver<Waiting>) {
     let waiters = Waiters::default();
     let turns = Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
@@ -125,7 +128,7 @@ async fn drive(Separate { connector, tasks }: Separate, replica: ReplicaHandle, 
     };
     tokio::select! {
         biased;
-        // First, so that it notes the log's end before anything is submitted.
+        // Poll this first, so that it notes the log's end before anything is submitted.
         () = follow(&replica, connector.node(), &waiters) => {}
         () = submit => {}
     }
@@ -168,7 +171,8 @@ async fn answer(
             sleep_until(*until.get_or_insert_with(|| Instant::now() + GRACE)).await;
         }
         if let Ok((Outcome::Appended { base_offset }, _)) = outcome {
-            // Wait so that the next read on this node sees it. If our replica stops, the batch is still on the ledger.
+            // Wait so that the next read on this node sees the batch. If our replica stops, the batch is still on the
+            // ledger.
             let _ = progress.wait_for(|progress| progress.high_watermark > base_offset || progress.halted).await;
         }
         waiters.tell(&commitment, executed(outcome));

@@ -1,5 +1,8 @@
-//! Which partitions an operator has put on one node. All others grow to three replicas once their owner has three nodes.
-//! Also those for which an operator has named a partner's node first, since automatic moves do that too.
+//! Records which partitions an operator has placed by hand.
+//!
+//! It notes those that an operator has put on one node, because all others grow to three replicas once their owner has
+//! three nodes. It also notes those for which an operator has named a partner's node first, because automatic moves do
+//! that too, and the two could not be told apart otherwise.
 
 use tokio::time::Instant;
 use waybill_consensus::node::Node;
@@ -43,7 +46,7 @@ pub async fn note(
     store(ledgers, topic, value, deadline).await
 }
 
-/// Records an operator's reassignments. It comes before the move, which would otherwise be undone at once.
+/// Records an operator's reassignments. Call it before the move, which would otherwise be undone at once.
 pub async fn note_moves(
     ledgers: &Ledgers,
     topic: &Topic,
@@ -78,7 +81,7 @@ pub fn may_be_reassigned(system: &SystemState, topic: &Topic, ledger: LedgerId) 
     })
 }
 
-/// For a partition that is planned for one node.
+/// Whether an operator chose the single node on which a partition is planned.
 pub(super) fn is_placed(node: &Node, system: &SystemState, topic: &Topic, ledger: LedgerId) -> bool {
     has_flag(topic, ledger, ON_ONE_NODE) || was_placed_earlier(node, system, ledger) == Some(true)
 }
@@ -91,7 +94,8 @@ fn flags(topic: &Topic) -> &str {
     topic.policy.settings.iter().find(|(name, _)| name == PLACED_BY_HAND).map_or("", |(_, value)| value)
 }
 
-/// Rules before 0.4 have no such setting. There, only an operator chose one node while three were at hand.
+/// Guesses whether an operator chose the single node under rules before 0.4, which have no such setting. Under those
+/// rules, only an operator chose one node while three were available.
 fn was_placed_earlier(node: &Node, system: &SystemState, ledger: LedgerId) -> Option<bool> {
     let first = system.first_body(ledger)?.config.filter(|config| !config.rules.know_manual_placement())?;
     let are_three_of_ours = |members: &[Member]| {

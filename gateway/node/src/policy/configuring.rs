@@ -1,7 +1,8 @@
-//! Propagates topics' policies to their partitions. The owner records a topic's permissions and settings on the system
-//! ledger, but each partition's state machine follows only the configuration ordered on that partition.
+//! Propagates topics' policies to their partitions.
 //!
-//! Revocations take effect sooner, because gateways and connectors also check the system ledger.
+//! The owner records a topic's permissions and settings on the system ledger, but each partition's state machine
+//! follows only the configuration that was sequenced on that partition. Revocations take effect sooner, because
+//! gateways and connectors also check the system ledger.
 
 use crate::hurrying;
 use crate::names::is_own_state;

@@ -1,5 +1,7 @@
-//! What a topic may be: its name, its [`settings`], its [`ordering`] and the [`placement`] of its replicas. [`configuring`] carries its policy from
-//! the system ledger to its partitions, and [`reachability`] says who cannot share it. [`schema_topics`] gives it a place for its schemas.
+//! Decides what a topic may be: its name, [`settings`], [`ordering`] and the [`placement`] of its replicas.
+//!
+//! [`configuring`] carries a topic's policy from the system ledger to its partitions. [`reachability`] says which
+//! organisations cannot share it, and [`schema_topics`] gives it a place for its schemas.
 
 pub mod by_hand;
 pub mod configuring;
@@ -20,9 +22,9 @@ pub const PARTITIONS_MAX: i32 = 10_000;
 /// A client's request for a new topic.
 #[derive(Clone, Debug)]
 pub struct NewTopic {
-    /// Its name.
+    /// The name that the client asks for.
     pub name: String,
-    /// -1 for the default.
+    /// The number of partitions, or -1 for the default.
     pub partitions: i32,
     /// -1 for the default. A smaller factor is raised to the default, because existing tools ask for 1 or 3.
     pub replication_factor: i16,
@@ -35,7 +37,7 @@ pub struct NewTopic {
 }
 
 impl NewTopic {
-    /// With the defaults, for a client that uses the name.
+    /// Returns a request with all defaults, for a topic that is created because a client uses its name.
     pub fn named(name: &str) -> Self {
         NewTopic {
             name: name.to_string(),

@@ -1,8 +1,8 @@
-//! Keeps the organisation's topics where `waybill.ordering` and their partners require: published if they concern others, and on
-//! replicas of the right kind.
+//! Publishes and moves the organisation's topics as `waybill.ordering` and their partners require.
 //!
-//! Both follow from the ledgers alone, so it does not matter which command, rule or new member made them due, or whether its node
-//! survived.
+//! A topic must be published if it concerns other organisations, and must run on replicas of the right kind. Both
+//! follow from the ledgers alone, so it does not matter which command, rule or new member made a step due, or whether
+//! the node that caused it has survived.
 
 use super::placement::Placer;
 use crate::ledgers::Ledgers;
@@ -78,7 +78,8 @@ pub async fn follow(ledgers: Ledgers) {
     }
 }
 
-/// The only replica of a partition makes it grow itself, since a new node may not have the partition's epochs yet.
+/// Whether this node should take a topic's next step. A partition's only replica makes it grow itself, since a new node
+/// may not have the partition's epochs yet.
 fn is_our_turn(ledgers: &Ledgers, topic: &Topic) -> bool {
     let system = ledgers.system();
     let grows_from_here = |ledger: LedgerId| {
@@ -106,7 +107,7 @@ async fn settle(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
     move_to(ledgers, topic, moves, deadline).await
 }
 
-/// Who should order a partition that is planned for the wrong nodes.
+/// Returns who should sequence a partition, if it is planned for the wrong nodes.
 fn misplaced(ledgers: &Ledgers, system: &SystemState, topic: &Topic, ledger: LedgerId) -> Option<Orderer> {
     let nodes = system.planned(topic, ledger.partition);
     // After a start, this node may know the topic from its organisation's ledger before it has caught up with the system ledger. A move
@@ -169,7 +170,7 @@ async fn move_to(
 pub async fn on_changed(ledgers: &Ledgers, topic: &Topic, deadline: Instant) -> Result<(), Failure> {
     let system = ledgers.system();
     let Some(topic) = system.topic(topic.id) else { return Ok(()) };
-    // `auto` stays with the network when the last partner goes, so only this brings it back.
+    // A topic with `auto` stays with the network when its last partner goes, so only this step returns it to its owner.
     if Ordering::of(&topic.policy.settings) == Some(Ordering::Auto) && !topic.is_shared() {
         let partitions = topic.ledgers().map(|ledger| ledger.partition);
         let elsewhere = partitions.filter(|partition| !system.are_own(&topic.owner, system.planned(topic, *partition)));
@@ -192,8 +193,10 @@ pub async fn on_changed(ledgers: &Ledgers, topic: &Topic, deadline: Instant) -> 
     Ok(())
 }
 
-/// Whether a partition's replicas are no weaker than its topic's ordering, and what this node orders can still reach those for whom it is
-/// meant. Otherwise no batch may be acknowledged.
+/// Whether batches may be acknowledged on a partition.
+///
+/// Its replicas must be no weaker than its topic's ordering, and what this node sequences must still be able to reach
+/// the intended readers.
 pub fn is_in_force(node: &Node, replica: &ReplicaHandle) -> bool {
     let system = node.global().system();
     if !replica.membership().is_of_one_organisation() {
@@ -204,7 +207,8 @@ pub fn is_in_force(node: &Node, replica: &ReplicaHandle) -> bool {
         .is_none_or(|topic| system.due_orderer(topic) != Some(Orderer::Network) && !is_cut_off(node, &system, topic))
 }
 
-/// An organisation that has left the network as a whole keeps its private topics.
+/// Whether this node has left the network, or the topic is frozen. An organisation that has left as a whole keeps its
+/// private topics.
 fn is_cut_off(node: &Node, system: &SystemState, topic: &Topic) -> bool {
     let roster = system.roster();
     roster.member(node.id()).is_none() && roster.owner(node.id()).is_some() || system.is_frozen(topic.id)

@@ -1,6 +1,8 @@
-//! Chooses the nodes that run a partition's replicas: 3f + 1 nodes of different organisations, one or three of its owner's, or those
-//! that a client names. Beside others, an organisation gets several replicas only in a network that began with fewer than four, whose
-//! founders agreed to share trust.
+//! Chooses the nodes that run a partition's replicas.
+//!
+//! They are 3f + 1 nodes of different organisations, one or three of the owner's nodes, or the nodes that a client
+//! names. Where several organisations sequence a partition, each gets only one replica. The exception is a network that
+//! began with fewer than four organisations, whose founders agreed to share trust.
 
 use crate::ledgers::{Ledgers, turn};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +23,8 @@ pub fn default_replication_factor(ledgers: &Ledgers, ordering: Ordering) -> usiz
     default_factor(replicas_max(&system, &nodes_by_organisation(&system, system.roster().core().chain([&ledgers.org]))))
 }
 
-/// Two replicas would tolerate no more than one does, and need both nodes.
+/// Returns how many of an owner's own nodes sequence a partition: one or three. Two would tolerate no more faults than
+/// one, and would need both nodes.
 fn own_factor(nodes: usize) -> usize {
     if nodes >= OWN_FACTOR_MAX { OWN_FACTOR_MAX } else { 1 }
 }
@@ -38,7 +41,7 @@ fn replicas_max(system: &SystemState, organisations: &[Vec<NodeId>]) -> usize {
     }
 }
 
-/// In the order of the organisations' first nodes.
+/// Groups the nodes by organisation, in the order of each organisation's first node.
 fn nodes_by_organisation<'a>(system: &SystemState, organisations: impl Iterator<Item = &'a OrgId>) -> Vec<Vec<NodeId>> {
     let nodes_of = |org| system.roster().nodes_of(org).iter().map(|node| node.id).collect::<Vec<_>>();
     let mut nodes: Vec<_> = BTreeSet::from_iter(organisations).into_iter().map(nodes_of).collect();
@@ -47,7 +50,7 @@ fn nodes_by_organisation<'a>(system: &SystemState, organisations: impl Iterator<
     nodes
 }
 
-/// Who orders a topic's new partitions.
+/// Returns who sequences a topic's new partitions.
 pub fn orderer_of(system: &SystemState, topic: &Topic) -> Orderer {
     let is_auto = Ordering::of(&topic.policy.settings) == Some(Ordering::Auto) && system.rules().know_owner_ordering();
     let has_stayed = topic.partitions.is_empty() || system.are_own(&topic.owner, system.planned(topic, 0));
@@ -64,8 +67,11 @@ pub struct Placer<'a> {
 }
 
 impl<'a> Placer<'a> {
-    /// The owner's node is a replica and the first primary. Under the network's ordering readers and writers that vote come next, and then the
-    /// rest of the core in an order that differs from topic to topic. One that only its parties may see uses as few of those as possible.
+    /// Prepares to place a topic's partitions.
+    ///
+    /// The owner's node is a replica and the first primary. Under the network's ordering, readers and writers that vote
+    /// come next, and then the rest of the core, in an order that differs from topic to topic. A topic that only its
+    /// parties may see uses as few other organisations as possible.
     pub fn new(
         ledgers: &'a Ledgers,
         topic: &Topic,
@@ -102,7 +108,7 @@ impl<'a> Placer<'a> {
     /// A partition's nodes, in the order of their indices.
     pub fn place(&self, partition: u32) -> Vec<NodeId> {
         let ledger = LedgerId::new(self.topic, partition);
-        // A multiple of their number leaves the organisations in their order, and rotates the nodes within each.
+        // A multiple of the number of organisations keeps them in their order, and rotates the nodes within each.
         let mut nodes = spread(&self.organisations, self.factor, turn(ledger) * self.organisations.len());
         replace_slow(self.load, &self.organisations, &mut nodes);
         order_primaries(self.load, ledger, &mut nodes, usize::from(self.organisations.len() > 1));
@@ -110,7 +116,7 @@ impl<'a> Placer<'a> {
     }
 }
 
-/// Organisations get seats in ascending order of this.
+/// Returns an organisation's sort key for a topic. Organisations get seats in ascending order of it.
 fn rank(topic: &Topic, org: &OrgId) -> (bool, bool, [u8; 32]) {
     let lot = Hasher::digest(b"waybill-seats-v1", &[&topic.id.0[..], org.as_str().as_bytes()].concat());
     (*org != topic.owner, !topic.parties().any(|party| party == org), lot.0)

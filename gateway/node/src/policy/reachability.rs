@@ -1,8 +1,10 @@
-//! Refuses grants under which no payload could flow. A reader pulls from each writer, the owner is both, and of any two nodes
-//! that exchange something one must be able to dial the other.
+//! Refuses grants under which no payload could flow.
 //!
-//! An organisation *lacks an address* if partners cannot dial one of its nodes, whether or not that has a connector: each node
-//! also needs a link to the replicas of a ledger that the owner orders.
+//! A reader pulls from each writer, and the owner is both reader and writer. Of any two nodes that exchange something,
+//! one must be able to dial the other.
+//!
+//! An organisation *lacks an address* if partners cannot dial one of its nodes. That applies even to a node without a
+//! connector, because each node also needs a link to the replicas of a ledger that the owner sequences.
 
 use crate::ledgers::Ledgers;
 use std::collections::BTreeSet;
@@ -10,7 +12,7 @@ use waybill_ledger::roster::Roster;
 use waybill_types::access::{Grant, PartnerOperation, TopicPattern};
 use waybill_types::{NodeEntry, OrgId};
 
-/// Two organisations without an address that a change would have exchange a topic's batches.
+/// A change would require two organisations that both lack an address to exchange a topic's batches.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{partner} and {other} cannot exchange {topics}: both have a node without an address that partners can dial, so neither could \
@@ -20,9 +22,9 @@ use waybill_types::{NodeEntry, OrgId};
 pub struct NoPath {
     /// Who would get access.
     pub partner: OrgId,
-    /// The owner, or another partner: a writer if this one is to read, and a reader if it is to write.
+    /// The owner, or another partner: a writer if `partner` is to read, and a reader if it is to write.
     pub other: OrgId,
-    /// The topics.
+    /// The topics that the two could not exchange.
     pub topics: TopicPattern,
     /// Whether the grant is for every organisation.
     pub is_by_wildcard: bool,

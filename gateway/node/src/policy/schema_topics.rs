@@ -1,7 +1,8 @@
-//! Keeps a schema topic beside each of the organisation's topics that asks for one: creates it, gives it those of the topic's settings
-//! that say who holds and orders payloads, and deletes it after the topic.
+//! Keeps a schema topic beside each of the organisation's topics that asks for one.
 //!
-//! All of that follows from the directory alone. Who may use it is the [system ledger's](waybill_ledger::state_machine::SystemState::schema_topic) matter.
+//! This module creates the schema topic, gives it the topic's settings about who holds and sequences payloads, and
+//! deletes it after the topic. All of that follows from the system ledger's state alone. Who may use a schema topic is
+//! decided by the [system ledger's](waybill_ledger::state_machine::SystemState::schema_topic) state machine.
 
 use super::placement::{Placer, orderer_of};
 use super::random_id;
@@ -113,7 +114,8 @@ async fn take(ledgers: &Ledgers, topic: &Arc<Topic>, step: Step) -> Result<(), F
     }
 }
 
-/// It begins on the nodes of the topic's first partition if it can, so that it needs nobody whom the topic does not need.
+/// Plans a schema topic. If it can, it begins on the nodes of the topic's first partition, so that it depends on no
+/// other nodes than the topic does.
 fn plan(ledgers: &Ledgers, topic: &Topic, registry: &OrgId) -> Result<SystemChange, Failure> {
     let system = ledgers.system();
     let id = random_id()?;

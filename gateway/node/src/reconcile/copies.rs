@@ -22,17 +22,17 @@ use waybill_types::conditions::Sealing;
 
 /// The pause after a failure, and while no event would tell of a change.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(2);
-/// A batch in this state is tried again, and is not reported as missing.
+/// The state of a batch that is tried again, but is not reported as missing.
 const QUIETLY: Open = Open::Lacking(Lack::Refused);
 
-/// The batches before `next` that we have signed for are here, or in the lane.
+/// The progress of copying. Every batch before `next` that we have signed for is either here or in the lane.
 #[derive(Default)]
 pub(super) struct Copies {
     pub next: Offset,
     pub lane: Lane,
-    /// What the cursor says. `None` until it is read.
+    /// The offset in the durable cursor, or `None` until that has been read.
     noted: Option<Offset>,
-    /// At the last look.
+    /// The ranges that an operator had given up at the last check.
     given_up: Vec<RangeInclusive<Offset>>,
 }
 
@@ -45,7 +45,7 @@ struct Absent {
 }
 
 impl Work<'_> {
-    /// Never returns.
+    /// Copies received batches whenever an attempt is due. Never returns.
     pub(super) async fn keep_copying(self) {
         let mut wake = self.partition.wake.subscribe();
         let mut hurry = self.all.hurry.subscribe();
@@ -64,7 +64,7 @@ impl Work<'_> {
         }
     }
 
-    /// Looks again for received batches that were here once, in ascending order.
+    /// Puts received batches that have gone missing back into the lane. The ranges must be in ascending order.
     pub(super) fn reopen_received(self, mut missing: Vec<Range<Offset>>) {
         let mut copies = self.partition.copies.lock();
         missing.retain(|offsets| offsets.end <= copies.next);
@@ -76,7 +76,7 @@ impl Work<'_> {
         }
     }
 
-    /// Makes one attempt, if one is due. Returns when the next is.
+    /// Makes one attempt, if one is due. Returns when the next attempt is due.
     async fn copy_next(self) -> Result<Option<Instant>, StepError> {
         let global = self.node.global();
         let notes = &self.connector.progress().copied;
@@ -106,12 +106,13 @@ impl Work<'_> {
         }
         let shortfall = Shortfall::of(&copies.lane);
         self.all.note_shortfall(self.ledger, Origin::Received, shortfall);
-        // Nothing tells us when the replica has caught up with the global ledger, or another node has given batches up.
+        // Poll, because no event tells us when the replica has caught up with the global ledger, or another node has
+        // given batches up.
         let must_look = copies.next <= last || shortfall != Shortfall::default();
         Ok(copies.lane.due_at(began).into_iter().chain(must_look.then(|| began + LOOK_AGAIN_AFTER)).min())
     }
 
-    /// Brings the lane up to date with our receipts, which end before `end`.
+    /// Brings the lane up to date with our receipts, which end before `end`, and returns the attempt that is due.
     fn next_attempt(self, replica: &ReplicaHandle, end: Offset, now: Instant) -> Result<Option<Attempt>, StepError> {
         let reader = &replica.reader;
         let given_up = received::given_up(self.node, self.ledger);
@@ -166,7 +167,7 @@ impl Work<'_> {
         Ok(Outcome { end, open })
     }
 
-    /// Those of the entries that are partners' batches and still wanted. A file that stays for a sink is not copied.
+    /// Filters entries down to the partners' batches that are still wanted. A file that stays for a sink is not copied.
     pub(super) fn wanted_copies(
         self,
         replica: &ReplicaHandle,
@@ -188,7 +189,7 @@ impl Work<'_> {
         Ok(all.filter(|(_, want)| *want != Want::No).collect())
     }
 
-    /// Those that we have signed for, and cannot read here.
+    /// Returns the wanted batches that we have signed for and cannot read here.
     async fn absent(self, wanted: &[(Arc<BatchEntry>, Want)]) -> Result<Vec<Absent>, StepError> {
         let (entries, wants): (Vec<_>, Vec<_>) =
             wanted.iter().filter(|(_, want)| *want > Want::Unsigned).cloned().unzip();
@@ -198,12 +199,13 @@ impl Work<'_> {
         Ok(lacking.map(absent).collect())
     }
 
-    /// Returns those that stay in the lane, by their first offsets.
+    /// Tries to get the absent batches. Returns the first offset of each batch that stays in the lane, with the reason.
     async fn get_absent(self, replica: &ReplicaHandle, absent: Vec<Absent>) -> Result<Vec<(Offset, Open)>, StepError> {
         let asked: Vec<_> = absent.iter().map(|one| one.entry.clone()).collect();
         let acquired = self.acquirer(replica).acquire(&asked).await;
 
-        // They may have gone meanwhile. Without a replica that follows, the stores would not have refused them.
+        // The batches may have been erased or deleted during the transfer. Unless our replica follows the ledger, the
+        // stores have not refused them.
         let wanted = self.wanted_copies(replica, asked.clone())?;
         let is_wanted =
             |entry: &BatchEntry| wanted.binary_search_by_key(&entry.base_offset, |it| it.0.base_offset).is_ok();
@@ -218,7 +220,7 @@ impl Work<'_> {
             let offset = now.entry.base_offset;
             let place = asked.binary_search_by_key(&offset, |entry| entry.base_offset).ok()?;
             let open = match acquired[place] {
-                // Its key is being stored.
+                // The batch has just been copied, and its key is still being stored.
                 Ok(()) => Open::Arriving,
                 Err(lack) => self.why_absent(replica, &absent[place], now.want, lack)?,
             };
@@ -234,7 +236,7 @@ impl Work<'_> {
             return (lack == Lack::Unavailable).then_some(QUIETLY);
         }
         let progress = *replica.progress().borrow();
-        // A later block may erase it.
+        // A replica that is behind must not declare the batch lost, since a later block may erase it.
         let is_behind = progress.behind || progress.executed < self.node.global().whole_height(self.ledger);
         let has_room = self.connector.tally().room(&one.entry.sender) > 0;
         Some(match lack {

@@ -1,4 +1,6 @@
-//! Keeps the connector's [`Tally`] true, and acts when a partner runs out of room or has some again.
+//! Keeps the connector's [`Tally`] of partners' payloads accurate.
+//!
+//! It also raises an alert when a partner runs out of room, and resumes pulling when there is room again.
 
 use super::source::Source;
 use super::{Partition, Reconciler, StepError, Work};
@@ -12,14 +14,17 @@ use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::organisation::partners::PartnerChange;
 use waybill_types::{LedgerId, Offset, OrgId};
 
-/// A crash loses the last seconds of the saved counts, so pulling ahead waits this long for new ones. A node that needs longer has
-/// so much that those seconds do not matter.
+/// How long pulling ahead waits for fresh counts after a start, because a crash loses the last seconds of the saved
+/// counts.
+///
+/// A node that needs longer to count holds so much that those seconds do not matter.
 pub(super) const FIRST_COUNT_AWAITED: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOADING_TIMEOUT: Duration = Duration::from_secs(10);
 /// After each ledger the count rests this many times as long, so it takes at most 5 % of the stores' time.
 const REST: u32 = 19;
-/// A partner that lives at its limit runs into it after every removal.
+/// The shortest interval between alerts about one partner. A partner that stays at its limit hits it again after every
+/// removal.
 const ALERT_EVERY: Duration = Duration::from_secs(600);
 
 /// Counts every ledger after a start, and then those that have lost payloads.
@@ -58,7 +63,8 @@ pub(super) async fn watch(all: Arc<Reconciler>) {
     let mut stopped = BTreeMap::new();
     let mut unstored = HashMap::<OrgId, u64>::new();
     let mut alerted = HashMap::<OrgId, Instant>::new();
-    // A raised budget may not show before. A node that is alone goes on without.
+    // Load the organisation ledger first, or we may not see a raised budget. A node that cannot reach the others goes
+    // on without it.
     let _ = all.node.organisation_barrier(LOADING_TIMEOUT).await;
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
@@ -105,7 +111,7 @@ impl Reconciler {
 }
 
 impl Work<'_> {
-    /// Looks up which of the ledger's payloads the inbox has. Reads none.
+    /// Counts the ledger's payloads that are in the inbox, without reading any, and corrects the tally.
     pub(super) async fn count(self) -> Result<(), StepError> {
         let before = self.connector.tally().of(self.ledger);
         if before.is_empty() && !self.may_have_copies()? {

@@ -1,6 +1,7 @@
-//! Destroys the copies of partners' batches in a topic that an operator has declined and dropped.
+//! Destroys our copies of partners' batches in a topic that an operator has declined and dropped.
 //!
-//! Our own batches there stay, since other readers may need them. So do the ledger's blocks, which are the evidence.
+//! Our own batches in the topic stay, since other readers may need them. The ledger's blocks stay too, because they are
+//! the evidence.
 
 use super::copies::Copies;
 use super::fill::Cursor;
@@ -12,7 +13,9 @@ use waybill_connector::store::{Disposal, Labelled};
 use waybill_types::Offset;
 
 impl Work<'_> {
-    /// `is_done` says that this was carried out since the start, and since the topic was last wanted.
+    /// Destroys the partners' batches of the partition if its topic is dropped.
+    ///
+    /// `is_done` records that this was carried out since the node started, and since the topic was last wanted.
     pub(super) async fn drop_declined(self, source: &Source, is_done: &mut bool) -> Result<bool, StepError> {
         if !self.node.has_dropped(self.ledger.topic) {
             *is_done = false;
@@ -44,14 +47,15 @@ impl Work<'_> {
         {
             self.discard(&[], &Vec::from_iter(listed.iter().map(|it| it.key)), Disposal::Destroy).await?;
         }
-        // The topic may have been accepted again meanwhile.
+        // Reset the cursors again, since the topic may have been accepted again during the removal.
         self.forget_pulls()?;
         self.count().await?;
         *is_done = true;
         Ok(true)
     }
 
-    /// Makes [`fill`](super::fill) and [`copies`](super::copies) begin anew once the topic is accepted again, and pull what we have signed for too.
+    /// Resets the cursors of [`fill`](super::fill) and [`copies`](super::copies). If the topic is accepted again, they
+    /// start from the beginning, and also pull the batches that we have already signed for.
     fn forget_pulls(self) -> Result<(), StepError> {
         let notes = self.connector.progress();
         let filled = notes.filled.read::<Cursor>(self.ledger)?.map_or(0, |(next, _)| next);

@@ -1,4 +1,6 @@
-//! Removes the payloads of dropped files. No client is served them any more, so only sinks delay that.
+//! Removes the payloads of dropped files.
+//!
+//! No client is served those files any more, so only sinks and receipt archives delay the removal.
 
 use super::source::Source;
 use super::{Reconciler, StepError, Work};
@@ -30,8 +32,8 @@ impl Work<'_> {
             done = drops.last().map_or(newest, |last| last.height);
             let _turn = self.all.disposing.acquire().await;
             self.connector.settle().await?;
-            // Destroying a page at a time would copy the later pages again and again, so all are removed first. No erasure
-            // could find an abandoned upload by its name later, so that is destroyed now.
+            // Destroying a page at a time would copy the later pages again and again, so all are removed first.
+            // Abandoned uploads are also destroyed now, because no later erasure could find them by name.
             for disposal in [Disposal::Remove, Disposal::Destroy] {
                 let due = drops.iter().filter(|it| disposal == Disposal::Remove || it.reason == DropReason::Abandoned);
                 for page in reader.pieces(due.map(|dropped| dropped.file), done) {
@@ -75,7 +77,7 @@ impl Work<'_> {
         Ok(entries)
     }
 
-    /// Removes the noted files that no sink waits for any more. True if no others are left.
+    /// Removes the noted files that no sink waits for any more. Returns true if no noted file is left.
     async fn remove_written(self, reader: &Reader) -> Result<bool, StepError> {
         let noted: BTreeSet<Offset> = self.connector.progress().kept.read(self.ledger)?.unwrap_or_default();
         let kept = self.kept_files();
@@ -101,7 +103,7 @@ impl Work<'_> {
         Ok(notes.write(self.ledger, &noted)?)
     }
 
-    /// A batch's payload, if it goes with its file.
+    /// Returns a batch's payload if it must be removed along with its dropped file.
     pub(super) fn discarded(self, entry: &Arc<BatchEntry>) -> Option<Removal> {
         let is_kept = entry.dropped == Some(DropReason::Erased) && self.all.keeps_erased.is_some();
         (entry.is_discarded() && !is_kept).then(|| Removal::of(entry, &entry.version()))

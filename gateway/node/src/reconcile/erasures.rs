@@ -1,10 +1,14 @@
-//! Destroys our copies of erased records and confirms that on the ledger, or states there why the organisation keeps them.
+//! Destroys our copies of erased records, and confirms that on the ledger.
+//!
+//! An organisation that keeps erased records states its reason there instead.
 //!
 //! Whole batches are destroyed at once. A batch that loses single records is first replaced by the
-//! [cleaner](crate::deletion::cleaner). A node has carried out an erasure when its earlier writes are settled, the copies from
-//! producers' retries and from rewrites that were never sequenced are gone, and the stores show nothing else.
+//! [cleaner](crate::deletion::cleaner). A node has carried out an erasure when its earlier writes are settled, the
+//! copies from producers' retries and from rewrites that were never sequenced are gone, and the stores have no other
+//! copy.
 //!
-//! There is no cursor: after a start every erasure is checked again, since the stores may have been restored from a backup.
+//! This step has no cursor. After a start every erasure is checked again, since the stores may have been restored from
+//! a backup.
 
 use super::removal::LISTED_AT_ONCE;
 use super::source::Source;
@@ -42,32 +46,34 @@ const SIBLING_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct State {
     stages: HashMap<Erasure, Stage>,
-    /// How many erasures the partition's state machine had at the last look, and the newest's block.
+    /// The number of erasures in the partition's state machine at the last check, and the height of the newest.
     in_force: (usize, u64),
     /// How far the global ledger had come at the last look at it.
     anchored: Option<Anchored>,
-    /// At the last look. When it rises, an answer may be due where none was.
+    /// Our standing at the last check. When it rises, an answer may become due for erasures that needed none before.
     standing: Standing,
 }
 
-/// What this node can say about a partition's erasures.
+/// This node's part in a partition, which decides whether it must answer erasures.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
-    /// Without a replica it can neither check nor answer.
+    /// The node has no replica that follows the ledger, so it can neither check nor answer.
     #[default]
     NotFollowing,
-    /// The state machine rejects the answer of an organisation that never could read, and others would take that for an attack.
+    /// We do not read the partition, and have signed for nothing there. The state machine rejects the answer of an
+    /// organisation that never could read, and other nodes would treat that as an attack.
     Bystander,
-    /// Its receipts may still be on their way to the ledger.
+    /// We no longer read the partition, but have signed for batches. Our receipts may still be on their way to the
+    /// ledger.
     FormerReader,
     Reader,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Anchored {
-    /// With a replica, which has the erasures from the log start on.
+    /// The global ledger's log start. It is used with a replica, which has the erasures from the log start on.
     LogStart(Offset),
-    /// Without one.
+    /// The global ledger's height. It is used without a replica.
     Height(Height),
 }
 
@@ -75,7 +81,7 @@ enum Anchored {
 enum Stage {
     Seen,
     /// The payloads that the ledger names are gone. Some of the batches are ours, so retries and rewrites may have left
-    /// others.
+    /// other copies.
     Destroyed,
     CarriedOut,
     /// Our organisation's answer is on the ledger, or none is due at our standing.
@@ -84,7 +90,7 @@ enum Stage {
     Void,
 }
 
-/// What is to be destroyed together.
+/// The payloads that have been gathered to be destroyed together.
 #[derive(Default)]
 struct Pending {
     payloads: Vec<Removal>,
@@ -149,7 +155,7 @@ impl Work<'_> {
         if count > 0 && self.all.keeps_erased.is_none() {
             tracing::info!(ledger = %self.ledger, erasures = count, "erased payloads are destroyed");
         }
-        // No ledger takes an answer to an erasure of our own copies.
+        // An erasure of only our own copies counts as answered, since no ledger takes an answer to it.
         let settled = |(erasure, stage): (Erasure, Stage)| match erasure.is_own() && stage > Stage::Seen {
             true => (erasure, Stage::Answered),
             false => (erasure, stage),
@@ -168,7 +174,8 @@ impl Work<'_> {
         if let Some(newest) = destroyed.iter().map(|erasure| erasure.height).max()
             && self.destroy_orphans(replica, orphans, Some(newest)).await?
         {
-            // Until now another node's copy of the ordered batch, or of a rewrite, could still arrive.
+            // Destroy once more: until now, another node's copy of the sequenced batch, or of a rewrite, could still
+            // arrive.
             for (erasure, stage) in self.destroy_erased(source, destroyed).await? {
                 state.stages.insert(erasure, if stage == Stage::Destroyed { Stage::CarriedOut } else { stage });
             }
@@ -179,8 +186,8 @@ impl Work<'_> {
             erased.truncate(2 * ERASURES_MAX);
             *self.partition.erased.lock() = erased;
         }
-        // Every node destroys its own copies, but only one submits the answer. The others cannot see it once they have removed the
-        // batch's evidence, so they then answer too.
+        // Every node destroys its own copies, but only one submits the answer. The other nodes cannot see that answer
+        // once they have removed the batch's evidence, so in that case they answer too.
         let mut unanswered = state.at(Stage::CarriedOut);
         if !self.node.looks_after(self.ledger) {
             let forgotten_before = self.node.global().forgotten(self.ledger)?.map_or(0, |it| it.next_offset);
@@ -232,7 +239,8 @@ impl Work<'_> {
         })
     }
 
-    /// The state machine forgets an erasure when the log start passes it. The global ledger does not.
+    /// Adds new erasures to `state` from every source. The state machine is not enough, because it forgets an erasure
+    /// when the log start passes it. The global ledger does not.
     fn learn_of_erasures(self, source: &Source, state: &mut State) -> Result<(), StepError> {
         let global = self.node.global();
         let in_force = source.replica().map(|replica| replica.reader.erasures()).unwrap_or_default();
@@ -265,7 +273,8 @@ impl Work<'_> {
             || self.node.global().last_received(self.ledger, self.node.org())?.is_some())
     }
 
-    /// Takes erasures as far as they can go now.
+    /// Destroys the payloads of these erasures as far as that is possible now, and returns the stage that each erasure
+    /// has reached.
     async fn destroy_erased(self, source: &Source, seen: Vec<Erasure>) -> Result<Vec<(Erasure, Stage)>, StepError> {
         let mut pending = Pending::default();
         let mut reached = Vec::new();
@@ -312,7 +321,7 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Destroys what has been gathered, if that is at least so much.
+    /// Destroys the gathered payloads, if there are at least `at_least` of them.
     async fn destroy(self, pending: &mut Pending, at_least: usize) -> Result<(), StepError> {
         if pending.payloads.len() + pending.listed.len() >= at_least {
             let payloads = std::mem::take(&mut pending.payloads);
@@ -325,7 +334,8 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Gathers the payloads that have records of an erasure. Returns the stage that it has reached once those are destroyed.
+    /// Gathers the payloads that have records of an erasure. Returns the stage that the erasure reaches once they are
+    /// destroyed.
     async fn find_erased(self, reader: &Reader, erasure: &Erasure, pending: &mut Pending) -> Result<Stage, StepError> {
         let log_start = reader.log_start_offset();
         let mut is_ours = false;
@@ -360,7 +370,8 @@ impl Work<'_> {
                     pending.payloads.extend(Removal::former_of(entry));
                     staying.push(entry);
                     if entry.sender != *self.node.org() {
-                        // Our copy went whole if we could not pull its rewrite at the time.
+                        // Look for the batch again: our copy was removed whole if we could not pull its rewrite at the
+                        // time.
                         self.reopen_received(Vec::from_iter(Some(entry.base_offset..entry.last_offset() + 1)));
                     }
                 } else {
@@ -389,7 +400,8 @@ impl Work<'_> {
         Ok(if is_ours { stage.min(Stage::Destroyed) } else { stage })
     }
 
-    /// The same without a replica. We can no longer pull replacements, so a batch goes whole unless we already have one.
+    /// Like `find_erased`, for a ledger that we no longer follow. We cannot pull replacements, so a batch is destroyed
+    /// whole unless we already have its replacement.
     async fn find_unfollowed(
         self,
         source: &Source,
@@ -398,7 +410,7 @@ impl Work<'_> {
     ) -> Result<Stage, StepError> {
         let last = self.node.global().sent_at(self.ledger, erasure.last)?;
         let end = last.map_or(erasure.last, |batch| *batch.offsets().end()) + 1;
-        // Our own batch may be the only copy of its other records.
+        // Spare our own batch when only single records are erased, since it may be the only copy of its other records.
         let goes = |payload: &Removal| {
             erasure
                 .sender
@@ -415,14 +427,15 @@ impl Work<'_> {
             pending.payloads.extend(erased.filter(goes));
             self.destroy(pending, AT_ONCE).await?;
         }
-        // One of our own names every piece itself.
+        // An erasure of only our own copies already names every piece of a file.
         if !erasure.is_own() {
             self.find_unfollowed_file(erasure, pending).await?;
         }
         Ok(Stage::CarriedOut)
     }
 
-    /// The payloads that the batches at these offsets have got since an erasure, which have only the records that it leaves.
+    /// Returns the payloads that have replaced the batches at these offsets since an erasure. They have only the
+    /// records that the erasure leaves.
     fn replacements(self, erasure: &Erasure, offsets: Range<Offset>) -> Result<HashSet<Commitment>, StepError> {
         let has_survivors = |entry: &&Arc<BatchEntry>| {
             erasure.sender.as_ref() == Some(&entry.sender)
@@ -445,7 +458,8 @@ impl Work<'_> {
         let named = global.sent_at(self.ledger, erasure.last)?;
         let named = named.filter(|batch| erasure.sender.as_ref().is_none_or(|sender| *sender == batch.sender));
         let Some(file) = named.as_ref().and_then(file_of) else { return Ok(()) };
-        // A manifest is the last piece. An upload is named by its first.
+        // A complete file is named by its manifest, which is its last piece. An unfinished upload is named by its first
+        // piece.
         let last = if file < erasure.last { erasure.last } else { Offset::MAX };
         for page in global.sent_pages(self.ledger, file..=last) {
             let pieces = page?.into_iter().filter(|batch| file_of(batch) == Some(file));
@@ -473,8 +487,8 @@ impl Work<'_> {
         }
     }
 
-    /// Whether the ledger does not name what is listed under `key` for a partner's batch. We store only what it names, so that is a
-    /// rewrite from blocks that a takeover has left out.
+    /// Whether the payload listed under `key` for a partner's batch is unknown to the ledger. We store only payloads
+    /// that the ledger names, so it must then be a rewrite from blocks that a takeover has left out.
     fn is_from_a_branch(self, reader: &Reader, entry: &BatchEntry, key: Commitment) -> Result<bool, StepError> {
         // The batch may have been rewritten again between reading its entry and listing.
         let newest = reader.entry_at(entry.base_offset)?;
@@ -482,10 +496,11 @@ impl Work<'_> {
         Ok(!self.connector.is_key_of(key, &named))
     }
 
-    /// Our own payload listed under `key`, if it is a rewrite that was never ordered and has erased records. The batch is replaced already.
+    /// Returns our own payload listed under `key`, if it is a rewrite that was never sequenced and has erased records.
+    /// The batch must have been replaced already.
     ///
-    /// The content decides, because the ledger may still name the payload: the cleaner may have just stored it, or our replica may be
-    /// behind after a restore. No later rewrite can contain erased records.
+    /// The payload's content decides, because the ledger may yet name the payload: the cleaner may have just stored it,
+    /// or our replica may be behind after a restore. No later rewrite can contain erased records.
     async fn unused_rewrite(
         self,
         entry: &BatchEntry,
@@ -500,7 +515,7 @@ impl Work<'_> {
                 Some(batch) => has_erased_records(&batch, entry, erasure).await == Some(true),
                 None => false,
             },
-            // Nobody can use it, and parts of it may be legible.
+            // A corrupt payload is destroyed too: nobody can use it, and parts of it may still be legible.
             Err(StoreError::Corrupt(_)) => true,
             Err(error) => return Err(error.into()),
         };
@@ -518,7 +533,7 @@ impl Work<'_> {
         }
         // We sign the confirmation, so we check instead of trusting the sender.
         let Some(Ok(permit)) = reader.config().map(|config| authorise_sender(&config, self.node.org(), entry)) else {
-            // We may no longer read it, so the copy is of no use.
+            // We are no longer allowed to read the batch, so the copy is of no use.
             let copy: Vec<_> = Removal::all_of(entry).collect();
             return Ok(self.discard(&copy, &[], Disposal::Destroy).await.map(|_| true)?);
         };
@@ -544,7 +559,8 @@ impl Work<'_> {
         })
     }
 
-    /// Those of our erasures that may be answered: all other nodes of the organisation with stores have carried them out too.
+    /// Returns the erasures that we may answer, because all other nodes of the organisation with stores have carried
+    /// them out too.
     async fn erased_everywhere(self, mut erasures: Vec<Erasure>) -> Vec<Erasure> {
         erasures.retain(|erasure| erasure.height <= self.node.global().whole_height(self.ledger));
         // An organisation that keeps its copies has nothing to wait for.

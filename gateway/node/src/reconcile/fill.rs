@@ -1,8 +1,10 @@
-//! Gets what this node must hold and lacks. Every node with a connector holds all of its organisation's batches. One of them pulls
-//! partners' batches ahead, until the organisation's receipt is on the ledger, and as far as their budgets allow. From there on they are
-//! left to [`copies`](super::copies).
+//! Gets the batches that this node must hold and lacks.
 //!
-//! Each sender has its own [lane](super::lane), so one that is away does not delay the others.
+//! Every node with a connector holds all of its organisation's own batches. One of those nodes also pulls partners'
+//! batches ahead, as far as their budgets allow. Once the organisation's receipt for a partner's batch is on the
+//! ledger, [`copies`](super::copies) takes over.
+//!
+//! Each sender has its own [lane](super::lane), so a sender that is away does not delay the others.
 
 use super::lane::{Attempt, Kind, Lane, Open, Outcome};
 use super::source::Source;
@@ -32,14 +34,17 @@ use waybill_types::{LedgerId, Offset, OrgId};
 
 /// How often a busy ledger is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How long a partner's batches collect while they keep coming. Each pull costs a signature, a sync at both ends and evidence on the
-/// ledger. Consumers do not wait for this: what they ask for is pulled at once.
+/// How long a partner's batches accumulate before a pull, while they keep coming.
+///
+/// Each pull costs a signature, a sync at both ends and evidence on the ledger. Consumers do not wait for this, because
+/// the batches that they ask for are pulled at once.
 const PULL_EVERY: Duration = Duration::from_millis(100);
-/// This much is pulled at once, even beside earlier pulls, while the sender still has it in memory.
+/// The amount of new data that is pulled immediately, even beside earlier pulls, while the sender still has it in
+/// memory.
 const PULL_BYTES: u64 = 2 << 20;
-/// How long our own batches collect before they are looked for. Nearly all are here already.
+/// How long our own batches accumulate before we check that they are stored here. Nearly all of them are.
 const VERIFY_EVERY: Duration = Duration::from_millis(500);
-/// A copy of a younger batch of ours may be on its way.
+/// The age below which a copy of one of our batches may still be on its way.
 const COPIED_AFTER_MS: u64 = 1_000;
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -52,7 +57,7 @@ pub(super) type Cursor = (Offset, BTreeMap<OrgId, Offset>);
 enum Need {
     Nothing,
     Get,
-    /// It stays in its lane for this reason.
+    /// The batch stays in its lane for this reason.
     Wait(Open),
 }
 
@@ -66,7 +71,7 @@ struct Pace {
 }
 
 impl Work<'_> {
-    /// Never returns.
+    /// Fills the partition whenever this node follows its ledger. Never returns.
     pub(super) async fn keep_filling(self) {
         let mut wake = self.partition.wake.subscribe();
         let mut has_signed_for_stored = false;
@@ -90,19 +95,21 @@ impl Work<'_> {
                 continue;
             }
             self.all.note_shortfall(self.ledger, Origin::Sent, Shortfall::default());
-            // The sender is the partition's, which outlives this.
+            // The wait cannot fail: the channel's sender belongs to the partition, which outlives this loop.
             let _ = wake.changed().await;
         }
     }
 
-    /// Signs for what is stored here and will not be pulled ahead, which would sign for it too. False if that must be
-    /// asked again when our part in the topic has changed.
+    /// Signs for the stored batches of a partition that we do not pull ahead. Pulling ahead would sign for them anyway.
+    ///
+    /// Returns false if it must be called again when our part in the topic has changed.
     async fn sign_for_stored(self) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
         if self.node.global().system().is_deleted(self.ledger.topic) {
             return Ok(true);
         }
         let Some(replica) = self.node.replica(self.ledger) else {
-            // The ledger does not show that we have batches of it, so it has got no replica. A backup needs one too.
+            // The node may have no replica only because the ledger does not show that we hold batches. Keep one, which
+            // a backup needs too.
             if !self.connector.tally().of(self.ledger).is_empty() {
                 self.node.keep_replica(self.ledger);
             }
@@ -114,18 +121,18 @@ impl Work<'_> {
         unsigned::sign_for_stored(self.node, self.connector, &replica).await.map(|()| true)
     }
 
-    /// Looks again for batches of ours that were here once, in ascending order.
+    /// Puts our own batches that have gone missing back into our lane. The ranges must be in ascending order.
     pub(super) fn reopen(self, failed: Vec<(Range<Offset>, Lack)>) {
         if !failed.is_empty() {
             let mut filling = self.partition.filling.lock();
-            // Later ones have yet to be put into the lane.
+            // Batches beyond `filling.next` will enter the lane anyway.
             let failed = failed.into_iter().filter(|(offsets, _)| offsets.end <= filling.next).collect();
             filling.lanes.entry(self.node.org().clone()).or_default().reopen(failed, Instant::now());
             self.partition.wake.send_replace(());
         }
     }
 
-    /// Returns when this node no longer follows the ledger.
+    /// Gets missing batches as the ledger grows. Returns when this node no longer follows the ledger.
     async fn fill(self, replica: &ReplicaHandle) -> Result<(), StepError> {
         let reader = &replica.reader;
         let notes = &self.connector.progress().filled;
@@ -204,14 +211,15 @@ impl Work<'_> {
             } else if cursor != noted {
                 due_at = due_at.into_iter().chain([note_at]).min();
             }
-            // A hub has thousands of partitions that lack nothing, and its partners come and go all day.
+            // Ignore `hurry` if nothing is missing: a hub has thousands of such partitions, and its partners come and
+            // go all day.
             let lacks_any = self.partition.filling.lock().lanes.values().any(|lane| lane.start().is_some());
             if !lacks_any {
                 hurry.mark_unchanged();
             }
             let executed = async {
                 if self.has_every_new_batch(reader) { upkeep.changed().await } else { progress.changed().await }?;
-                // By then a consumer has pulled what it waits for.
+                // Pause before the next pass, so that a waiting consumer has pulled its batches by then.
                 let is_trickle = deferred.is_some() && now.elapsed() >= STORE_EVERY;
                 sleep_until(if is_trickle { waybill_tasks::next_tick(STORE_EVERY) } else { now + LOOK_EVERY }).await;
                 Ok::<_, RecvError>(())
@@ -253,7 +261,8 @@ impl Work<'_> {
         Ok(entries.len() == PAGE_SIZE)
     }
 
-    /// Whether a lane can make progress now. Our own batches are wanted also while they are held.
+    /// Whether a lane can make progress now. Our own lane always can, since we want our own batches even while they are
+    /// held.
     fn may_get(self, replica: &ReplicaHandle, sender: &OrgId, lane: &Lane) -> bool {
         let reader = &replica.reader;
         sender == self.node.org()
@@ -287,9 +296,10 @@ impl Work<'_> {
 
     /// Raises the alert for the first batch that an attempt has found lost, once the lane has noted that.
     pub(super) fn report_loss(self, lane: &Lane, first_lost: Option<Offset>) {
-        // Once could be a batch that its holder has just rewritten, or a node that has just joined.
+        // Alert on the second miss: the first may race with a rewrite by the batch's holder, or with a node that has
+        // just joined.
         let is_news = |offset| lane.runs().any(|run| run.offsets.contains(&offset) && run.attempts == 2);
-        // The payloads of a branch are destroyed while its replica is halted.
+        // A branch's payloads are destroyed while its replica is halted, and that is no loss.
         let is_halted = || self.node.replica(self.ledger).is_none_or(|replica| replica.progress().borrow().halted);
         let is_taken_over = |ledger| ledger == self.ledger || ledger == LedgerId::SYSTEM;
         let is_branch = || is_halted() && self.node.diverged().iter().any(|it| is_taken_over(it.takeover.last.ledger));
@@ -349,7 +359,8 @@ impl Work<'_> {
                 Need::Wait(open) => Some(open),
                 Need::Get => match obtained.next().unwrap_or(Err(Lack::Unavailable)) {
                     Ok(()) => (!is_ours).then_some(Open::Unsigned),
-                    // Its original may be gone for good. The check of its file decides whether to ask again.
+                    // The original of a batch that is served in place may be gone for good. The check of its file
+                    // decides whether to ask again.
                     Err(Lack::Refused) if entry.is_in_place() => None,
                     Err(lack) => Some(Open::Lacking(lack)),
                 },
@@ -361,13 +372,16 @@ impl Work<'_> {
         Ok(Outcome { end, open })
     }
 
-    /// Whether this process synced the batch's payload before it was ordered, so that there is no need to look for it. Clocks may
-    /// differ, but the scrub after a start compares everything.
+    /// Whether this process synced the batch's payload before it was sequenced, so that there is no need to look for
+    /// it.
+    ///
+    /// Differing clocks may make this wrong, but the scrub after a start compares everything.
     fn has_just_stored(self, entry: &BatchEntry) -> bool {
         entry.send.connector == self.node.id() && entry.former().is_empty() && entry.time_ms > self.all.started_ms
     }
 
-    /// What each of our batches needs. A repeated attempt reads all: one that is here may be damaged.
+    /// Decides what each of our own batches needs. A repeated attempt reads all of them, because a stored batch may be
+    /// damaged.
     async fn sort_own(self, entries: &[Arc<BatchEntry>], attempt: &Attempt) -> Vec<Need> {
         let holdings = if attempt.kind == Kind::Repeated {
             None
@@ -385,7 +399,7 @@ impl Work<'_> {
         entries.iter().enumerate().map(need).collect()
     }
 
-    /// The same for a partner's batches.
+    /// Decides what each of a partner's batches needs.
     async fn sort_partners(self, replica: &ReplicaHandle, entries: &[Arc<BatchEntry>]) -> Result<Vec<Need>, StepError> {
         let (Some(first), Some(last), org) = (entries.first(), entries.last(), self.node.org()) else {
             return Ok(Vec::new());
@@ -429,7 +443,7 @@ fn fitting(entries: &[Arc<BatchEntry>], mut room_bytes: u64) -> usize {
     last.map_or(entries.len(), |last| last + 1)
 }
 
-/// The first entries of an attempt that begin before `limit`, and the offset up to which they are all.
+/// Returns the first entries of an attempt that begin before `limit`, and the offset up to which the list is complete.
 pub(super) fn page(
     reader: &Reader,
     attempt: &Attempt,
@@ -445,7 +459,7 @@ pub(super) fn page(
         }
         let mut pages = reader.pages(start..stop);
         entries.extend(pages.next_page()?);
-        // After a start the replica may not have executed again what the cursor has passed.
+        // After a start, the replica may not yet have re-executed the entries that the cursor has passed.
         end = pages.position().min(stop);
         if end < range.end {
             break;

@@ -1,6 +1,7 @@
-//! Asks what has been erased or deleted on the ledgers that this node once followed, where Raft does not tell it.
+//! Asks other nodes what has been erased or deleted on ledgers that this node no longer follows.
 //!
-//! The answers are kept in memory only: after a start it asks again.
+//! That is needed only where Raft does not deliver the ledger's blocks to this node. The answers are kept in memory
+//! only, so the node asks again after a start.
 
 use super::Reconciler;
 use super::source::Source;
@@ -53,7 +54,7 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
     }
 }
 
-/// Another node each time, so that none can keep an erasure from us.
+/// Picks a different node on each turn, so that no single node can keep an erasure from us.
 fn informant(node: &Node, ledger: LedgerId, turn: usize) -> Option<NodeId> {
     let mut nodes = erasure_news::informants(node, ledger);
     nodes.retain(|other| node.responds(*other));

@@ -1,6 +1,7 @@
-//! The offsets at which one sender's batches may be missing here, and when to look at each again.
+//! A lane tracks the offsets at which one sender's batches may be missing, and when to try each again.
 //!
-//! A batch that fails does not hold up those behind it, and is never dropped: it stays in a run until it is here or no longer wanted.
+//! A batch that fails does not hold up the batches behind it, and is never dropped: it stays in a run until it is here
+//! or no longer wanted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,13 +16,14 @@ const RUNS_MAX: usize = 4096;
 /// Why a batch is still in its lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Open {
-    /// It is so new that its copy may be on the way.
+    /// The batch is so new that its copy may be on the way.
     Arriving,
     /// An attempt is under way beside others.
     Reserved,
-    /// It is a partner's, and our receipt is not on the ledger yet.
+    /// The batch is a partner's, and our receipt is not on the ledger yet.
     Unsigned,
-    /// It is a partner's, and we have signed only for later ones. It is due when it is [resumed](Lane::resume).
+    /// The batch is a partner's, and we have signed only for later batches. It becomes due when it is
+    /// [resumed](Lane::resume).
     PassedOver,
     /// An attempt has failed.
     Lacking(Lack),
@@ -47,7 +49,7 @@ pub(super) struct Run {
     pub offsets: Range<Offset>,
     pub batches: u64,
     pub open: Open,
-    /// How many attempts in a row have ended so.
+    /// How many attempts in a row have ended for this reason.
     pub attempts: u32,
     due: Instant,
 }
@@ -55,7 +57,7 @@ pub(super) struct Run {
 /// The offsets that one attempt looks at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Attempt {
-    /// Ascending.
+    /// The ranges of offsets, in ascending order.
     pub ranges: Vec<Range<Offset>>,
     pub kind: Kind,
 }
@@ -63,9 +65,9 @@ pub(super) struct Attempt {
 /// Which offsets an attempt has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Those that no attempt has seen.
+    /// Offsets that no attempt has seen yet.
     Fresh,
-    /// The same, set aside so that later ones need not wait for them.
+    /// Fresh offsets that are set aside, so that later offsets need not wait for this attempt.
     Reserved,
     /// Runs that are due.
     Repeated,
@@ -74,9 +76,10 @@ pub(super) enum Kind {
 /// What an attempt has found.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// It has seen the batches before this offset.
+    /// The offset before which the attempt has seen every batch.
     pub end: Offset,
-    /// Those that stay open, ascending. Each says whether the attempt's batch before it is in this list too.
+    /// The batches that stay open, in ascending order, each with the reason. The flag says whether the attempt's
+    /// previous batch is in this list too.
     pub open: Vec<(Range<Offset>, Open, bool)>,
 }
 
@@ -89,16 +92,16 @@ impl Outcome {
 
 #[derive(Debug, Default)]
 pub(super) struct Lane {
-    /// No attempt has seen these.
+    /// The offsets that no attempt has seen yet.
     fresh: Range<Offset>,
-    /// By their first offsets.
+    /// The open runs, by their first offsets.
     runs: BTreeMap<Offset, Run>,
-    /// Fresh offsets and runs take turns.
+    /// Whether the last attempt was at runs. Fresh offsets and runs take turns.
     was_repeated: bool,
 }
 
 impl Lane {
-    /// Adds offsets behind all earlier ones.
+    /// Adds fresh offsets, which must come after all earlier ones.
     pub fn extend(&mut self, offsets: Range<Offset>) {
         self.fresh = if self.fresh.is_empty() { offsets } else { self.fresh.start..offsets.end };
     }
@@ -139,19 +142,20 @@ impl Lane {
         }
     }
 
-    /// Makes the runs due that have failed.
+    /// Makes every failed run due now.
     pub fn hurry(&mut self, now: Instant) {
         let failed = self.runs.values_mut().filter(|run| matches!(run.open, Open::Lacking(_)));
         failed.for_each(|run| run.due = run.due.min(now));
     }
 
-    /// Our receipts from this offset on are deferred until a time, so there is no need to look for them before.
+    /// Postpones the unsigned runs from offset `first` on. Our receipts for them are deferred until `until`, so there
+    /// is no need to look for them earlier.
     pub fn defer_unsigned(&mut self, first: Offset, until: Instant) {
         let unsigned = self.runs.range_mut(first..).filter(|(_, run)| run.open == Open::Unsigned);
         unsigned.for_each(|(_, run)| run.due = until + run.open.pause(1));
     }
 
-    /// Makes the runs due that begin at these offsets.
+    /// Makes the runs that begin at these offsets due now.
     pub fn resume(&mut self, starts: &[Offset], now: Instant) {
         for start in starts {
             self.runs.entry(*start).and_modify(|run| run.due = now);
@@ -163,7 +167,8 @@ impl Lane {
         self.runs().map(|run| run.due).chain(self.fresh().map(|_| fresh_at)).min()
     }
 
-    /// The next attempt, if one is due. There must be no other until its outcome is [noted](Self::note).
+    /// Returns the next attempt, if one is due. The caller must not take another until this attempt's outcome is
+    /// [noted](Self::note).
     pub fn attempt(&mut self, now: Instant, fresh_at: Instant) -> Option<Attempt> {
         let due: Vec<_> = self.runs().filter(|run| run.due <= now).map(|run| run.offsets.clone()).collect();
         let fresh = self.fresh().filter(|_| fresh_at <= now && (self.was_repeated || due.is_empty()));
@@ -173,7 +178,7 @@ impl Lane {
         (!ranges.is_empty()).then_some(Attempt { ranges, kind })
     }
 
-    /// An attempt at all fresh offsets that may run beside any other but a [`Kind::Fresh`] one.
+    /// Reserves all fresh offsets for an attempt, which may run beside any other attempt except one of [`Kind::Fresh`].
     pub fn reserve(&mut self, now: Instant) -> Option<Attempt> {
         let offsets = self.fresh()?;
         let open = Open::Reserved;
@@ -205,7 +210,7 @@ impl Lane {
             let earlier = earlier.filter(|run| run.offsets.start < offsets.end && run.open == open);
             let attempts = earlier.map_or(1, |run| run.attempts + 1);
             let is_full = self.runs.len() >= RUNS_MAX;
-            // Never across a run that the attempt has not looked at.
+            // Never join batches across a run that the attempt has not looked at.
             let adjacent = self.runs.range_mut(..offsets.start).next_back().filter(|(first, _)| Some(**first) == last);
             match adjacent {
                 Some((_, run)) if run.open == open && (follows || is_full) => {

@@ -1,7 +1,7 @@
-//! The sent and received batches that are lost, and giving them up so that consumers go on behind them.
+//! Lists the sent and received batches that are lost, and gives them up so that consumers can move past them.
 //!
-//! Giving up our own is an erasure. So every organisation's consumers skip the batches, and the ledger says who gave them up and when.
-//! Giving up [received ones](crate::received) concerns only our consumers.
+//! Giving up our own batches is an erasure, so every organisation's consumers skip them, and the ledger says who gave
+//! them up and when. Giving up [received ones](crate::received) concerns only our own consumers.
 
 use super::lane::{Lane, Open};
 use super::{Reconciler, StepError, Work};
@@ -26,19 +26,19 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Consecutive batches that this node should have, and cannot get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The partition.
+    /// The ledger of the partition to which the batches belong.
     pub ledger: LedgerId,
     /// Whether we have sent or received them.
     pub origin: Origin,
-    /// Their offsets. Other senders' batches may lie in between.
+    /// The range of the batches' offsets. Other senders' batches may lie in between.
     pub offsets: Range<Offset>,
-    /// How many they are.
+    /// The number of missing batches in the range.
     pub batches: u64,
     /// Who may have them: [`Lack::Unavailable`] for another of our nodes.
     pub lack: Lack,
 }
 
-/// Why lost batches were not given up. Those of earlier partitions may have been.
+/// Why lost batches were not given up. The batches of earlier partitions may have been given up nevertheless.
 #[derive(Debug, thiserror::Error)]
 pub enum GiveUpError {
     /// This node has no replica of this partition.
@@ -47,16 +47,16 @@ pub enum GiveUpError {
     /// One of our stores or ledgers failed during the last search for the batches.
     #[error(transparent)]
     SearchFailed(Box<dyn Error + Send + Sync>),
-    /// Their erasure has failed.
+    /// The erasure that gives up our own batches has failed.
     #[error(transparent)]
     NotErased(#[from] EraseError),
-    /// The organisation's ledger has not taken the offsets of received ones.
+    /// The organisation ledger has not recorded the offsets of the received batches.
     #[error("our nodes cannot note that received batches are given up ({0:?}): try again")]
     NotNoted(Refusal),
 }
 
 impl Reconciler {
-    /// In the order of partitions and offsets.
+    /// Returns the batches that this node cannot get, in the order of partitions and offsets.
     pub fn losses(&self) -> Vec<Loss> {
         let mut losses: Vec<Loss> = Vec::new();
         for partition in self.partitions() {
@@ -69,8 +69,9 @@ impl Reconciler {
         losses
     }
 
-    /// Gives up a topic's lost batches, after looking for each once more. `without_partners` includes those that an absent partner may
-    /// have. Returns how many there were.
+    /// Gives up a topic's lost batches after looking for each once more, and returns their number.
+    ///
+    /// With `without_partners`, it also gives up the batches that an absent partner may have.
     pub async fn give_up(&self, ledgers: &Ledgers, topic: TopicId, without_partners: bool) -> Result<u64, GiveUpError> {
         let (Some(topic), mut count) = (ledgers.system().topic(topic).cloned(), 0) else { return Ok(0) };
         let is_lost = |lack| lack == Lack::Lost || without_partners && lack == Lack::AtPartners;

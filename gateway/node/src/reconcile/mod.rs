@@ -1,32 +1,33 @@
 //! Makes the stores agree with the ledgers, which say what a node must hold and what it must not.
 //!
-//! Each partition has one task, which the [controller](crate::controller) starts, and each step below a durable cursor. Events only wake
-//! the task: a step compares its cursor with the ledger, so one that is missed delays work and never loses it.
+//! Each partition has one task, which the [controller](crate::controller) starts. Each of the steps below has a durable
+//! cursor. Events only wake the task: a step compares its cursor with the ledger, so a missed event delays work but
+//! never loses it.
 //!
-//! | module | makes the stores |
+//! | module | step |
 //! |---|---|
-//! | `fill`, `lane` | hold our organisation's batches, and the partners' that we pull ahead |
-//! | `copies` | hold the partners' batches that our organisation has signed for |
-//! | [`cleaner::replace`](crate::deletion::cleaner) | hold rewritten batches in place of the old ones |
-//! | `removal` | lose what is before the log start, or of a deleted topic |
-//! | `drops` | lose the files that are dropped |
-//! | `declined` | lose partners' batches in the topics that an operator has dropped |
-//! | `erasures` | lose what is erased, and confirms that |
-//! | `orphans` | lose what was proposed and can never be ordered, or has arrived after its batch had gone |
-//! | `scrub` | agree after all, by slowly comparing everything again |
+//! | `fill`, `lane` | get our organisation's batches, and the partners' batches that we pull ahead |
+//! | `copies` | gets the partners' batches that our organisation has signed for |
+//! | [`cleaner::replace`](crate::deletion::cleaner) | stores rewritten batches in place of the old ones |
+//! | `removal` | removes the batches before the log start, and those of deleted topics |
+//! | `drops` | removes dropped files |
+//! | `declined` | removes partners' batches in the topics that an operator has dropped |
+//! | `erasures` | destroys erased payloads, and confirms that |
+//! | `orphans` | removes payloads that were proposed but can never be sequenced, or that arrived after their batch had gone |
+//! | `scrub` | slowly compares everything again, to catch what the other steps have missed |
 //!
 //! | module | holds |
 //! |---|---|
-//! | `source` | a partition's ledger, whether this node follows it or not |
-//! | `stale` | what is stored although the step that removes it has passed |
-//! | `former` | what is erased on a ledger that it no longer follows |
-//! | `counting` | how much of each partner's the stores have |
+//! | `source` | reading a partition's ledger, whether this node follows it or not |
+//! | `stale` | payloads that are still stored although the step that removes them has passed |
+//! | `former` | erasures on a ledger that this node no longer follows |
+//! | `counting` | how much the stores hold of each partner's payloads |
 //! | `status` | what is missing or failing, and whether a new node has its payloads |
 //! | [`losses`] | giving up lost batches |
 //! | [`only_copies`] | what would be lost with a node |
 //!
-//! Something is destroyed only on evidence. That no entry names a payload is none: it may be about to be ordered, or this copy of the
-//! ledger may be behind or cut.
+//! A payload is destroyed only on evidence. A missing entry does not prove that a payload is garbage: the entry may be
+//! about to be sequenced, or this copy of the ledger may be behind or cut.
 
 mod copies;
 mod counting;
@@ -78,7 +79,7 @@ use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
 
 /// The name of the tasks that reconcile partitions, and of those that wake them.
 pub(crate) const TASK: &str = "reconciling";
-/// The shortest time between two looks at what a partition must lose.
+/// The shortest interval between two checks of what must be removed from a partition.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The longest pause after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -108,48 +109,49 @@ pub struct Reconciler {
     connector: Arc<Connector>,
     /// The organisation's reason for keeping erased records, if it does.
     keeps_erased: Option<String>,
-    /// Where we leave the cleaner the batches that only it can mend.
+    /// The batches that only the cleaner can mend, which we hand over to it here.
     outdated: Outdated,
     dir: PathBuf,
-    /// By the node's clock.
+    /// When the reconciler started, by the node's clock.
     started_ms: u64,
     tasks: Tasks,
     partitions: Mutex<HashMap<LedgerId, Arc<Partition>>>,
-    /// Signals when what has failed may succeed: a node is back, or the network has changed.
+    /// Signals that failed work is worth retrying, because a node is back or the network has changed.
     hurry: watch::Sender<()>,
-    /// The pages of batches that may be under way from each organisation.
+    /// Limits the pages of batches that are being pulled from each organisation.
     pulling: Turns,
     /// Whether the first count of partners' payloads is done.
     is_counted: watch::Sender<bool>,
-    /// Until when pulling ahead waits for that.
+    /// The deadline until which pulling ahead waits for the first count.
     counted_by: Instant,
     /// Whether the node has learned since its start what sinks and receipt archives have yet to write.
     knows_sinks: AtomicBool,
-    /// Held while a note of kept files changes, which the scrub does too.
+    /// Held while a note of kept files changes, because the scrub changes those notes too.
     noting_kept: Mutex<()>,
     disposing: Semaphore,
     replacing: Semaphore,
     status: Mutex<status::Known>,
 }
 
-/// What a partition's task shares with others.
+/// The state that a partition's task shares with other tasks.
 struct Partition {
     ledger: LedgerId,
     /// Signals changes that the replica's progress does not show.
     wake: watch::Sender<()>,
-    /// What may be missing.
+    /// The progress of filling, and the batches that may still be missing.
     filling: Mutex<Filling>,
-    /// Set when that no longer holds, because copies were dropped.
+    /// Set when `filling` no longer holds because copies were dropped, so that filling starts again.
     fills_anew: AtomicBool,
-    /// What may be missing of the batches that we have signed for.
+    /// The batches that we have signed for and that may still be missing.
     copies: Mutex<copies::Copies>,
     /// Whether payloads have been proposed since the last search for orphans. A late copy comes without any change of the ledger.
     has_proposed: AtomicBool,
     /// The erasures that this node has carried out.
     erased: Mutex<Vec<Erasure>>,
-    /// What others have proved of the ledger since this node stopped following it.
+    /// What other nodes have proved about the ledger since this node stopped following it.
     heard: Mutex<Arc<Heard>>,
-    /// Held while this node has a ledger entry under way that shuts out its abandoned ones.
+    /// Held while this node has a fence under way: a ledger entry after which its abandoned entries can no longer
+    /// execute.
     fence: Arc<Semaphore>,
 }
 
@@ -161,7 +163,7 @@ impl Partition {
     }
 }
 
-/// The batches before `next` are here, or in their sender's lane.
+/// The progress of filling a partition. Every batch before `next` is either done with or in its sender's lane.
 #[derive(Default)]
 struct Filling {
     next: Offset,
@@ -179,7 +181,7 @@ struct Work<'a> {
 }
 
 impl Reconciler {
-    /// `dir` is the node's data directory.
+    /// Creates the reconciler. `dir` is the node's data directory.
     pub fn new(
         node: Node,
         connector: Arc<Connector>,
@@ -208,7 +210,9 @@ impl Reconciler {
         })
     }
 
-    /// Starts the tasks that concern all partitions, and answers for a node without one. Either may have proposed batches.
+    /// Starts the tasks and services that concern all partitions.
+    ///
+    /// A node without a reconciler also answers other nodes' questions, since it may have proposed batches earlier.
     pub fn start(reconciler: Option<&Arc<Self>>, node: &Node, tasks: &Tasks) {
         orphans::answer_siblings(node, reconciler, tasks);
         erasure_news::answer_others(node);
@@ -225,7 +229,7 @@ impl Reconciler {
         tasks.restarting_job("copying", this.clone(), status::await_payloads);
     }
 
-    /// The batches of ours whose current payloads are lost while earlier ones are here.
+    /// Returns the set of our batches whose current payloads are lost, but of which this node has earlier payloads.
     pub fn outdated(&self) -> Outdated {
         self.outdated.clone()
     }
@@ -299,7 +303,8 @@ impl Reconciler {
         }
     }
 
-    /// Has a partition looked at again. If nobody works on it yet, the caller must run the worker that this returns.
+    /// Wakes a partition's worker. If the partition has no worker yet, this returns a new one, which the caller must
+    /// run.
     #[must_use]
     pub(crate) fn wake(self: &Arc<Self>, ledger: LedgerId) -> Option<PartitionWorker> {
         if ledger == LedgerId::SYSTEM {
@@ -317,7 +322,7 @@ impl Reconciler {
         }
     }
 
-    /// Whether a deleted partition has no worker, and has left nothing for one.
+    /// Whether a deleted partition has no worker, and nothing is left for a worker to remove.
     pub(crate) async fn is_done_with(&self, deleted: LedgerId) -> bool {
         if self.partition(deleted).is_some() {
             return false;
@@ -330,12 +335,12 @@ impl Reconciler {
         self.partitions.lock().get(&ledger).cloned()
     }
 
-    /// In the order of their ledgers.
+    /// Returns all partitions, sorted by ledger.
     fn partitions(&self) -> Vec<Arc<Partition>> {
         self.partitions_where(|_| true)
     }
 
-    /// In the order of their ledgers. `is_wanted` is called under a lock.
+    /// Returns the wanted partitions, sorted by ledger. `is_wanted` is called under a lock.
     fn partitions_where(&self, is_wanted: impl Fn(&LedgerId) -> bool) -> Vec<Arc<Partition>> {
         let mut wanted = Vec::from_iter(self.partitions.lock().values().filter(|it| is_wanted(&it.ledger)).cloned());
         wanted.sort_by_key(|partition| partition.ledger);
@@ -347,7 +352,7 @@ impl Reconciler {
     }
 }
 
-/// The work on one partition. Its steps are behind durable cursors, so it can start again after a panic.
+/// The worker that reconciles one partition. Its steps keep durable cursors, so it can start again after a panic.
 #[derive(Clone)]
 pub(crate) struct PartitionWorker {
     all: Arc<Reconciler>,
@@ -355,7 +360,7 @@ pub(crate) struct PartitionWorker {
 }
 
 impl PartitionWorker {
-    /// Returns when the topic is deleted, and nothing of the partition is left.
+    /// Reconciles the partition until its topic is deleted and nothing of it is left.
     pub(crate) async fn run(self) {
         let PartitionWorker { all, partition } = self;
         let work = all.work(&partition);
@@ -387,18 +392,19 @@ struct Steps {
     removing: removal::State,
     orphans: orphans::State,
     has_dropped_declined: bool,
-    /// The last attempt at each, in the order of [`Work::dispose`].
+    /// The last attempt at each step, in the order of [`Work::dispose`].
     attempts: [Retry; 6],
 }
 
 impl<'a> Work<'a> {
-    /// Returns when the topic is deleted, and nothing of the partition is left.
+    /// Repeats the steps that remove payloads, until the topic is deleted and nothing of the partition is left.
     async fn keep_disposing(self) {
         let mut wake = self.partition.wake.subscribe();
         let mut hurry = self.all.hurry.subscribe();
         let mut steps = Steps::default();
         loop {
-            // An erasure takes several looks, and somebody waits for it.
+            // Do not stretch the pause if there are erasures: each takes several passes, and somebody is waiting for
+            // it.
             sleep(if steps.erasing.has_any() { LOOK_EVERY } else { self.stretch(LOOK_EVERY) }).await;
             wake.mark_unchanged();
             if hurry.has_changed().unwrap_or(false) {
@@ -463,7 +469,7 @@ impl<'a> Work<'a> {
         outcome.unwrap_or(false)
     }
 
-    /// See [`Connector::dispose`]. What it frees counts for its sender's budget again.
+    /// Calls [`Connector::dispose`], and notes the removal so that the freed space returns to the sender's budget.
     async fn discard(
         self,
         payloads: &[Removal],

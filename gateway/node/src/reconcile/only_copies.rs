@@ -1,7 +1,8 @@
-//! Counts the sent and received batches that an organisation would lose with some of its nodes, before a change of the network dismisses them.
+//! Counts the sent and received batches that an organisation would lose by dismissing some of its nodes.
 //!
-//! Each of its nodes counts by what it knows. One that stays starts from the batches that it lacks, and one that leaves from those
-//! that it has. Partners' copies do not count: partners may drop them at any time.
+//! The count is made before a change of the network dismisses them. Each of the organisation's nodes counts by what it
+//! knows: a node that stays starts from the batches that it lacks, and a node that leaves from the batches that it has.
+//! Partners' copies do not count, because partners may drop them at any time.
 
 use super::fill::page;
 use super::lane::{Attempt, Kind, Lane, Open};
@@ -34,9 +35,9 @@ const RECEIVED_COPIED_AFTER: Duration = Duration::from_secs(2);
 /// How many batches only the leaving nodes have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OnlyCopies {
-    /// At least this many.
+    /// A lower bound on the number of batches.
     pub batches: u64,
-    /// Whether all partitions were gone through.
+    /// Whether the count has covered all partitions within its time.
     pub is_exact: bool,
 }
 codec_struct!(OnlyCopies { batches, is_exact });
@@ -46,7 +47,7 @@ codec_struct!(OnlyCopies { batches, is_exact });
 pub struct Dismissal {
     /// The nodes that would no longer store payloads.
     pub leaving: Vec<NodeId>,
-    /// Those that stay and did not answer.
+    /// The nodes that stay and did not answer.
     pub silent: Vec<NodeId>,
     /// What would be lost.
     pub count: OnlyCopies,
@@ -83,7 +84,10 @@ pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNo
     Ok(Dismissal { leaving, silent, count: answers.into_iter().flatten().max().unwrap_or_default() })
 }
 
-/// Any node may submit a change, so any may ask. One count at a time bounds what that costs.
+/// Registers the services that count copies and say which batches are here.
+///
+/// Any node may submit a change of the network, so any node may ask for a count. Running one count at a time bounds the
+/// cost.
 pub(super) fn answer_others(reconciler: &Arc<Reconciler>) {
     let services = reconciler.node.services();
     let ours = reconciler.clone();
@@ -118,7 +122,7 @@ struct Counting<'a> {
 }
 
 impl Counting<'_> {
-    /// Counts those batches within the ranges that `select` keeps, and that no node has which stays.
+    /// Counts the batches within the ranges that `select` keeps, and that none of the staying nodes has.
     async fn add(
         &self,
         count: &mut OnlyCopies,
@@ -206,7 +210,7 @@ impl Reconciler {
         Ok(count)
     }
 
-    /// Those of the entries that we have signed for, and still want.
+    /// Filters entries down to the batches that we have signed for and still want.
     fn signed(
         &self,
         partition: &Partition,

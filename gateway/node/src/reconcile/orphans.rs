@@ -1,12 +1,14 @@
-//! Destroys the payloads that were stored for a `Send` or a `Rewrite` that can never take effect any more: it was
-//! refused, a duplicate, or lost with a process. They hold the same records as the next attempt, which may be erased
-//! one day.
+//! Destroys *orphans*: payloads that were stored for a `Send` or a `Rewrite` that can never take effect.
 //!
-//! Only the node that proposed a batch knows whether it is still under way, so it is asked: see [`Proposals`]. The cursor has a height
-//! for each such node.
+//! Such an entry was refused, was a duplicate, or was lost with a process. Its payload holds the same records as the
+//! next attempt, which may be erased one day.
 //!
-//! A copy from that node can also arrive after its batch was ordered and then dropped, rewritten or deleted. The search first shuts out
-//! further copies, and then destroys those that are [stale](super::stale). A batch that goes later is left to the usual step.
+//! Only the node that proposed a batch knows whether it is still under way, so the search asks that node: see
+//! [`Proposals`]. The cursor has a height for each such node.
+//!
+//! A copy from that node can also arrive after its batch was sequenced and then dropped, rewritten or deleted. The
+//! search first shuts out further copies, and then destroys those that are [stale](super::stale). A batch that is
+//! removed after the search is left to the usual step.
 
 use super::removal::LISTED_AT_ONCE;
 use super::source::Source;
@@ -32,7 +34,8 @@ use waybill_types::{Codec, Commitment, Height, LedgerId, NodeId, Offset, codec_s
 
 /// How often a partition that is written to is searched.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// The same while this node knows of unused payloads. Each destruction rewrites a segment, so they are gathered.
+/// How often a partition is searched while this node knows of unused payloads. Each destruction rewrites a segment, so
+/// payloads are gathered for this long.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(3);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -40,7 +43,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct State {
     /// The last search, and the height that the ledger had then.
     looked: Option<(Instant, Height)>,
-    /// Whether that has left something undecided, or more has been proposed or left unused since.
+    /// Whether the last search left something undecided, or more has been proposed or left unused since.
     has_undecided: bool,
     has_unused: bool,
 }
@@ -48,13 +51,15 @@ pub(super) struct State {
 /// What a node says of its proposals on one ledger.
 #[derive(Clone, Copy)]
 struct Verdict {
-    /// Those that began below this height are on the ledger by `executed`, or never will be.
+    /// Proposals that began below this height are on the ledger by the height `executed`, or never will be.
     decided_below: Height,
     executed: Height,
 }
 codec_struct!(Verdict { decided_below, executed });
 
-/// Answers the organisation's other nodes. One without a connector may have had one before, and has nothing open.
+/// Registers the service that tells our other nodes which of this node's proposals are decided.
+///
+/// A node without a connector answers too, since it may have had one before. It has no open proposals.
 pub(super) fn answer_siblings(node: &Node, reconciler: Option<&Arc<Reconciler>>, tasks: &Tasks) {
     let proposals = reconciler.map(|it| it.connector.proposals().clone()).unwrap_or_default();
     let ours = node.clone();
@@ -70,7 +75,10 @@ pub(super) fn answer_siblings(node: &Node, reconciler: Option<&Arc<Reconciler>>,
     });
 }
 
-/// `None` while abandoned proposals may still execute. With a `fence`, a ledger entry that changes nothing is submitted to end that.
+/// Says which of this node's proposals are decided, or returns `None` while abandoned proposals may still execute.
+///
+/// In that case, if a `fence` is given, it submits a ledger entry that changes nothing, after which they can no longer
+/// execute.
 fn verdict(
     replica: &ReplicaHandle,
     proposals: &Proposals,
@@ -100,7 +108,7 @@ fn verdict(
 }
 
 impl Work<'_> {
-    /// True if nothing is left until the ledger changes.
+    /// Searches for orphans if a search is due. Returns true if nothing is left to do until the ledger changes.
     pub(super) async fn look_for_orphans(self, source: &Source, state: &mut State) -> Result<bool, StepError> {
         let Some(replica) = source.replica() else { return Ok(true) };
         state.has_unused |= self.connector.proposals().take_unused(self.ledger);
@@ -121,8 +129,10 @@ impl Work<'_> {
         Ok(!state.has_undecided)
     }
 
-    /// One search from the cursor. With `all_below`, every node of ours is asked, so that none of its copies can come later, and the
-    /// result says whether all that was proposed below that height is decided.
+    /// Runs one search from the cursor.
+    ///
+    /// With `all_below`, every node of ours is asked, so that none of its copies can arrive later. The result then says
+    /// whether everything that was proposed below that height is decided.
     pub(super) async fn destroy_orphans(
         self,
         replica: &ReplicaHandle,
@@ -145,7 +155,7 @@ impl Work<'_> {
                 notes.write(self.ledger, &decided)?;
             }
         }
-        // Under load the newest are always undecided. That is no reason to hurry.
+        // Under load the newest proposals are always undecided, which is no reason to search again soon.
         let is_idle = height == replica.reader.executed_height();
         let has_unused =
             state.has_unused && undecided.contains(&self.node.id()) && (is_idle || !self.has_verdict(replica));
@@ -157,7 +167,7 @@ impl Work<'_> {
         verdict(replica, self.connector.proposals(), None, &self.all.tasks).is_some()
     }
 
-    /// The nodes that have proposed payloads here at or above their heights.
+    /// Returns the nodes that have proposed payloads here at or above their heights in `from`.
     pub(super) async fn origins(self, from: &Decided) -> Result<BTreeSet<NodeId>, StepError> {
         let mut origins = BTreeSet::new();
         let mut next = Some(NodeId(0));
@@ -174,7 +184,8 @@ impl Work<'_> {
         Label { ledger: self.ledger, origin: Origin::Proposed { node, after, from: 0 } }.start()
     }
 
-    /// Destroys one node's orphans from a height on. Returns the height below which none is left, and whether that is all.
+    /// Destroys one node's orphans from the height `from` on. Returns the height below which no orphan is left, and
+    /// whether that covers all of the node's proposals.
     pub(super) async fn search(
         self,
         replica: &ReplicaHandle,
@@ -195,7 +206,8 @@ impl Work<'_> {
             let is_last = page.len() < LISTED_AT_ONCE;
             let mut unnamed = self.compare_with_log(replica, page).await?;
             if !unnamed.is_empty() {
-                // Only a verdict from after the listing covers them for certain: a node that restarts may go back a few blocks.
+                // Ask again: only a verdict from after the listing is certain to cover these payloads, since a node
+                // that restarts may go back a few blocks.
                 let Some(now_below) = self.ask(replica, origin, true).await.filter(|_| below.is_some()) else {
                     return Ok((from, false));
                 };
@@ -239,7 +251,7 @@ impl Work<'_> {
         Some(decided_below)
     }
 
-    /// Destroys those of the payloads that are stale. Returns those that no entry from the log's cut to its end names.
+    /// Destroys the stale payloads of a page. Returns the payloads that no entry names, from the log's cut to its end.
     async fn compare_with_log(self, replica: &ReplicaHandle, page: Vec<Proposed>) -> Result<Vec<Proposed>, StepError> {
         let reader = &replica.reader;
         let Some(lowest) = page.iter().map(|it| it.from).min() else { return Ok(page) };
@@ -250,7 +262,7 @@ impl Work<'_> {
             let next = pages.position();
             let entries = pages.next_page()?;
             match entries.first() {
-                // Only what is deleted may be missing.
+                // Only deleted entries may be missing from the log.
                 Some(first) if first.base_offset <= next.max(reader.log_start_offset()) => {}
                 None if reader.log_start_offset() >= end => break,
                 _ => return Err(ReadError::Corrupt("a run of batches").into()),
@@ -276,11 +288,11 @@ impl Work<'_> {
         Ok(unnamed.into_values().collect())
     }
 
-    /// The payloads and data keys that were proposed as rewrites of the batches that these erasures touch, and that no
-    /// search has passed yet. Each comes with its batch.
+    /// Returns the payloads and data keys that were proposed as rewrites of the batches that these erasures touch, and
+    /// that no search has passed yet. Each comes with its batch.
     ///
-    /// An erasure cannot leave them all to the search. That decides nothing on a ledger which takes no more entries,
-    /// nor about a proposal from blocks that a takeover has left out.
+    /// An erasure cannot leave them all to the search for orphans. That search decides nothing on a ledger which takes
+    /// no more entries, nor about a proposal from blocks that a takeover has left out.
     pub(super) async fn undecided_rewrites(
         self,
         reader: &Reader,
@@ -321,7 +333,8 @@ impl Proposed {
         (node == origin).then_some(Proposed { key: listed.key, after, from })
     }
 
-    /// A new batch is proposed while the log ends at `from`, so the entry at that offset is in a later block.
+    /// Whether this proposal is a rewrite of `entry`. A new batch is proposed while the log ends at `from`, so in its
+    /// case the entry at that offset is in a later block.
     fn is_rewrite_of(&self, entry: &BatchEntry) -> bool {
         entry.base_offset == self.from && entry.height <= self.after && !entry.is_marker()
     }

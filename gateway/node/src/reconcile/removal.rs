@@ -1,7 +1,8 @@
-//! Removes the payloads that no ledger retains: those before a partition's log start, and those of deleted topics.
+//! Removes the payloads before a partition's log start, and the payloads of deleted topics.
 //!
-//! That happens after the topic's `file.delete.delay.ms`: consumers and partners may be reading them. It also waits
-//! for the [receipt archives](crate::unarchived). Their bytes go when that is cheap, unless some of the records were erased, or may have been without this node hearing of it.
+//! Removal waits for the topic's `file.delete.delay.ms`, because consumers and partners may still be reading the
+//! payloads. It also waits for the [receipt archives](crate::unarchived). The bytes of a removed payload are destroyed
+//! only when that is cheap, unless some of its records were erased, or may have been without this node hearing of it.
 
 use super::source::Source;
 use super::{StepError, Work};
@@ -17,21 +18,22 @@ use waybill_types::{Offset, OrgId};
 
 /// Payloads that are listed together.
 pub(super) const LISTED_AT_ONCE: usize = 16_384;
-/// The longest that a partner's setting makes us keep what is deleted.
+/// The longest time for which a partner's setting can make us keep deleted payloads.
 const PARTNERS_DELAY_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 pub(super) struct State {
     /// The offset up to which payloads are removed next, and when we learned of it. Later deletions wait for the next round.
     due: Option<(Offset, Instant)>,
-    /// What the cursor says.
+    /// The offset in the durable cursor, or `None` until that has been read.
     removed_before: Option<Offset>,
     /// The cursor stops at the first file that a sink has yet to write. Before this offset, only such files are left.
     only_kept_before: Offset,
 }
 
 impl Work<'_> {
-    /// True if nothing is left to remove. `has_erasures` says that this node has seen some on the partition.
+    /// Removes the deleted payloads that are due, and returns true if none is left. `has_erasures` says that this node
+    /// has seen erasures on the partition.
     pub(super) async fn remove(
         self,
         source: &Source,
@@ -47,7 +49,7 @@ impl Work<'_> {
         if next >= deleted_before && !source.is_deleted {
             return Ok(true);
         }
-        // A deleted topic's delay begins anew, since all of it goes.
+        // When the topic is deleted, the delay starts again, since the whole partition is now to be removed.
         let wanted = if source.is_deleted { Offset::MAX } else { deleted_before };
         state.due.take_if(|(end, _)| source.is_deleted && *end != wanted);
         let (end, since) = *state.due.get_or_insert((wanted, Instant::now()));
@@ -106,8 +108,8 @@ impl Work<'_> {
         let global = self.node.global();
         match unarchived::content_mark(self.node, self.ledger) {
             None => Offset::MAX,
-            // No further blocks come, so an archive would never learn of the deletions that we have only heard of. It
-            // has taken all that we know of.
+            // No further blocks come, so an archive would never learn of the deletions that we have only heard of from
+            // other nodes. It has already written everything in our copy of the ledger.
             Some(mark)
                 if source.replica().is_none()
                     && !source.is_deleted
@@ -120,8 +122,10 @@ impl Work<'_> {
         }
     }
 
-    /// Destroys the payloads at these deleted offsets that only their labels tell of: our copy of the ledger is cut there, or ends
-    /// before them. Of a deleted topic, those that were never ordered too.
+    /// Destroys the payloads at these deleted offsets that can be found only by their labels, because our copy of the
+    /// ledger is cut there or ends before them.
+    ///
+    /// For a deleted topic, it also destroys the payloads that were never sequenced.
     pub(super) async fn destroy_listed(self, source: &Source, offsets: Range<Offset>) -> Result<(), StepError> {
         let is_within = |listed: &Labelled| match listed.label.origin {
             _ if source.is_deleted => true,
@@ -130,7 +134,7 @@ impl Work<'_> {
         };
         let first = if source.is_deleted { 0 } else { offsets.start };
         let start = Label { ledger: self.ledger, origin: Origin::Ordered { first, last: 0 } }.start();
-        // Most of the time there is none, and a page would be read for nothing.
+        // List a single payload first: usually there is none, and a whole page would be read for nothing.
         let mut limit = 1;
         loop {
             let listed = self.connector.list(start, limit).await?;

@@ -1,5 +1,7 @@
-//! Compares everything again, slowly and without the cursors. That finds what no ledger announces: damage, lost objects, and stores
-//! that were put back to an earlier state.
+//! The scrub slowly compares the stores with the ledgers again, ignoring the cursors.
+//!
+//! It finds the faults that no ledger announces: damage, lost objects, and stores that were rolled back to an earlier
+//! state.
 
 use super::source::Source;
 use super::{Partition, Reconciler, StepError, Work};
@@ -22,7 +24,7 @@ const REST: u32 = 49;
 const FIRST_AFTER: Duration = Duration::from_secs(10);
 /// The pause between two passes.
 const EVERY: Duration = Duration::from_secs(24 * 3600);
-/// The same after a failure.
+/// The pause after a pass has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(300);
 
 /// The time that the scrub has worked since it last rested.
@@ -37,7 +39,8 @@ impl Pace {
 
 pub(super) async fn follow(all: Arc<Reconciler>) {
     sleep(FIRST_AFTER).await;
-    // The indexes alone show what a backup lacks, long before all payloads are read.
+    // The first pass checks only the stores' indexes. They show what a restored backup lacks, long before all payloads
+    // could be read.
     let mut reads = false;
     loop {
         let pass = scrub(&all, reads && !all.connector.stores().any(|(_, store)| store.charges_for_reads())).await;
@@ -52,20 +55,20 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
     }
 }
 
-/// Without `reads`, a payload that the index has counts as intact.
+/// Makes one pass over all ledgers. Without `reads`, a payload that is in a store's index counts as intact.
 async fn scrub(all: &Reconciler, reads: bool) -> Result<(), StepError> {
     let mut pace = Pace(Instant::now());
     let mut named = 0;
     let running = all.partitions().into_iter().map(|partition| partition.ledger);
     let mut ledgers = Vec::from_iter(running.chain(all.node.global().deleted_ledgers(None)).collect::<BTreeSet<_>>());
-    // A node that restarts often must not always scrub the same ones.
+    // Start at an arbitrary ledger, so that a node that restarts often does not always scrub the same ledgers.
     let first = all.node.clock().now_ms() as usize % ledgers.len().max(1);
     ledgers.rotate_left(first);
     for ledger in ledgers {
         let partition = all.partition(ledger).unwrap_or_else(|| Partition::new(ledger));
         named += all.work(&partition).scrub(reads, &mut pace).await?;
     }
-    // Counted last, so that what retention has removed meanwhile makes the result too low and not too high.
+    // Count the stores last, so that removals by retention during the pass make the result too low, and not too high.
     let mut unlabelled = 0;
     for (_, store) in all.connector.stores() {
         let mut next = Some(Bytes::new());
@@ -90,7 +93,7 @@ async fn scrub(all: &Reconciler, reads: bool) -> Result<(), StepError> {
 }
 
 impl Work<'_> {
-    /// Returns how many payloads and keys without labels the ledger accounts for.
+    /// Scrubs one partition. Returns how many payloads and keys without labels the ledger accounts for.
     async fn scrub(self, reads: bool, pace: &mut Pace) -> Result<u64, StepError> {
         let source = Source::of(self.node, self.ledger);
         let removed_before = self.removed_before(source.deleted_before())?;
@@ -123,7 +126,8 @@ impl Work<'_> {
         Ok(named)
     }
 
-    /// Destroys stale payloads at these offsets, and has the sent and received ones restored that are damaged or missing.
+    /// Destroys stale payloads at these offsets, and arranges for damaged or missing batches, sent or received, to be
+    /// restored.
     async fn verify(
         self,
         replica: &ReplicaHandle,

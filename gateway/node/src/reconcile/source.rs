@@ -1,5 +1,7 @@
-//! A partition's ledger at one moment: our replica or, where we no longer follow it, the global ledger's copy. That covers deleted
-//! topics, and those that we may no longer read.
+//! Gives the reconciler a view of a partition's ledger at one moment.
+//!
+//! It reads our replica while that follows the ledger, and otherwise the global ledger's copy. The copy covers deleted
+//! topics, and topics that we are no longer allowed to read.
 
 use super::StepError;
 use std::ops::Range;
@@ -24,7 +26,7 @@ pub(super) struct Source {
 /// Every payload that some consecutive batches have had.
 pub(super) struct Page {
     pub payloads: Vec<Removal>,
-    /// The size of each. Without a replica, a rewritten one has that of its original.
+    /// The size of each payload. Without a replica, a rewritten payload is given the size of its original.
     pub sizes_bytes: Vec<u32>,
     /// The offsets of those batches.
     pub offsets: Range<Offset>,
@@ -38,7 +40,7 @@ impl Source {
         Source { global, ledger, followed, is_deleted, heard: None }
     }
 
-    /// Adds what others have proved, which only matters without a replica.
+    /// Adds what other nodes have proved about the ledger, which matters only without a replica.
     pub fn with(self, heard: Arc<Heard>) -> Self {
         Source { heard: self.followed.is_none().then_some(heard), ..self }
     }

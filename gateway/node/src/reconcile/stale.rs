@@ -1,5 +1,7 @@
-//! Destroys payloads that are stored although the step that removes them has passed. Either a store was put back to an earlier state,
-//! or another node's copy of a batch has arrived late.
+//! Destroys payloads that are still stored although the step that removes them has passed.
+//!
+//! That happens when a store was rolled back to an earlier state, or when another node's copy of a batch has arrived
+//! late.
 
 use super::source::Source;
 use super::{StepError, Work};
@@ -59,7 +61,7 @@ impl Work<'_> {
                 dropped.extend(holding.has_current.then(|| entry.clone()));
             } else if holding.former.is_some() && !(keeps_erased && erasures.newest_in(entry) > 0) {
                 if entry.sender != *self.node.org() {
-                    // Nothing will replace an earlier payload that another of our nodes has passed on.
+                    // Keep an earlier payload that another of our nodes has passed on, if nothing will ever replace it.
                     let is_last = !holding.is_whole()
                         && erasures.newest_in(entry) == 0
                         && !received::can_come_from(self.node, self.ledger.topic, &entry.sender);

@@ -1,4 +1,6 @@
-//! What operators should know of a node's payloads: whether a new node has them, which are missing, and which stores fail.
+//! Reports the state of a node's payloads to operators.
+//!
+//! It says whether a new node has its payloads yet, which payloads are missing, and which stores fail.
 
 use super::Reconciler;
 use super::lane::{Lane, Open};
@@ -20,11 +22,12 @@ use waybill_storage::journal::Journal;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{Height, LedgerId, Membership, Offset};
 
-/// In the data directory of a node that has never had all of its organisation's payloads.
+/// The file in the data directory that marks a node which has never had all of its organisation's payloads.
 const NEW_FILE: &str = "new";
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-/// An organisation that has lost its majority cannot give a new node a vote, and that node should still serve.
+/// How long a new node waits for its vote. An organisation that has lost its majority cannot give it one, and the node
+/// should still serve.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,7 +37,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Status {
     /// Set until a new node has its organisation's payloads.
     pub copying: Option<Copying>,
-    /// Over all partitions.
+    /// The missing batches, summed over all partitions.
     pub shortfall: Shortfall,
     /// The stores that fail, each with its error.
     pub failing: Vec<(&'static str, String)>,
@@ -45,9 +48,9 @@ pub struct Status {
 /// The topics on which `acks=all` is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusing {
-    /// There is no majority.
+    /// All topics, because no majority of our nodes that store payloads is up.
     Everywhere,
-    /// This many, whose `min.insync.replicas` asks for more than a majority.
+    /// This many topics, whose `min.insync.replicas` asks for more than a majority.
     Topics(usize),
 }
 
@@ -98,7 +101,8 @@ impl Known {
 }
 
 impl Shortfall {
-    /// One failure alone does not count: it may have met a batch that was just being rewritten.
+    /// Counts the missing batches in a lane. A single failure does not count as a loss, since the attempt may have
+    /// raced with a rewrite.
     pub(super) fn of(lane: &Lane) -> Self {
         let mut shortfall = Shortfall::default();
         for run in lane.runs() {
@@ -114,7 +118,7 @@ impl Shortfall {
 }
 
 impl Reconciler {
-    /// Reads only memory.
+    /// Returns the state of the node's payloads. It reads only memory.
     pub fn status(&self) -> Status {
         let refusing = self.refusing();
         let known = self.status.lock();
@@ -160,14 +164,17 @@ impl Reconciler {
         self.status.lock().copying.iter_mut().for_each(|copying| copying.batches += batches);
     }
 
-    /// Waits while a new node fills up from its siblings. Until then it would take partners' budgets for unused.
+    /// Waits while a new node copies payloads from our other nodes. Until that is done, the node would wrongly see
+    /// partners' budgets as unused.
     pub(super) async fn await_siblings_copies(&self) {
         while self.status.lock().copying.is_some() && !siblings::connectors(&self.node).is_empty() {
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Where each log ends that may have batches of ours, and its last certified block. `None` until this node has all that the network had at the time of the call.
+    /// Returns the log end and the last certified height of each ledger that may have batches of ours.
+    ///
+    /// Returns `None` until this node has all that the network had at the time of the call.
     async fn log_ends(&self) -> Option<Vec<(LedgerId, Offset, Height)>> {
         let node = &self.node;
         let global = self.node.global();
@@ -182,12 +189,14 @@ impl Reconciler {
             let is_at_home = system.is_at_home(ledger.topic);
             let is_lost = |replicas: Arc<Membership>| system.roster().has_lost(&replicas);
             let is_orphan = !is_at_home && global.membership_of(ledger).is_some_and(is_lost);
-            // The blocks of lost replicas come with the takeover, which should not wait for itself. A removed owner makes none.
+            // Skip a ledger that has lost its replicas: its blocks come with the takeover, which must not wait for
+            // itself. A removed owner makes no takeover, so its ledgers are not skipped.
             let has_owner = system.owner_of(ledger.topic).is_some_and(|owner| system.roster().part(owner).is_some());
             if is_orphan && (has_owner || !system.rules().know_stranded_ledgers()) {
                 continue;
             }
-            // Raft brings nothing of a private topic, and only our other nodes may be left to supply an orphan.
+            // Ask our other nodes: Raft brings nothing of a private topic, and only they may be left to supply a ledger
+            // without replicas.
             let others = system.roster().nodes_of(node.org()).iter().map(|other| other.id);
             let asked =
                 others.filter(|other| (is_at_home || is_orphan) && *other != node.id() && node.responds(*other));
@@ -279,8 +288,10 @@ async fn await_copies(all: &Reconciler) {
     }
 }
 
-/// Once a new node is ready the next one may be replaced. The organisation's ledger then needs this one's vote, and so do the
-/// partitions that the organisation orders alone.
+/// Waits until a new node votes on the organisation ledger, and on the partitions that the organisation sequences
+/// alone.
+///
+/// Once this node is ready, the operator may replace the next node, and those ledgers then need this node's vote.
 async fn await_vote(node: &Node) {
     let has_vacancy = |replica: &ReplicaHandle| {
         let replicas = replica.membership();
@@ -303,7 +314,7 @@ async fn await_vote(node: &Node) {
     }
 }
 
-/// Keeps the list of failing stores current, for ever.
+/// Checks the stores periodically, and keeps the list of failing ones current. Never returns.
 pub(super) async fn watch_stores(all: Arc<Reconciler>) {
     loop {
         let checks = all.connector.stores().map(|(name, store)| async move {

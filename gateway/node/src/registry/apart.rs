@@ -9,15 +9,18 @@ use waybill_types::access::{AlterAccess, Grant};
 use waybill_types::entry::SystemChange;
 use waybill_types::{Outcome, Rejection};
 
-/// Refuses a change that would bring members together, and names them. The ledger gives only a code.
+/// Refuses a change that would show members to each other. The error names them, where the ledger would give only a
+/// code.
 pub(super) fn check(ledgers: &Ledgers, change: &SystemChange) -> Result<(), Failure> {
     let meeting = ledgers.system().meeting_by(&ledgers.org, change);
     meeting.map_or(Ok(()), |meeting| Err(Failure::new(Refusal::InvalidRequest, meeting)))
 }
 
-/// The same after the changes that this node has begun to queue. The next one waits until the guard is dropped.
+/// Like `check`, but waits for the changes that this node has begun to queue. The next change waits until the returned
+/// guard is dropped.
 ///
-/// Of two that different nodes queue at once, the system ledger refuses the second, or does not take their topic.
+/// If different nodes queue two such changes at once, the system ledger refuses the second, or does not take their
+/// topic.
 pub(super) async fn check_in_turn<'a>(
     ledgers: &'a Ledgers,
     change: &SystemChange,
@@ -29,7 +32,8 @@ pub(super) async fn check_in_turn<'a>(
     check(ledgers, change).map(|()| Some(turn))
 }
 
-/// The same for a change that another one has overtaken.
+/// Turns the ledger's rejection into an error for a change that passed the check, but conflicts with another that came
+/// first.
 pub(super) fn explain(outcome: Outcome) -> Result<Outcome, Failure> {
     if outcome != Outcome::Rejected(Rejection::BringsMembersTogether) {
         return Ok(outcome);
@@ -41,7 +45,8 @@ pub(super) fn explain(outcome: Outcome) -> Result<Outcome, Failure> {
     Err(Failure::new(Refusal::InvalidRequest, reason))
 }
 
-/// A member gets each entry that names it whole, so one entry must be about one partner and one pattern of topics.
+/// Splits a change of access into entries that are each about one partner and one pattern of topics. A hidden member
+/// gets the whole of every entry that names it.
 pub(super) fn split(system: &SystemState, change: SystemChange) -> Vec<SystemChange> {
     match change {
         SystemChange::AlterAccess(change) if system.hides_members() && change != nothing() => by_partner(change),

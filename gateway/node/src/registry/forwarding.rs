@@ -1,10 +1,11 @@
-//! Grants, revocations and holds are numbered on the organisation's ledger, and go to the system ledger in that order when it can be
-//! reached.
+//! Queues grants, revocations and holds, and forwards them to the system ledger.
+//!
+//! They are numbered on the organisation ledger, and go to the system ledger in that order whenever it can be reached.
 //!
 //! ```text
 //! queued: restrictions are in force at our nodes -> on the system ledger: grants are too -> the other writers know: no longer pending
 //! ```
-//! Other writers serve the batches that they have sent, so a restriction is only complete once they know it.
+//! Other writers serve the batches that they have sent, so a restriction is complete only once they know of it.
 
 use super::{member_limits, queue, reaches_system, write};
 use crate::ledgers::{Ledgers, when_ready};
@@ -24,7 +25,7 @@ use waybill_types::{LedgerId, NodeId, OrgId, Outcome, Rejection};
 
 /// How long a restriction, which is in force already, waits for a system ledger that is within reach.
 const RESTRICTION_WAIT: Duration = Duration::from_secs(5);
-/// How long our other nodes leave a change to the one that has queued it.
+/// How long our other nodes leave the forwarding of a change to the node that has queued it.
 const STEP_IN_AFTER: Duration = Duration::from_secs(3);
 /// How often other writers are asked while a restriction is pending.
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -105,7 +106,7 @@ fn count_pending(ledgers: &Ledgers, system: &SystemState) -> usize {
     pending
 }
 
-/// Submits a change, and waits for as long as that takes: the replica repeats it by itself.
+/// Submits a change, and waits for as long as that takes. No retry is needed, because the replica resends it.
 async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
     if node != ledgers.node && ledgers.consensus.responds(node) {
         sleep(STEP_IN_AFTER).await;
@@ -113,7 +114,7 @@ async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
 
     let log = |error: &SubmitError| tracing::debug!(numbered.number, %error, "a queued change stays queued");
     if let Ok(executed) = execute(ledgers, SystemChange::Numbered(numbered.clone())).await.inspect_err(log)
-        // A stale one was forwarded by another of our nodes.
+        // A stale change has already been forwarded by another of our nodes.
         && !matches!(executed.outcome, Outcome::Recorded | Outcome::Rejected(Rejection::StaleVersion))
     {
         let number = numbered.number;
@@ -125,7 +126,7 @@ async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
         }
         let _ = write(ledgers, HomeStep::Refused { number, outcome }).await;
     }
-    // Usually the change shows meanwhile.
+    // Pause before another attempt. Usually the change becomes visible during the pause.
     sleep(STEP_IN_AFTER).await;
 }
 

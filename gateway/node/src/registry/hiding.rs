@@ -1,4 +1,4 @@
-//! Our organisation's vote that members do not see each other.
+//! Casts our organisation's vote to hide members from each other.
 
 use crate::ledgers::Ledgers;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use waybill_types::entry::SystemChange;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Votes for it whenever our organisation can and has not, until it is decided.
+/// Votes to hide members whenever our organisation may vote and has not, until members are hidden.
 pub async fn follow(ledgers: Ledgers) {
     let mut changes = ledgers.consensus.system_changed();
     let is_due = |system: &SystemState| {

@@ -1,4 +1,4 @@
-//! Takes each change of topics and access to the ledger that registers it: the organisation's own, or the system ledger.
+//! Routes each change of topics and access to the organisation ledger or to the system ledger.
 //!
 //! | module | does |
 //! |---|---|
@@ -6,11 +6,11 @@
 //! | `system` | submits a change to the system ledger, if that can be reached |
 //! | [`member_limits`] | keeps members within what the core allows them |
 //! | [`publishing`] | makes a private topic known to the network |
-//! | [`hiding`] | votes that members do not see each other, if the configuration says so |
+//! | [`hiding`] | votes to hide members from each other, if the configuration says so |
 //! | `apart` | keeps a change from showing hidden members to each other |
-//! | [`forwarding`] | queues changes of access, and takes them to the system ledger in their order |
+//! | [`forwarding`] | queues changes of access, and takes them to the system ledger in order |
 //!
-//! Readers need none of this: [`Ledgers::system`] answers for both ledgers.
+//! Code that only reads needs none of this, because [`Ledgers::system`] answers for both ledgers.
 
 mod apart;
 pub mod forwarding;
@@ -32,7 +32,8 @@ use waybill_tasks::BoxFuture;
 use waybill_types::entry::SystemChange;
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
-/// Orders a change of topics, access or the network on the ledger that registers it, and returns the state machine's outcome.
+/// Sequences a change of topics, access or the network on the ledger that registers it, and returns the state machine's
+/// outcome.
 pub fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Failure>> {
     Box::pin(async move {
         apart::check(ledgers, &change)?;
@@ -62,7 +63,7 @@ async fn route(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -
         }
     }
     if let Some(id) = private {
-        // What would be refused afterwards must not make the topic known.
+        // Check first, so that a change which would be refused does not publish the topic.
         if let Err(rejection) = system.check_at_home(&ledgers.org, ledgers.now_ms(), &change) {
             return Ok(Outcome::Rejected(rejection));
         }
@@ -87,14 +88,15 @@ pub async fn order_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<Ou
     apart::explain(queue(ledgers, change).await?.err().unwrap_or(Outcome::Recorded))
 }
 
-/// Returns the numbers of the entries that wait for the system ledger or, if there are none to wait for, the outcome.
+/// Writes a change to the organisation ledger. Returns the numbers of the entries that now wait for the system ledger
+/// or, if there are none, the outcome.
 async fn queue(ledgers: &Ledgers, change: SystemChange) -> Result<Result<Vec<u64>, Outcome>, Failure> {
     let _turn = apart::check_in_turn(ledgers, &change).await?;
     let system = ledgers.system();
     if let Err(rejection) = system.check_at_home(&ledgers.org, ledgers.now_ms(), &change) {
         return Ok(Err(Outcome::Rejected(rejection)));
     }
-    // First, since the grant shows the name to every organisation.
+    // Reserve the names first, since the grant shows them to every organisation.
     if let SystemChange::AlterAccess(change) = &change
         && system.rules().know_acceptance()
     {

@@ -1,10 +1,11 @@
-//! Makes a private topic known to the network, once a rule shares it, it is offered, or others are to order it.
+//! Makes a private topic known to the network, once a rule shares it, it is offered, or others are to sequence it.
 //!
 //! ```text
 //! it takes no more changes at home -> its contracts are installed -> the system ledger registers it as it is then
 //! ```
-//! Any of our nodes can go on from any step. The first is only taken while the system ledger is within reach, since the topic cannot be
-//! altered or deleted until the last.
+//! "At home" means on the organisation ledger. Any of our nodes can continue from any step. The first step is taken
+//! only while the system ledger is within reach, since the topic cannot be altered or deleted until the last step is
+//! done.
 
 use super::{member_limits, reaches_system, write};
 use crate::ledgers::Ledgers;
@@ -24,7 +25,7 @@ pub(crate) fn is_due(system: &SystemState, topic: &Topic) -> bool {
             || system.queued().next().is_none() && system.concerns_others(topic))
 }
 
-/// Returns the topic as the system ledger has it.
+/// Publishes a private topic, and returns it as the system ledger has it.
 pub(crate) async fn publish(ledgers: &Ledgers, id: TopicId, deadline: Instant) -> Result<Arc<Topic>, Failure> {
     if !reaches_system(ledgers) {
         let reason =
@@ -83,7 +84,7 @@ pub(crate) async fn publish(ledgers: &Ledgers, id: TopicId, deadline: Instant) -
     ledgers.wait_for(deadline, registered).await?
 }
 
-/// Lets a topic take changes at home again, and fails.
+/// Abandons a publication, so that the topic takes changes on the organisation ledger again, and returns `failure`.
 async fn stay<T>(ledgers: &Ledgers, id: TopicId, failure: Failure) -> Result<T, Failure> {
     if ledgers.organisation().home().is_leaving(id) {
         write(ledgers, HomeStep::Stay(id)).await?;
@@ -91,7 +92,7 @@ async fn stay<T>(ledgers: &Ledgers, id: TopicId, failure: Failure) -> Result<T, 
     Err(failure)
 }
 
-/// Installs a contract on the system ledger, if only our home has it.
+/// Installs a contract on the system ledger, if only the organisation ledger has it.
 pub(super) async fn publish_contract(
     ledgers: &Ledgers,
     name: &str,
@@ -111,7 +112,7 @@ pub(super) async fn publish_contract(
     }
 }
 
-/// Removes from our home a published topic that has been deleted since.
+/// Removes a published topic from the organisation ledger after the topic has been deleted.
 pub(crate) async fn forget(ledgers: &Ledgers, id: TopicId) -> Result<(), Failure> {
     write(ledgers, HomeStep::Forget(id)).await.map(drop)
 }

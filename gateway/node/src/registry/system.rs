@@ -1,4 +1,4 @@
-//! Submits changes to the system ledger.
+//! Submits changes to the system ledger, but only while a quorum of its replicas is connected.
 
 use super::member_limits;
 use crate::ledgers::Ledgers;
@@ -11,7 +11,8 @@ use waybill_types::entry::SystemChange;
 use waybill_types::limits::Measure;
 use waybill_types::{Member, Outcome, Rejection};
 
-/// How long a change waits for a quorum to be connected. Clients then still wait for the reason.
+/// How long a change waits for a quorum to be connected. It is short enough that clients are still waiting, and get the
+/// reason.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -37,7 +38,10 @@ fn awaited(ledgers: &Ledgers) -> Vec<Member> {
     if replicas.size() - away.len() >= replicas.quorum() { Vec::new() } else { away }
 }
 
-/// Returns the state machine's outcome. Nothing is submitted without a quorum, since it would be carried out whenever that is back.
+/// Submits a change, and returns the state machine's outcome.
+///
+/// Nothing is submitted without a quorum, because the change would then be carried out at some later time, whenever the
+/// quorum is back.
 pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
     check_in_network(ledgers)?;
     member_limits::check_change(ledgers, &change)?;
@@ -74,8 +78,10 @@ pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Ins
     }
 }
 
-/// A member beyond its limit may still take things away, but must not fill the ledger with attempts that fail. Others let the ledger
-/// decide, since their copy may be behind.
+/// Predicts the ledger's rejection of a change, if we are a member beyond its limit.
+///
+/// Such a member may still remove things, but must not fill the ledger with attempts that fail. Other organisations let
+/// the ledger decide, since their copy may be behind.
 fn foreseen_beyond_limit(ledgers: &Ledgers, change: &SystemChange) -> Option<Rejection> {
     let system = ledgers.system();
     system.usage(&ledgers.org, Measure::SystemBytes).filter(|usage| usage.is_over())?;

@@ -41,9 +41,10 @@ struct Search {
     entry: Arc<BatchEntry>,
     want: Want,
     is_found: bool,
-    /// One of our nodes may have it, and has not supplied it.
+    /// Whether one of our nodes may have the batch, but has not supplied it.
     is_awaited: bool,
-    /// One has an earlier payload, which is not copied while the sender may supply the current one.
+    /// Whether one of our nodes has an earlier payload. That is not copied while the sender may supply the current
+    /// payload.
     has_earlier: bool,
 }
 
@@ -123,7 +124,7 @@ impl Acquirer<'_> {
         }
     }
 
-    /// Asks the senders that are up, where we pull ahead and they have room.
+    /// Pulls batches again from those senders that are up, if we pull ahead and their budgets have room.
     async fn pull_again(self, searches: &mut [Search]) {
         let mut open: Vec<_> = searches.iter_mut().filter(|search| !search.is_found).collect();
         open.retain(|search| search.want == Want::Yes && self.may_pull_again(&search.entry));
@@ -168,8 +169,11 @@ impl Acquirer<'_> {
         obtained
     }
 
-    /// A batch is not lost while another of our nodes can read an earlier payload: that one puts it on the ledger
-    /// again. An earlier payload without its key is no copy, so a new node that has only that must wait too.
+    /// Marks batches as unavailable instead of lost while another of our nodes can read an earlier payload, because
+    /// that node will put it on the ledger again.
+    ///
+    /// An earlier payload without its key does not count as a copy, so a new node that has only such a payload must
+    /// wait too.
     async fn await_reissues(self, entries: &[Arc<BatchEntry>], obtained: &mut [Result<(), Lack>]) {
         let mut holdings = Vec::new();
         if obtained.contains(&Err(Lack::Outdated)) {

@@ -16,7 +16,8 @@ pub enum Want {
     No,
     /// We have not signed for this partner's batch yet. A stored copy is kept, but a missing one is no loss.
     Unsigned,
-    /// A copy is kept and backed up, but our nodes may have had a reason to drop it.
+    /// An existing copy is kept and backed up. A missing copy is no loss, since our nodes may have had a reason to drop
+    /// it.
     IfAny,
     /// The batch is missing if the node has no copy.
     Yes,

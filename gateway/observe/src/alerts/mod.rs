@@ -1,4 +1,4 @@
-//! Alerts: failed checks and unusual behaviour, for the organisation's operators.
+//! This module raises alerts, which tell the organisation's operators about failed checks and unusual behaviour.
 //!
 //! ```text
 //! any layer -> the node's findings -> the organisation's ledger --+--> log and metric, at the node that found it
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! # Invariants
-//! - **Raising never waits**, and a flood costs a node one command a second.
+//! - **Raising an alert never waits**, and a flood of findings costs a node only one command a second.
 //! - **Every node of the organisation lists the same alerts**, and no other organisation sees them.
 
 mod view;
@@ -27,9 +27,9 @@ use waybill_node::names::Naming;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::{BoxFuture, Tasks};
 
-/// Findings gather for this long after a command, and after a failed one.
+/// How long findings accumulate after a command, and how long to wait before retrying a failed command.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Repeats alone gather for longer, since each command costs every node of the organisation a sync.
+/// The longer pause after a command that had only repeats. Each command costs every node of the organisation a sync.
 const REPEATS_PAUSE: Duration = Duration::from_secs(5);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -50,7 +50,7 @@ impl Alerts {
         self.ledgers.consensus.findings().raise(finding);
     }
 
-    /// All that are kept, newest first.
+    /// Returns all alerts that the ledger still keeps, newest first.
     pub fn list(&self) -> Vec<Alert> {
         self.ledgers.organisation().alerts(|alerts| alerts.iter().rev().cloned().collect())
     }
@@ -59,7 +59,7 @@ impl Alerts {
     pub async fn mark_expected(&self, id: u64, by: &str) -> Result<(), Failure> {
         let unavailable = |refusal| Failure::new(refusal, "too few of the organisation's nodes answer: try again");
         self.ledgers.organisation_loaded().await.map_err(unavailable)?;
-        // An alert proves that the rules in force have the command.
+        // If the alert exists, the rules in force must know alerts, so they also know the command below.
         if self.ledgers.organisation().alerts(|alerts| alerts.get(id).is_none()) {
             return Err(Failure::new(Refusal::InvalidRequest, format!("there is no alert {id}: see `waybill alerts`")));
         }
@@ -85,8 +85,9 @@ pub fn start(naming: Naming, tasks: &Tasks) {
     tasks.restarting("alerts", (naming, raised), |(naming, raised)| order_findings(naming, raised));
 }
 
-/// Raises a finding `count` times, and resolves when that survives a crash. For what happens once, and so is not found again after a
-/// restart. If the organisation's ledger does not answer in time, the finding waits in memory like any other.
+/// Raises a finding `count` times, and resolves once that would survive a crash. Use it for something that happens only
+/// once, and so would not be found again after a restart. If the organisation's ledger does not answer in time, the
+/// finding waits in memory like any other.
 pub fn record(naming: &Naming, mut finding: Finding, count: u64) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let ledgers = &naming.ledgers;
@@ -138,7 +139,7 @@ fn announce(naming: &Naming, started: &[u64]) {
     }
 }
 
-/// Orders a command, waits until this node has applied it, and returns the alerts that it started or marked.
+/// Sequences a command, waits until this node has applied it, and returns the alerts that it started or marked.
 async fn write(ledgers: &Ledgers, command: AlertCommand) -> Result<Vec<u64>, Refusal> {
     let Answer::Alerts(ids) = ledgers.write_organisation(Command::Alerts(command)).await? else {
         return Err(Refusal::Internal);

@@ -1,4 +1,4 @@
-//! An alert as operators and their programs see it, with names in place of ids.
+//! This module presents an alert to operators and their programs, with names in place of ids.
 
 use serde_json::{Map, Value, json};
 use std::fmt;
@@ -13,13 +13,14 @@ use waybill_types::OrgId;
 /// An alert with the names that it refers to.
 #[derive(Debug)]
 pub struct AlertView<'a> {
-    /// The alert.
+    /// The alert as the organisation's ledger stores it.
     pub alert: &'a Alert,
-    /// The organisation of its subject; none if it is about nobody, or about a node that is unknown here.
+    /// The organisation that the alert is about. It is `None` if the alert is about no organisation, or about a node
+    /// that is unknown here.
     pub organisation: Option<OrgId>,
     /// What our clients call its topic.
     pub topic: Option<String>,
-    /// The same as `owner.topic`.
+    /// The topic's full name, in the form `owner.topic`.
     pub full_name: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Between the detector and alerts: anomalies become findings, and alerts that are marked as expected come back.
+//! This module connects the detector with alerts. It turns anomalies into findings, and tells the detector which alerts
+//! operators have marked as expected.
 
 use super::{Series, Signal, Subject};
 use waybill_detector::{Anomaly, Detector, Excess, HOUR_MS, Shortfall, Window};
@@ -38,7 +39,8 @@ pub(super) fn of(anomaly: &Anomaly, naming: &Naming) -> Finding {
     }
 }
 
-/// It has no measurement of an unusual feature, so no topic places a hold for it.
+/// Builds the finding for a feed that has had less traffic than usual. It carries no measurement of an unusual feature,
+/// so no topic places a hold because of it.
 pub(super) fn of_shortfall(
     series: &Series,
     Shortfall { hours, value, typical }: Shortfall,
@@ -59,7 +61,7 @@ fn named(subject: &Subject, naming: &Naming) -> (findings::Subject, String) {
     }
 }
 
-/// Tells the detector of all marks. True if one was new to it.
+/// Tells the detector about every alert that is marked as expected. Returns whether any mark was new to it.
 pub(super) fn learn_expected(ledgers: &Ledgers, detector: &mut Detector) -> bool {
     let marks: Vec<_> = ledgers.organisation().alerts(|alerts| alerts.iter().filter_map(mark).collect());
     let mut has_learned = false;
@@ -69,7 +71,8 @@ pub(super) fn learn_expected(ledgers: &Ledgers, detector: &mut Detector) -> bool
     has_learned
 }
 
-/// A mark covers what the operator could see when making it.
+/// Returns the series and the period that an alert's mark covers. The period ends no later than the marking, because
+/// the operator could not see beyond that.
 fn mark(alert: &Alert) -> Option<(Series, u64, u64)> {
     let marked_ms = alert.expected.as_ref()?.at_ms;
     let signal = Signal::named(&alert.finding.unusual.as_ref()?.feature)?;
@@ -79,7 +82,8 @@ fn mark(alert: &Alert) -> Option<(Series, u64, u64)> {
         findings::Subject::Node(node) => Subject::Node(*node),
         findings::Subject::Topic => Subject::Topic,
     };
-    // An alert is stamped when it is ordered, which may be just after the end of its hour.
+    // Start a minute earlier. An alert is stamped when it is sequenced, which may be just after the end of the hour
+    // that it is about.
     let first_ms = alert.first_ms.saturating_sub(60_000);
     Some((Series { subject, topic: alert.finding.topic, signal }, first_ms, alert.last_ms.min(marked_ms)))
 }

@@ -1,4 +1,5 @@
-//! Starts the detector from a history that an operator provides, so that it need not learn for two weeks.
+//! This module starts the detector from a history that an operator provides, so that the detector need not first learn
+//! for two weeks.
 
 use super::store::Stamp;
 use super::{Detection, Series, Signal, Subject, failed};
@@ -9,7 +10,8 @@ use std::path::Path;
 use waybill_detector::{Detector, HISTORY_HOURS, HOUR_MS, SERIES_MAX};
 use waybill_types::TopicId;
 
-/// About two million lines. They are held in memory while they are learned.
+/// The limit on the history's size, which allows about two million lines. They are all held in memory while they are
+/// learned.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// One line: one series in one hour.
@@ -27,7 +29,7 @@ struct Line {
 pub(super) fn if_there(detection: &Detection) -> Stamp {
     let store = &detection.store;
     let path = store.dir().join("history.jsonl");
-    // Before that, the node may not know all topics.
+    // Wait until the node is in touch with the network, because before that it may not know all topics.
     if path.exists() && detection.naming.ledgers.consensus.is_in_touch() {
         let outcome = import(detection, &path);
         match &outcome {

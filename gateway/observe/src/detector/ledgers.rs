@@ -1,4 +1,5 @@
-//! The signals that the ledgers have. Every node keeps the ledgers of its organisation's topics, so the detector reads its own copies.
+//! This module derives the detector's signals from the ledgers. Every node keeps the ledgers of its organisation's
+//! topics, so the detector reads its own node's copies.
 
 use super::{STALE_AFTER, Series, Signal, Subject, Tally};
 use std::collections::HashMap;
@@ -10,7 +11,8 @@ use waybill_ledger::state_machine::{Fuel, NoticeKind, RefuseReason, SystemState}
 use waybill_types::entry::SystemChange;
 use waybill_types::{Height, Leaf, LedgerEntry, LedgerId, Offset, OrgId, Outcome, Rejection};
 
-/// Of a partition with more new blocks, a round reads an even sample, so that its cost does not grow with the load.
+/// The number of blocks that a round reads from one partition. If there are more new blocks, it reads an even sample,
+/// so that its cost does not grow with the load.
 const BLOCKS_PER_ROUND: u64 = 8;
 const SYSTEM_BLOCKS_PER_ROUND: u64 = 1024;
 /// How many delays a round looks up in one partition.
@@ -74,7 +76,7 @@ struct Reading<'a> {
     reader: &'a Reader,
     system: &'a SystemState,
     us: &'a OrgId,
-    /// Older blocks are only being caught up with.
+    /// Blocks from before this time are ignored, because the node is only catching up with them.
     since_ms: u64,
     delays: usize,
     amounts: &'a mut Vec<(Series, Tally)>,
@@ -109,7 +111,8 @@ impl Reading<'_> {
         Ok(())
     }
 
-    /// The leaf's block stands for `weight` blocks. Only volumes are scaled by that: a single rare event must not count as many.
+    /// Counts one leaf, whose block stands for `weight` blocks in the sample. Only volumes are scaled by the weight,
+    /// because a single rare event must not count as many.
     fn leaf(&mut self, leaf: &Leaf, weight: u64) -> Result<(), ReadError> {
         let system = self.system;
         let origin =
@@ -159,7 +162,7 @@ impl Reading<'_> {
                 self.add(author, Signal::KeyChanges, Tally::of(1));
             }
             (LedgerEntry::System(SystemChange::ChangeNetwork(change)), _) => {
-                // Any node may bring another organisation's change.
+                // Blame the organisation that has changed, because any node may submit another organisation's change.
                 let changed = &change.part.org.id;
                 let subject =
                     if changed == self.us { Subject::Node(origin) } else { Subject::Partner(changed.clone()) };
@@ -170,7 +173,8 @@ impl Reading<'_> {
         Ok(())
     }
 
-    /// Deliveries between two other organisations are left out.
+    /// Counts the delay between a batch and a piece of evidence about it. Deliveries between two other organisations
+    /// are left out.
     fn delay(&mut self, leaf: &Leaf, reader: &OrgId, offset: Offset, signal: Signal) -> Result<(), ReadError> {
         self.delays += 1;
         if self.delays <= DELAYS_PER_ROUND
@@ -190,7 +194,8 @@ impl Reading<'_> {
     fn add(&mut self, subject: Subject, signal: Signal, tally: Tally) {
         let ledger = self.reader.ledger();
         let series = Series { subject, topic: (ledger != LedgerId::SYSTEM).then_some(ledger.topic), signal };
-        // A block has long runs of one sender's batches, which give two series in turn.
+        // Merge with a recent amount if possible. A block has long runs of one sender's batches, which feed the same
+        // two series in turn.
         match self.amounts.iter_mut().rev().take(4).find(|(known, _)| *known == series) {
             Some((_, known)) => known.add(tally),
             None => self.amounts.push((series, tally)),
@@ -198,7 +203,8 @@ impl Reading<'_> {
     }
 }
 
-/// At most `count` heights, each with how many it stands for. They are irregular, since blocks of different kinds take turns.
+/// Samples at most `count` heights, each with the number of heights that it stands for. The spacing is irregular,
+/// because blocks of different kinds alternate and a fixed step could miss one kind.
 fn sample(heights: Range<Height>, count: u64) -> impl Iterator<Item = (Height, u64)> {
     let all = heights.end.saturating_sub(heights.start);
     let parts = all.min(count);

@@ -1,4 +1,5 @@
-//! The organisation's detector of unusual behaviour. The model is in `waybill-detector`, and `docs/concepts/detector.md` is the manual.
+//! This module runs the organisation's detector of unusual behaviour. The model is in `waybill-detector`, and
+//! `docs/concepts/detector.md` is the manual.
 //!
 //! ```text
 //! every node:  requests, pulls -> counters --+
@@ -8,9 +9,10 @@
 //! ```
 //!
 //! # Invariants
-//! - **No request waits for the detector.** Requests only add to counters, which are bounded whether or not anybody takes them.
+//! - **No request waits for the detector.** Requests only add to counters, whose memory is bounded even if nothing
+//!   collects them.
 //! - **Nothing leaves the organisation.** Links answer the detector's calls only between nodes of one organisation.
-//! - **A failure is logged and counted, and the detector starts again** from its stored state.
+//! - **A failure is logged and counted, and the detector restarts** from its stored state.
 
 mod findings;
 mod import;
@@ -39,7 +41,7 @@ use waybill_types::TopicId;
 const ROUND_EVERY: Duration = Duration::from_secs(2);
 /// The pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
-/// Older amounts are dropped: what has piled up while no detector ran would look like a burst.
+/// Amounts older than this are dropped, because what has piled up while no detector ran would look like a burst.
 const STALE_AFTER: Duration = Duration::from_secs(120);
 
 /// What a node's configuration says about the detector.
@@ -64,7 +66,7 @@ pub struct Detection {
     counters: Counters,
     taken_at: Mutex<Instant>,
     store: Store,
-    /// Some while this node is the organisation's detector. It is locked on blocking threads only.
+    /// The detector's state, while this node is the organisation's detector. It is locked only on blocking threads.
     active: Mutex<Option<Active>>,
 }
 

@@ -1,4 +1,5 @@
-//! One round: gather the amounts of all nodes, judge them, and keep what was learned.
+//! This module runs the detector's rounds. A round gathers the amounts of all nodes, judges them, and stores what was
+//! learned.
 
 use super::ledgers::Tail;
 use super::store::Stamp;
@@ -14,7 +15,8 @@ use waybill_tasks::{Failed, spawn_blocking};
 /// Runs a node's rounds. Whatever may block or panic runs on a blocking thread.
 pub(super) struct Rounds {
     detection: Arc<Detection>,
-    /// After a failed transfer of the state, which may be large, none is tried before this.
+    /// The earliest time for the next transfer of the state. The state may be large, so a failed transfer is not
+    /// retried at once.
     next_transfer: Instant,
 }
 
@@ -23,7 +25,8 @@ impl Rounds {
         Rounds { detection, next_transfer: Instant::now() }
     }
 
-    /// The detector is the leader of the organisation's ledger. An error is a panic.
+    /// Runs one round, if this node is the Raft leader of the organisation's ledger and therefore its detector. An
+    /// error means that some blocking work has panicked.
     pub async fn run(&mut self) -> Result<(), Failed> {
         let node = self.detection.naming.ledgers.consensus.clone();
         let stored = self.blocking(import::if_there).await?;
@@ -48,7 +51,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// Stores the current hour for whoever comes next.
+    /// Stops detecting here, and stores the state with the current hour for the node that takes over.
     pub async fn step_down(&self) -> Result<(), Failed> {
         self.blocking(|detection| {
             if let Some(mut active) = detection.active.lock().take() {
@@ -78,7 +81,8 @@ impl Rounds {
 fn judge(detection: &Detection, mut amounts: Vec<(Series, Tally)>) -> Stamp {
     let now_ms = detection.naming.ledgers.now_ms();
     let mut slot = detection.active.lock();
-    // Taken out, so that a panic leaves no half-changed state behind. A state that was imported or fetched replaces it.
+    // Take the state out of the slot, so that a panic leaves no half-changed state behind. Discard it if a better state
+    // has been imported or fetched.
     let running = slot.take().filter(|active| active.stamp >= detection.store.stamp());
     let mut active = running.unwrap_or_else(|| Active::start(detection, now_ms));
     amounts.extend(detection.take());
@@ -93,7 +97,7 @@ fn judge(detection: &Detection, mut amounts: Vec<(Series, Tally)>) -> Stamp {
 /// The detector while it runs on this node.
 pub(super) struct Active {
     pub detector: Detector,
-    /// That of the state when it was loaded or last saved.
+    /// The stamp that the state had when it was loaded or last saved.
     stamp: Stamp,
     tail: Tail,
     gauges: Gauges,
@@ -114,7 +118,8 @@ impl Active {
         Active { detector, stamp, tail, gauges: Gauges::default(), is_full: false, started_ms: now_ms }
     }
 
-    /// True if it has learned something that should be stored.
+    /// Feeds one round's amounts to the detector, and raises alerts. Returns whether the detector has learned something
+    /// that should be stored.
     fn judge(&mut self, detection: &Detection, amounts: Vec<(Series, Tally)>, now_ms: u64) -> bool {
         let system = detection.naming.ledgers.system();
         let alerts = Alerts::new(detection.naming.ledgers.clone());
@@ -149,7 +154,8 @@ impl Active {
         is_new_hour || has_new_marks
     }
 
-    /// Leaves out hours of which this node has missed a part, and partners whose access has ended.
+    /// Raises a finding for each feed with unusually little traffic. It skips periods that this node has partly missed,
+    /// and partners whose access has ended.
     fn report_shortfalls(&self, Detection { naming, .. }: &Detection, now_ms: u64) {
         let system = naming.ledgers.system();
         let us = &naming.ledgers.org;
@@ -181,7 +187,8 @@ impl Active {
     }
 }
 
-/// What this detector adds to the gauges. They are changed and not set, since `waybill dev` has several detectors in one process.
+/// This detector's contribution to the gauges. The gauges are incremented and not set, because `waybill dev` has
+/// several detectors in one process.
 #[derive(Default)]
 struct Gauges([f64; 3]);
 

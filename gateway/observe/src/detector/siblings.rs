@@ -1,4 +1,5 @@
-//! The detector's calls to the other nodes of its organisation.
+//! This module has the detector's calls to the other nodes of its organisation, which collect their amounts and copy
+//! the detector's state.
 
 use super::store::Stamp;
 use super::{Detection, Series, Tally, failed};
@@ -36,7 +37,7 @@ pub(super) fn register(node: &Node, detection: Arc<Detection>) {
     node.services().register_blocking(Service::Detector, move |_, request| answer(&detection, &request));
 }
 
-/// Blocks. None refuses the call.
+/// Answers one call, and blocks while it does. Returning `None` refuses the call.
 fn answer(detection: &Detection, request: &Bytes) -> Option<Bytes> {
     match <(Call, Bytes)>::from_bytes(request).ok()? {
         (Call::Report, _) => Some((detection.store.stamp(), detection.take()).to_bytes()),
@@ -52,7 +53,7 @@ fn answer(detection: &Detection, request: &Bytes) -> Option<Bytes> {
     }
 }
 
-/// The stamps and amounts of the nodes that answer. Those of older releases do not.
+/// Collects the stamps and amounts of the nodes that answer. Nodes of older releases do not answer.
 pub(super) async fn gather(node: &Node) -> (Vec<(NodeId, Stamp)>, Vec<(Series, Tally)>) {
     let there: Vec<_> = node.siblings().borrow().there.iter().copied().filter(|id| *id != node.id()).collect();
     let answers = join_all(there.iter().map(|id| call(node, *id, Call::Report, Bytes::new(), REPORT_TIMEOUT))).await;

@@ -1,4 +1,5 @@
-//! The detector's state in a node's directory. Every node keeps the best one that it has seen. All methods block.
+//! This module stores the detector's state in a node's directory. Every node keeps the best state that it has seen. All
+//! methods block.
 
 use super::failed;
 use bytes::Bytes;
@@ -13,8 +14,8 @@ use waybill_types::codec_struct;
 /// A file is a CRC-32C of the rest, this byte, a [`Stamp`], and the detector.
 const FORMAT: u8 = 1;
 
-/// Orders states: the greater one replaces the other. Hours come before the time, so that a node that had to start from nothing
-/// does not overwrite weeks of learning.
+/// Ranks stored states: the state with the greater stamp replaces the other. Hours learned count before the time of
+/// saving, so that a node which had to start from nothing does not overwrite weeks of learning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stamp {
     /// When the history that it began with was imported; 0 if there was none.
@@ -40,13 +41,13 @@ impl Store {
         &self.dir
     }
 
-    /// The least stamp if nothing is stored.
+    /// Returns the stamp of the stored state, or the lowest possible stamp if nothing is stored.
     pub fn stamp(&self) -> Stamp {
         let known = *self.stamp.lock();
         known.or_else(|| self.load().map(|(stamp, _)| stamp)).unwrap_or_default()
     }
 
-    /// A file that cannot be used is set aside.
+    /// Loads the stored state. A file that cannot be used is renamed to `state.damaged`.
     pub fn load(&self) -> Option<(Stamp, Detector)> {
         let mut known = self.stamp.lock();
         let loaded = self.read().and_then(|state| self.decode(&state));
@@ -64,7 +65,7 @@ impl Store {
         std::fs::read(self.path()).map(Bytes::from)
     }
 
-    /// Does nothing if a better state is stored.
+    /// Stores the detector's state, unless a better state is already stored.
     pub fn save(&self, stamp: Stamp, detector: &Detector) -> io::Result<()> {
         let mut state = vec![0; 4];
         (FORMAT, stamp).encode(&mut state);
@@ -74,7 +75,7 @@ impl Store {
         self.replace(stamp, &state)
     }
 
-    /// The same for what another node has [read](Store::read).
+    /// Stores a state that another node has [read](Store::read), unless a better state is already stored.
     pub fn keep(&self, state: &Bytes) -> io::Result<()> {
         self.replace(self.decode(state)?.0, state)
     }

@@ -1,4 +1,4 @@
-//! The events of new alerts.
+//! This module turns new alerts into events.
 
 use super::GAP;
 use crate::alerts::AlertView;
@@ -17,8 +17,8 @@ pub(super) fn are_due(ledgers: &Ledgers) -> bool {
     organisation.alerts(|alerts| alerts.last_id()) > organisation.events(EventLog::last_alert)
 }
 
-/// Reads new alerts until the budget is spent, and returns their events with the id of the last one. Alerts that ended before
-/// `since_ms` have none.
+/// Reads new alerts until the budget is spent. Returns their events, and the id of the last alert read. Alerts that
+/// ended before `since_ms` get no event.
 pub(super) fn read(ledgers: &Ledgers, names: &Names<'_>, since_ms: u64, budget_bytes: &mut u64) -> (Vec<Event>, u64) {
     let mut last = ledgers.organisation().events(EventLog::last_alert);
     let new: Vec<Alert> =

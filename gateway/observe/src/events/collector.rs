@@ -1,7 +1,7 @@
-//! Copies events from the ledgers to the log.
+//! This module copies events from the ledgers to the event log.
 //!
-//! One node of the organisation does this. If two both believe that it is their turn, the log accepts the [`Append`] of
-//! only one.
+//! Only one node of the organisation does this. If two nodes both believe that it is their turn, the log accepts the
+//! [`Append`] of only one.
 
 use super::source::{LOOK_BACK_MS, Source};
 use super::{Events, RETRY_PAUSE, alerts, wait_for, write};
@@ -46,8 +46,9 @@ pub(super) async fn follow(events: &Arc<Events>, mut coordinator_state: watch::R
     }
 }
 
-/// The group coordinator collects, because its settings determine clients' topic names. Without any gateway, the Raft
-/// leader does.
+/// Waits until it is this node's turn to collect or, if `wanted` is false, until its turn has ended. The group
+/// coordinator collects, because its settings determine clients' topic names. If there is no gateway, the Raft leader
+/// collects.
 async fn wait_for_turn(events: &Events, coordinator_state: &mut watch::Receiver<CoordinatorState>, wanted: bool) {
     let ledgers = &events.naming.ledgers;
     let mut changes = Changes::of(&events.naming.ledgers);
@@ -141,7 +142,7 @@ async fn wait_for_alerts(events: &Events) {
     }
 }
 
-/// Gives the receiver back unless the replica has stopped.
+/// Waits until a ledger makes progress. Returns the receiver for further waits, or `None` if the replica has stopped.
 async fn next_block(
     ledger: LedgerId,
     mut progress: watch::Receiver<Progress>,

@@ -1,4 +1,5 @@
-//! The events of batches that `transform` or `check` has denied. No ledger has those, so each node appends its own.
+//! This module records events for the batches that a contract's `transform` or `check` has denied. No ledger has those
+//! batches, so each node appends the events for its own denials.
 
 use super::describe::Subject;
 use super::{Events, RETRY_PAUSE, wait_for, write};
@@ -8,10 +9,11 @@ use tokio::time::sleep;
 use waybill_ledger::organisation::events::{Append, Event, EventCommand, EventLog};
 use waybill_node::contracts::denials::{Denial, Denials};
 
-/// Denials gather for this long after an append, which costs every node a sync, and may make the collector repeat a round.
+/// How long denials accumulate after an append. Each append costs every node a sync, and may make the collector repeat
+/// a round.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// Never returns.
+/// Appends this node's denials to the event log as they occur. It never returns.
 pub(super) async fn follow(events: &Events, denials: &Denials) {
     wait_for(&events.naming.ledgers, EventLog::started_ms).await;
     loop {
@@ -32,7 +34,7 @@ fn describe(events: &Events, Denial { topic, partition, hook, reason, time_ms, c
     )
 }
 
-/// Tries until the log has the events. It ignores an append if another one came first.
+/// Retries until the log has the events, because the log ignores an append if another append came first.
 async fn append(events: &Events, new: &[Event]) {
     let ledgers = &events.naming.ledgers;
     let from = ledgers.organisation().events(EventLog::end);

@@ -1,4 +1,4 @@
-//! Turns what a ledger has recorded into events. `docs/reference/events.md` lists their types and fields.
+//! This module turns what a ledger has recorded into events. `docs/reference/events.md` lists their types and fields.
 
 use super::format::TYPES;
 use serde_json::{Value, json};
@@ -73,7 +73,8 @@ impl Subject {
     }
 }
 
-/// The type, the first and last offset, and further fields.
+/// Returns the event's type, first offset, last offset and further fields for a recorded entry, if that kind of entry
+/// has an event.
 fn recorded(entry: &LedgerEntry) -> Option<(&'static str, Offset, Offset, Value)> {
     Some(match entry {
         LedgerEntry::Receive(receive) => ("delivered", receive.first, receive.last, json!({})),

@@ -1,4 +1,4 @@
-//! One call of a webhook, signed as Standard Webhooks specifies (<https://www.standardwebhooks.com>).
+//! This module makes one call to a webhook, signed as Standard Webhooks specifies (<https://www.standardwebhooks.com>).
 
 use super::Filter;
 use base64::Engine;

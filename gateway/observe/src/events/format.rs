@@ -1,4 +1,4 @@
-//! What all outlets have in common: ids, the JSON form, and filters.
+//! This module defines what all outlets for events have in common: ids, the JSON form, and filters.
 
 use super::alerts::ALERT;
 use std::str::FromStr;
@@ -113,7 +113,7 @@ impl Filter {
         Filter { topics: self.topics.iter().cloned().chain(full_names).collect(), types: self.types.clone() }
     }
 
-    /// A gap matches every type, since it may stand for any.
+    /// Whether the reader wants this event. A gap matches every type, because it may stand for lost events of any type.
     pub fn matches(&self, event: &Event) -> bool {
         let is_wanted = |about: &str| {
             self.topics

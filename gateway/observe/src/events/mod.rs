@@ -1,4 +1,5 @@
-//! Events: a single ordered log of what happens in the topics to which the organisation is a party.
+//! This module keeps the event log: a single ordered log of what happens in the topics to which the organisation is a
+//! party.
 //!
 //! ```text
 //!                                                              /--> server-sent events (`http::events`)
@@ -8,11 +9,11 @@
 //!
 //! # Invariants
 //! - **No ledger is read and nothing is written until someone asks for events** ([`open`]).
-//! - **An event has the same offset and bytes on every node**, since outlets read nothing but the log. They need not
-//!   know where an event came from, and it need not be about a topic.
+//! - **An event has the same offset and bytes on every node**, because the three outlets read nothing but the log. They
+//!   need not know where an event came from, and an event need not be about a topic.
 //! - **No loss is silent.** The log waits for webhooks, and ledger cuts wait for the collector ([`cut_limit_ms`]).
-//!   Anything that is still lost becomes an event of type `gap`, or Kafka's OFFSET_OUT_OF_RANGE. The exception is
-//!   [`denials`], which are only in a node's memory until they are appended.
+//!   Anything that is lost all the same becomes an event of type `gap`, or Kafka's OFFSET_OUT_OF_RANGE. The exception
+//!   is [`denials`], which exist only in a node's memory until they are appended.
 
 mod alerts;
 mod collector;
@@ -109,7 +110,8 @@ pub async fn wait_for<T>(ledgers: &Ledgers, found: impl Fn(&EventLog) -> Option<
     }
 }
 
-/// Orders a command, and waits until this node has applied it. False if it was outdated.
+/// Sequences a command, and waits until this node has applied it. Returns `false` if the log ignored the command as
+/// outdated.
 async fn write(ledgers: &Ledgers, command: EventCommand) -> Result<bool, Refusal> {
     let answer = ledgers.write_organisation(Command::Events(command)).await?;
     Ok(answer == Answer::Events(true))

@@ -1,4 +1,4 @@
-//! Reads the events of one ledger, from a cursor on.
+//! This module reads the events of one ledger, starting from a cursor.
 
 use super::GAP;
 use super::describe::{Subject, of_hold, of_system_leaf};
@@ -12,9 +12,9 @@ use waybill_node::names::Names;
 use waybill_types::entry::Config;
 use waybill_types::{Height, Leaf, LedgerEntry, LedgerId, OrgId, Outcome};
 
-/// A new log begins with what happened within this time before its start, …
+/// A new log begins with the events of this period before its start.
 pub(super) const LOOK_BACK_MS: u64 = 3_600_000;
-/// … and within at most this many blocks of each ledger.
+/// A new log looks back at most this many blocks in each ledger.
 const LOOK_BACK_BLOCKS: Height = 1000;
 /// The budget that each block costs besides its events, so that a round ends even if it finds none.
 const BLOCK_COST_BYTES: u64 = 64;
@@ -41,7 +41,8 @@ pub fn cut_limit_ms(node: &Node, ledger: LedgerId) -> Result<u64> {
 pub(super) struct Source<'a> {
     node: &'a Node,
     ledger: LedgerId,
-    /// None if the topic is deleted, or for a hidden member's system ledger. Its blocks are then read from the global ledger.
+    /// Our replica's reader. It is `None` if the topic is deleted, or for a hidden member's system ledger. The blocks
+    /// are then read from the global ledger.
     reader: Option<Reader>,
     /// Whether the organisation is a party now.
     is_party: bool,
@@ -67,7 +68,7 @@ impl<'a> Source<'a> {
         (is_party || may_have_been).then_some(Source { node, ledger, reader, is_party })
     }
 
-    /// The last block whose events can be told.
+    /// Returns the height of the last block whose events can be published.
     pub fn height(&self) -> Height {
         let certified = || self.node.global().height(self.ledger);
         match &self.reader {
@@ -78,7 +79,8 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Whether the replica has blocks beyond [`height`](Self::height). One that changes nothing is certified without a notification.
+    /// Whether the replica has blocks beyond [`height`](Self::height). The caller must then check again later, because
+    /// a block that changes nothing is certified without a notification.
     pub fn has_untold_blocks(&self) -> bool {
         self.ledger == LedgerId::SYSTEM
             && self.reader.as_ref().is_some_and(|reader| reader.executed_height() > self.height())
@@ -173,7 +175,8 @@ impl<'a> Source<'a> {
         let system = self.node.global().system();
         let us = self.node.org();
         let mut events = Vec::new();
-        // The configuration names us until the owner changes it, also if we do not accept the topic.
+        // Check acceptance separately, because the configuration names us until the owner changes it, even if we do not
+        // accept the topic.
         let known = self.node.global().topic_by_id(self.ledger.topic);
         let is_unaccepted = known.is_some_and(|known| system.why_unaccepted(&known.topic, us).is_some());
         for leaf in &leaves {
@@ -193,7 +196,7 @@ impl<'a> Source<'a> {
         match notices {
             _ if is_unaccepted || !cursor.is_party && !after.is_party => {}
             Some(notices) => events.extend(notices.iter().map(|notice| subject.of_notice(notice))),
-            // Only a running replica has a contract's notices.
+            // Only a running replica has a contract's notices, so report a gap where a deleted topic may have had some.
             None if cursor.has_contract
                 || after.has_contract
                 || leaves.iter().any(|leaf| matches!(leaf.entry, LedgerEntry::Decide(_))) =>

@@ -1,4 +1,5 @@
-//! The log as a read-only Kafka topic of one partition. A record's key is the event's topic, and its value the event.
+//! This module serves the event log as a read-only Kafka topic with one partition. A record's key is the event's topic,
+//! and its value is the event.
 
 use super::{EventId, Events, to_json};
 use waybill_ledger::organisation::events::EventLog;
@@ -21,7 +22,8 @@ pub async fn open_at(events: &Events, offset: Offset) -> Result<(), Refusal> {
     super::open(events).await.map_err(|failure| failure.refusal)
 }
 
-/// The events from an offset on that fit. With `first_whole` the first one always does (KIP-74).
+/// Builds a batch of as many events from `from` on as fit into `bytes_max`. With `first_whole`, the first event is
+/// included even if it is larger (KIP-74).
 pub fn batch(log: &EventLog, from: Offset, bytes_max: usize, first_whole: bool) -> Result<Option<Stamped>, Refusal> {
     if !(log.start()..=log.end()).contains(&from) {
         return Err(Refusal::OffsetOutOfRange);

@@ -1,7 +1,7 @@
-//! Delivers the log to webhooks, one event at a time, retrying each until it is accepted.
+//! This module delivers the event log to webhooks, one event at a time, and retries each event until it is accepted.
 //!
-//! A webhook's position is on the organisation's ledger and advances after each response, so a crash repeats one event
-//! and loses none.
+//! A webhook's position is stored on the organisation's ledger and advances after each response, so a crash repeats one
+//! event and loses none.
 
 use super::{EventId, Events, RETRY_PAUSE, Webhook, open, to_json, wait_for, write};
 use futures_util::future::{join, join_all};
@@ -16,7 +16,7 @@ use waybill_types::Offset;
 const PAUSE_FIRST: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Never returns.
+/// Registers this node's webhooks and delivers events to them. It never returns.
 pub(super) async fn follow(events: &Events) {
     let ledgers = &events.naming.ledgers;
     let webhooks = &events.settings.webhooks;
@@ -41,7 +41,7 @@ async fn register(ledgers: &Ledgers, names: BTreeSet<String>) {
 async fn deliver(events: &Events, webhook: &Webhook) {
     let ledgers = &events.naming.ledgers;
     let name = &webhook.name;
-    // In this order, so that a new log keeps its first events for the webhook.
+    // Wait for the registration before opening the log, so that a new log keeps its first events for the webhook.
     wait_for(ledgers, |log| log.webhooks().get(name).map(drop)).await;
     while open(events).await.is_err() {
         sleep(RETRY_PAUSE).await;
@@ -80,7 +80,7 @@ async fn next_due(ledgers: &Ledgers, name: &str) -> Offset {
             let webhook = log.webhooks().get(name).filter(|webhook| webhook.next < log.end())?;
             (webhook.nodes.intersection(&there).next() == Some(&ledgers.node)).then_some(webhook.next)
         });
-        // A node that is cut off from the majority has been replaced.
+        // A node that is cut off from the majority must not deliver, because another node has taken its place.
         if let Some(next) = due.filter(|_| 2 * there.len() > ledgers.consensus.organisation_size()) {
             return next;
         }

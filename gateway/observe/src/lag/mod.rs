@@ -1,12 +1,14 @@
-//! What each partner has not fetched yet, and what each consumer group has not read yet: in records, in time, and its trend.
+//! This module measures what each partner has not fetched yet, and what each consumer group has not read yet. A backlog
+//! has a size in records, an age and a trend.
 //!
 //! ```text
 //! partitions that made progress, groups that committed -> tracker -> position of each reader -> Snapshot -> metrics, web page
 //! ```
 //!
-//! A partner's position is behind the highest offset that it has signed for; a group's is its committed offset. Every node of an
-//! organisation has both in its ledgers, so all report the same. A partition is read again only when something has changed there.
-//! The age of a backlog follows from the time of its oldest record, and needs no update.
+//! A partner's position is just after the highest offset that it has signed for, and a group's position is its
+//! committed offset. Every node of an organisation has both in its ledgers, so all nodes report the same backlogs. A
+//! partition is read again only when something has changed there. The age of a backlog follows from the time of its
+//! oldest record, and needs no update.
 
 mod position;
 mod tracker;
@@ -32,7 +34,7 @@ const SAMPLE_PERIOD_MS: u64 = 10_000;
 const SAMPLES_MAX: usize = 60;
 /// A trend compares with the backlog of this long ago.
 const TREND_MS: u64 = 60_000;
-/// Records that are younger are still on their way: they do not make a backlog grow.
+/// Records younger than this are taken to be still on their way, so they do not make a backlog count as growing.
 const IN_FLIGHT: Duration = Duration::from_secs(5);
 
 /// The backlogs of a node's partitions. Clones share them.
@@ -58,7 +60,7 @@ pub enum Reader {
 /// What one reader lacks of one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backlog {
-    /// Who lacks it.
+    /// The partner or group that lacks the records.
     pub reader: Reader,
     /// The topic's id.
     pub topic: TopicId,
@@ -66,11 +68,12 @@ pub struct Backlog {
     pub topic_name: String,
     /// The sum over all partitions.
     pub records: u64,
-    /// When the oldest of these records was ordered, in milliseconds since 1970.
+    /// When the oldest of these records was sequenced, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
-    /// In the order of their indices.
+    /// The backlog of each partition, sorted by index.
     pub partitions: Vec<PartitionBacklog>,
-    /// Recent values of `records`, oldest first. Each holds until the next. It starts anew when the node does.
+    /// Recent values of `records`, oldest first. Each value holds until the next. The history is lost when the node
+    /// restarts.
     pub history: Vec<Sample>,
 }
 
@@ -83,10 +86,10 @@ pub struct PartitionBacklog {
     pub next: Offset,
     /// The high watermark.
     pub end: Offset,
-    /// The offsets from `next` to `end`. As in Kafka, that includes transaction markers and compacted records. What a share
-    /// group has acknowledged among them does not count.
+    /// The number of offsets from `next` to `end`. As in Kafka, that includes transaction markers and compacted
+    /// records. Records that a share group has acknowledged do not count.
     pub records: u64,
-    /// When the record at `next` was ordered, in milliseconds since 1970.
+    /// When the record at `next` was sequenced, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
 }
 
@@ -187,9 +190,10 @@ impl Backlog {
         Duration::from_millis(self.oldest_ms.map_or(0, |oldest_ms| now_ms.saturating_sub(oldest_ms)))
     }
 
-    /// Compares with the backlog of a minute ago, or with the first sample if there is none that old.
+    /// Compares the backlog with that of a minute ago, or with the first sample if none is that old.
     ///
-    /// A change counts against what was read meanwhile. Against the backlog's own size, any growth would look steady after a while.
+    /// A change is measured against the number of records read in that time. Measured against the backlog's own size,
+    /// any growth would look steady after a while.
     pub fn trend(&self, now_ms: u64) -> Trend {
         let old = self.history.iter().rfind(|sample| sample.at_ms + TREND_MS <= now_ms);
         let Some((before, now)) = old.or(self.history.first()).zip(self.history.last()) else { return Trend::Steady };

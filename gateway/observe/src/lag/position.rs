@@ -1,4 +1,4 @@
-//! Finds the first record that a reader lacks in one partition.
+//! This module finds the first record that a reader lacks in one partition.
 
 use super::PartitionBacklog;
 use waybill_consensus::node::Node;
@@ -8,12 +8,13 @@ use waybill_ledger::partition::{BatchEntry, Reader, Withheld};
 use waybill_ledger::state_machine::FetchDenied;
 use waybill_types::{Offset, OrgId};
 
-/// After passing so many batches that the reader does not need, a search jumps to this many offsets before the end. This bounds the
-/// work for a partner that writes nearly everything itself. A batch of somebody else in between is missed.
+/// After passing this many batches that the reader does not need, a search jumps to this many offsets before the end.
+/// That bounds the work for a partner that writes nearly everything itself, at the price of missing another sender's
+/// batch in between.
 const PASSED_MAX: usize = 4096;
 const ENTRIES_PER_LOOKUP: usize = 256;
 
-/// What a partner has not signed for. It was known to need nothing before `from`.
+/// Measures the backlog that a partner has not signed for. The partner is already known to need nothing before `from`.
 pub(super) fn of_partner(
     node: &Node,
     reader: &Reader,
@@ -40,8 +41,8 @@ pub(super) fn of_group(reader: &Reader, position: &SharePosition) -> Result<Part
     }
 }
 
-/// Passes over what nobody gets: markers, and deleted, erased or rejected batches. A marker at the end of a partition would
-/// otherwise be a backlog that ages for ever.
+/// Finds the first batch that the reader `needs`. It skips what no reader gets: markers, and deleted, erased or
+/// rejected batches. A marker at the end of a partition would otherwise be a backlog that ages for ever.
 fn first_needed(
     reader: &Reader,
     from: Offset,
@@ -50,7 +51,7 @@ fn first_needed(
     let partition = reader.ledger().partition;
     let end = reader.high_watermark();
     let erasures = reader.erasures();
-    // The first batch is nearly always the one.
+    // Look up a single entry at first, because the first batch is nearly always the one that is needed.
     let mut pages = reader.pages(from.max(reader.log_start_offset())..end).growing(1, ENTRIES_PER_LOOKUP);
     let mut passed = 0;
     while !pages.is_finished() {

@@ -1,4 +1,4 @@
-//! Decides which partitions have to be read again, and keeps the backlogs of all others.
+//! This module decides which partitions have to be measured again, and caches the backlogs of all others.
 
 use super::{Backlog, PartitionBacklog, Reader, Snapshot, position};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -90,7 +90,7 @@ impl Tracker {
         let (Some(topic), Some(replica)) = (system.topic(ledger.topic), node.replica(ledger)) else {
             return Ok(measured);
         };
-        // Asked first: what arrives during the look-ups must not be missed.
+        // Read this before the lookups, so that receipts which arrive during them are not missed.
         let is_anchored = node.global().whole_height(ledger) >= replica.upkeep.progress().borrow().stable;
         for partner in partners(&system, topic, &ledgers.org, ledgers.now_ms()) {
             let reader = Reader::Partner(partner.clone());

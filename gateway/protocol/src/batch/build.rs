@@ -1,4 +1,4 @@
-//! A writer of record batches, for transactions' markers, tests and tools.
+//! Builds record batches, for transactions' markers, tests and tools.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use crc32c::crc32c;
@@ -111,12 +111,12 @@ impl Builder {
     }
 }
 
-/// In gzip's format.
+/// Compresses the bytes in gzip's format.
 pub fn gzip(plain: &[u8]) -> Vec<u8> {
     compress(Codec::Gzip, plain).expect("compresses")
 }
 
-/// As an LZ4 frame.
+/// Compresses the bytes as an LZ4 frame.
 pub fn lz4(plain: &[u8]) -> Vec<u8> {
     compress(Codec::Lz4, plain).expect("compresses")
 }

@@ -1,4 +1,4 @@
-//! Compresses records with each of Kafka's four codecs, as its clients can read them.
+//! Compresses records with each of Kafka's four codecs, in a form that Kafka's clients can read.
 
 use super::decompress::SNAPPY_JAVA_MAGIC;
 use super::header::Codec;
@@ -8,10 +8,10 @@ use std::io::{self, Read, Write};
 /// How much snappy-java compresses at a time.
 const SNAPPY_BLOCK_BYTES: u64 = 32 * 1024;
 
-/// A codec, and how hard it tries.
+/// A codec and its compression level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Compression {
-    /// The codec.
+    /// The codec to compress with.
     pub codec: Codec,
     /// From 1 to 9; `None` for the default. Our other encoders have one level each.
     pub gzip_level: Option<u32>,
@@ -36,7 +36,7 @@ impl Compression {
             }
             Codec::Snappy => snappy_java(plain, out),
             Codec::Lz4 => {
-                // Kafka's Java client reads no frame whose blocks depend on each other.
+                // Kafka's Java client cannot read a frame whose blocks depend on each other.
                 let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
                 let mut encoder = FrameEncoder::with_frame_info(frame, out);
                 io::copy(&mut plain, &mut encoder)?;
@@ -67,7 +67,7 @@ fn snappy_java(mut plain: impl Read, mut out: impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps a stream's error from the zstd encoder, which would panic.
+/// Wraps a stream and stores its first error instead of returning it, because the zstd encoder panics on errors.
 struct Unfailing<T> {
     inner: T,
     error: Option<io::Error>,

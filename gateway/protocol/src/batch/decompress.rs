@@ -1,4 +1,4 @@
-//! The four codecs as bounded streams.
+//! Decompresses Kafka's four codecs as streams, within limits on memory and size.
 //!
 //! Sizes that a compressed batch declares (a zstd frame's window, a snappy block's length) are checked before any
 //! allocation. [`Limited`] ends a stream that expands too far.
@@ -34,7 +34,7 @@ const SNAPPY_RATIO_MAX: u64 = 22;
 /// A batch's decompressed records.
 pub(super) type Plain<'a> = BufReader<Limited<Box<dyn Read + 'a>>>;
 
-/// Fails beyond `bytes_max` decompressed bytes.
+/// Returns a reader of the decompressed bytes, which fails beyond `bytes_max` of them.
 pub(super) fn reader(codec: Codec, compressed: &[u8], bytes_max: u64) -> Plain<'_> {
     let inner: Box<dyn Read> = match codec {
         Codec::None => Box::new(compressed),
@@ -46,7 +46,7 @@ pub(super) fn reader(codec: Codec, compressed: &[u8], bytes_max: u64) -> Plain<'
     BufReader::new(Limited { inner, bytes: 0, bytes_max })
 }
 
-/// Refuses what we could decompress, but Kafka's Java consumer could not.
+/// Refuses a framing that we could decompress but Kafka's Java consumer could not.
 pub(super) fn check_framing(codec: Codec, compressed: &[u8]) -> io::Result<()> {
     let flags = compressed.strip_prefix(&LZ4_MAGIC).and_then(<[u8]>::first);
     if codec == Codec::Lz4 && flags.is_none_or(|flags| flags & LZ4_INDEPENDENT == 0) {
@@ -56,7 +56,8 @@ pub(super) fn check_framing(codec: Codec, compressed: &[u8]) -> io::Result<()> {
 }
 
 impl Canonical {
-    /// The window of its first zstd frame, which a reader keeps in memory. 0 with other codecs.
+    /// Returns the window size of the batch's first zstd frame, which a reader keeps in memory. Returns 0 for other
+    /// codecs.
     pub fn window_bytes(&self) -> u64 {
         if self.facts.codec == Codec::Zstd { zstd_window(&mut Reader::new(&self.records)).unwrap_or(0) } else { 0 }
     }
@@ -65,7 +66,7 @@ impl Canonical {
 /// A reader that fails beyond its limit. With `Read::take` that would look like the end of the stream.
 pub(super) struct Limited<R> {
     inner: R,
-    /// How many have been read.
+    /// The number of bytes read so far.
     pub bytes: u64,
     bytes_max: u64,
 }

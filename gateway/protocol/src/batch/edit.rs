@@ -21,8 +21,8 @@ pub fn inspect<E: From<RecordsError>>(
     walk(batch, |index, _, record| visit(index, record))
 }
 
-/// Applies `edit` to each record. Offsets, timestamps, codec and producer are preserved. If nothing changes, so is
-/// every byte.
+/// Applies `edit` to each record. Offsets, timestamps, codec and producer are preserved. If no record changes, the
+/// batch keeps its exact bytes.
 pub fn edited<E: From<RecordsError>>(
     batch: &Canonical,
     mut edit: impl FnMut(usize, &mut Record) -> Result<(), E>,
@@ -76,7 +76,8 @@ pub(super) fn parse(bytes: &Bytes) -> io::Result<(&[u8], Record)> {
     parse_up_to(bytes, HEADERS_MAX, "contracts")
 }
 
-/// The same for `readers` that take another number of headers.
+/// Like `parse`, with a different limit on the number of headers. The error message names `readers` as those to whom
+/// the limit applies.
 pub(super) fn parse_up_to<'a>(bytes: &'a Bytes, headers_max: usize, readers: &str) -> io::Result<(&'a [u8], Record)> {
     let rest = &mut &bytes[..];
     rest.read_exact(&mut [0])?;

@@ -1,4 +1,4 @@
-//! The 61 bytes in front of a version 2 record batch (KIP-98), field by field.
+//! Reads and writes the 61-byte header of a version 2 record batch (KIP-98).
 
 use super::BatchError;
 
@@ -54,7 +54,7 @@ pub struct Header {
     pub max_timestamp_ms: i64,
     /// The idempotent producer, or -1.
     pub producer_id: i64,
-    /// Its epoch, or -1.
+    /// The producer's epoch, or -1.
     pub producer_epoch: i16,
     /// The sequence number of the first record, or -1.
     pub base_sequence: i32,

@@ -1,5 +1,5 @@
-//! Record batches: validated, made canonical and stamped with offsets. They stay compressed as the producer sent them,
-//! unless the topic names a codec.
+//! Validates record batches, makes them canonical, and stamps them with offsets. They stay compressed as the producer
+//! sent them, unless the topic names a codec.
 //!
 //! Apart from its 61-byte header, a batch is opaque to everyone but producer and consumer. [`produced`] turns what a
 //! producer sent into a [`Canonical`] batch: its checksum is verified, Kafka's rules are checked, and its base offset
@@ -16,7 +16,7 @@
 //! - [`recompressed`] and [`renumbered`], for the few batches that are not stored as they came;
 //! - [`Canonical::as_single`], for files;
 //! - [`read_for_receipt`], for receipts with content;
-//! - [`schema_ids()`], for topics whose schemas travel;
+//! - [`schema_ids()`], for topics whose schemas are sent to partners;
 //! - [`without`], for compaction;
 //! - [`inspect`] and [`edited`], for contracts.
 
@@ -135,7 +135,7 @@ pub struct Facts {
 pub struct Producer {
     /// The id from InitProducerId.
     pub id: i64,
-    /// Its epoch.
+    /// The producer's epoch, which fences older producers with the same id.
     pub epoch: i16,
     /// The sequence number of the first record.
     pub base_sequence: i32,
@@ -183,7 +183,7 @@ impl Canonical {
         if rest.is_empty() { Ok(batch) } else { Err(BatchError::Several) }
     }
 
-    /// The same, for a batch whose header and records are kept apart.
+    /// Like `from_stored`, for a batch whose header and records are kept apart.
     pub fn from_parts(header: &[u8], records: Bytes) -> Result<Self, BatchError> {
         let header = Header::read(header)?;
         let stated = usize::try_from(header.batch_length).ok();

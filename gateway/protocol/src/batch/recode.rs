@@ -1,4 +1,5 @@
-//! What a broker changes in a producer's batch before it is stored. Keys, values and headers stay as they are.
+//! Makes the changes that a broker may make to a producer's batch before storing it: to its timestamps, offset deltas
+//! and codec. Keys, values and headers stay as they are.
 
 use std::io::{self, Write};
 
@@ -10,21 +11,21 @@ use super::thin::{WholeRecords, sealed};
 use super::{BatchError, Canonical};
 
 impl Canonical {
-    /// Sets the latest timestamp in the batch's [`Facts`](super::Facts). Its bytes stay the same, since no consumer uses
-    /// the header's.
+    /// Sets the latest timestamp in the batch's [`Facts`](super::Facts). The batch's bytes stay the same, since no
+    /// consumer uses the maximum timestamp in the header.
     #[must_use]
     pub fn dated(mut self, max_timestamp_ms: i64) -> Self {
         self.facts.max_timestamp_ms = max_timestamp_ms;
         self
     }
 
-    /// The batch with its records' own timestamps in force, and no broker's.
+    /// Returns the batch with its log-append-time flag cleared, so that the records' own timestamps apply.
     pub fn with_create_time(&self) -> Result<Self, BatchError> {
         sealed(self.header.with_create_time(), self.records.clone())
     }
 }
 
-/// The batch with each record at the offset of its place.
+/// Returns the batch with each record's offset delta set to its index.
 pub fn renumbered(batch: &Canonical) -> Result<Canonical, RecordsError> {
     let codec = batch.facts.codec;
     let unreadable = |reason| RecordsError::Unreadable { codec, reason };
@@ -43,7 +44,7 @@ pub fn renumbered(batch: &Canonical) -> Result<Canonical, RecordsError> {
     Ok(sealed(batch.header, compress(codec, &plain).map_err(unreadable)?.into())?)
 }
 
-/// The batch in another codec. `None` if it would have more than `bytes_max` then.
+/// Returns the batch in another codec, or `None` if the result would exceed `bytes_max`.
 pub fn recompressed(batch: &Canonical, to: Compression, bytes_max: usize) -> Result<Option<Canonical>, RecordsError> {
     let codec = batch.facts.codec;
     let mut out = Bounded { bytes: Vec::new(), bytes_max: bytes_max.saturating_sub(HEADER_BYTES), is_exceeded: false };

@@ -9,17 +9,19 @@ use super::decompress::{BeyondLimit, Plain, beyond_limit, reader};
 use super::header::Codec;
 use super::{BatchError, Canonical};
 
-/// The most that is decompressed of one batch, to check or search it. That takes time, but no memory.
+/// The most bytes that are decompressed to check or search one batch. The records are streamed, so this limits time
+/// rather than memory.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 1 << 30;
-/// The same where records are held in memory: for compaction, erasure and contracts.
+/// The most bytes that are decompressed of one batch whose records are held in memory, as for compaction, erasure and
+/// contracts.
 pub const HELD_BYTES_MAX: u64 = 128 << 20;
 
 /// The parsed part of a record. Its key, value and headers are skipped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Record {
-    /// Its offset less the batch's base offset.
+    /// The record's offset minus the batch's base offset.
     pub(super) offset_delta: i32,
-    /// As the producer gave it, in milliseconds since 1970.
+    /// The timestamp that the producer gave the record, in milliseconds since 1970.
     pub(super) timestamp_ms: i64,
     /// Whether it has a key, even an empty one.
     pub(super) has_key: bool,
@@ -204,7 +206,7 @@ pub(super) fn read_varlong(from: &mut impl BufRead) -> io::Result<i64> {
     read_zigzag(from, i64::BITS)
 }
 
-/// Clients differ in what they make of more than 32 bits, so these are refused.
+/// Reads a 32-bit varint. Larger values are refused, because clients differ in how they read them.
 fn read_varint(from: &mut impl BufRead) -> io::Result<i32> {
     i32::try_from(read_zigzag(from, i32::BITS)?).map_err(io::Error::other)
 }

@@ -1,4 +1,5 @@
-//! Checks a producer's records: that consumers can read them, and that they meet the topic's rules (Kafka's `LogValidator`).
+//! Checks that consumers can read a producer's records, and that they meet the topic's rules. This corresponds to
+//! Kafka's `LogValidator`.
 
 use std::ops::RangeInclusive;
 
@@ -30,7 +31,7 @@ pub enum FaultKind {
     /// It has no key.
     #[display("a compacted topic requires every record to have a key")]
     NoKey,
-    /// Its time is out of bounds.
+    /// The record's timestamp is outside the topic's bounds.
     #[display("timestamp {_0} is outside the topic's message.timestamp bounds")]
     Timestamp(i64),
     /// It has this many bytes once it is decompressed, which is too many.
@@ -41,20 +42,20 @@ pub enum FaultKind {
 /// A record that breaks a rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fault {
-    /// Its index in the batch.
+    /// The record's index in the batch.
     pub index: i32,
     /// What is wrong.
     pub kind: FaultKind,
 }
 
-/// What reading all records of a batch has shown.
+/// The result of checking all records of a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checked {
     /// The first records that break a rule, in order.
     pub faults: Vec<Fault>,
     /// The latest timestamp, or -1. Some clients leave it to the broker to find.
     pub max_timestamp_ms: i64,
-    /// Whether each record's offset is its place in the batch.
+    /// Whether each record's offset delta equals its index in the batch.
     pub is_numbered: bool,
     /// The size of the records without compression.
     pub plain_bytes: u64,

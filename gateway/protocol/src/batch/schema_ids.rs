@@ -14,16 +14,16 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-/// The headers of one record that are held in memory.
+/// The maximum number of headers in one record, since they are all held in memory.
 const HEADERS_MAX: usize = 1 << 16;
 
 /// The part of a record that a schema describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub enum RecordPart {
-    /// The key.
+    /// The record's key.
     #[display("key")]
     Key,
-    /// The value.
+    /// The record's value.
     #[display("value")]
     Value,
 }
@@ -33,11 +33,12 @@ pub enum RecordPart {
 pub enum SchemaId {
     /// A number, which means something only in one registry.
     Number(u32),
-    /// A GUID.
+    /// A GUID, which only a header can carry.
     Guid(Uuid),
 }
 
-/// The schemas that these parts of a batch's records name. Of each part, only the first `limit` that differ are returned.
+/// Returns the schemas that these parts of a batch's records name. At most `limit` distinct schemas are returned for
+/// each part.
 pub fn schema_ids(
     batch: &Canonical,
     parts: &[RecordPart],
@@ -64,7 +65,8 @@ pub fn schema_ids(
     Ok(found.into_iter().flatten().collect())
 }
 
-/// Of a repeated header some clients take the first and some the last, so each counts.
+/// Returns the schemas that one key or value names. If the header is repeated, some clients use the first and some the
+/// last, so all of them count.
 fn named<'a>(
     header: &'a str,
     headers: &'a [(Bytes, Option<Bytes>)],

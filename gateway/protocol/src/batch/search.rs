@@ -1,4 +1,4 @@
-//! Which record of a batch is the first at or after a time (ListOffsets by timestamp).
+//! Finds the first record of a batch at or after a given time, for ListOffsets by timestamp.
 
 use super::Canonical;
 use super::records::{Record, Records, RecordsError};
@@ -6,9 +6,9 @@ use super::records::{Record, Records, RecordsError};
 /// A record's place in its batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Found {
-    /// Its offset less the batch's base offset.
+    /// The record's offset minus the batch's base offset.
     pub offset_delta: i32,
-    /// Its timestamp in milliseconds since 1970.
+    /// The record's timestamp, in milliseconds since 1970.
     pub timestamp_ms: i64,
 }
 

@@ -1,4 +1,4 @@
-//! Gives every record of a batch one header that its producer cannot have set.
+//! Adds a header to every record of a batch, in a way that the producer cannot forge.
 
 use std::io::{self, Read};
 
@@ -7,9 +7,10 @@ use super::compress::compress;
 use super::records::{RecordsError, put_varlong, read_varlong};
 use super::thin::{WholeRecords, sealed};
 
-/// Makes this the last header of each record, and removes all others of its name, in any case of letters. All else stays.
+/// Appends the header to each record, and removes all other headers of that name, ignoring case. Everything else stays
+/// the same.
 ///
-/// It takes any number of headers, so that a sender cannot stop a partition's readers with one record.
+/// Records may have any number of headers here, so that a sender cannot stop a partition's readers with one record.
 pub fn with_header(batch: &Canonical, name: &str, value: &[u8]) -> Result<Canonical, RecordsError> {
     let codec = batch.facts.codec;
     let unreadable = |reason| RecordsError::Unreadable { codec, reason };
@@ -50,7 +51,7 @@ fn replaced(record: &[u8], name: &str, header: &[u8]) -> io::Result<Vec<u8>> {
     Ok(body)
 }
 
-/// Null counts as empty.
+/// Takes one length-prefixed part from `rest`. A null part counts as empty.
 fn take_part<'a>(rest: &mut &'a [u8]) -> io::Result<&'a [u8]> {
     let length = usize::try_from(read_varlong(rest)?).unwrap_or(0);
     Ok(rest.split_off(..length).ok_or(io::ErrorKind::UnexpectedEof)?)

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use std::error::Error;
 use waybill_ledger::receipt::Record;
 
-/// The most records and headers of one batch, together. Each takes far more memory than its encoding.
+/// The limit on the records and headers of one batch, counted together. Each takes far more memory than its encoding.
 const ITEMS_MAX: usize = 1 << 21;
-/// The same for the web page, which works in the node's memory.
+/// The limit on records and headers for the web page. It is lower because the page uses the node's memory.
 const PAGE_ITEMS_MAX: usize = 100_000;
-/// Of a receipt's batch after decompression.
+/// The largest decompressed size of a receipt's batch that the web page reads.
 const PAGE_BYTES_MAX: u64 = 32 << 20;
 /// The error of [`read_for_page`] for a batch that may well be valid.
 pub const TOO_LARGE_FOR_PAGE: &str = "a batch is too large for this page. Use `waybill receipt verify`";

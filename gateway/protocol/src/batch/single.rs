@@ -1,4 +1,4 @@
-//! Batches of one uncompressed record, as the pieces of files are.
+//! Writes and reads batches of one uncompressed record, such as a file's chunks and its manifest.
 
 use super::build::Builder;
 use super::edit::parse;

@@ -1,4 +1,4 @@
-//! A batch ready for a consumer: the canonical bytes with the offset that the ledger assigned.
+//! Stamps a canonical batch with the offset that the ledger assigned, so that it is ready for a consumer.
 
 use bytes::{Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_combine};
@@ -48,7 +48,8 @@ impl Stamped {
 
     /// Kafka's control batch that ends a producer's transaction.
     pub fn marker(offset: i64, producer: Producer, ending: Ending, time_ms: i64, leader_epoch: i32) -> Self {
-        // Both begin with their version, 0. The key has the kind of marker, the value the coordinator's epoch.
+        // Key and value both begin with their version, 0. The key holds the kind of marker, and the value holds the
+        // coordinator's epoch.
         let key = [0, 0, 0, u8::from(ending == Ending::Commit)];
         let value = [0; 6];
         let builder =
@@ -78,15 +79,15 @@ impl Stamped {
         }
     }
 
-    /// The records are not read: the new checksum is derived from the old one (CRCs are linear), so a damaged batch still
-    /// fails its check.
+    /// Replaces the header without reading the records. The new checksum is derived from the old one (CRCs are linear),
+    /// so a damaged batch still fails its check.
     fn replace_header(&mut self, mut new: Header) {
         let checked = |header: &[u8]| crc32c(&header[CHECKED_FROM..]);
         new.crc ^= crc32c_combine(checked(&self.header) ^ checked(&new.write()), 0, self.records.len());
         self.header = new.write();
     }
 
-    /// Its header.
+    /// Returns the header as the consumer will see it.
     pub fn header(&self) -> Header {
         Header::read(&self.header).expect("it was written from a header")
     }
@@ -96,7 +97,7 @@ impl Stamped {
         [&self.header, &self.records]
     }
 
-    /// The header, and the records as the slice they are.
+    /// Returns the header and the records, without copying the records.
     pub fn into_parts(self) -> ([u8; HEADER_BYTES], Bytes) {
         (self.header, self.records)
     }

@@ -1,4 +1,4 @@
-//! Removes records from a batch. The others keep their bytes, their offsets and their codec.
+//! Removes records from a batch. The remaining records keep their bytes, their offsets and their codec.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -16,17 +16,17 @@ use super::{BatchError, Canonical};
 /// A record with all its bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WholeRecord {
-    /// Its offset less the batch's base offset.
+    /// The record's offset minus the batch's base offset.
     pub offset_delta: i32,
     /// Whether it has a value. A record without one is a tombstone.
     pub has_value: bool,
-    /// What follows its length.
+    /// The record's bytes after its length prefix.
     pub(super) bytes: Vec<u8>,
     key: Option<Range<usize>>,
 }
 
 impl WholeRecord {
-    /// Its key, which may be empty.
+    /// Returns the record's key, which may be empty, or `None` if the key is null.
     pub fn key(&self) -> Option<&[u8]> {
         self.bytes.get(self.key.clone()?)
     }
@@ -136,7 +136,7 @@ pub fn empty(offsets: u32) -> Result<Canonical, BatchError> {
     Canonical::from_stored(Builder::new(0).header(|header| header.last_offset_delta = last_offset_delta).build())
 }
 
-/// A batch of these records, with its length and checksum.
+/// Builds a batch from a header and its records, and sets the length and the checksum.
 pub(super) fn sealed(mut header: Header, records: Bytes) -> Result<Canonical, BatchError> {
     let length = HEADER_BYTES - LENGTH_END + records.len();
     header.batch_length = i32::try_from(length).map_err(|_| BatchError::Length(i32::MAX))?;

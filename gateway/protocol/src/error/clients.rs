@@ -1,16 +1,17 @@
-//! What the Java client and librdkafka do with each error code that the gateway returns, and whether that suits the
-//! refusal's cause.
+//! Records what the Java client and librdkafka do with each error code that the gateway returns, and tests that this
+//! suits the refusal's cause.
 //!
-//! The Java behaviour is that of Kafka 4's `clients`, and of earlier versions where they knew fewer codes. librdkafka's
-//! is that of 2.x. "Asks again" means a retry, including any lookup of the leader or coordinator. A client that does
-//! not retry reports to the application, by an exception, an error event or a failed delivery.
+//! The Java behaviour is taken from Kafka 4's `clients`, and from earlier versions where they knew fewer codes.
+//! librdkafka's behaviour is taken from 2.x. "Asks again" means a retry, including any lookup of the leader or
+//! coordinator. A client that does not retry reports to the application, by an exception, an error event or a failed
+//! delivery.
 
 use super::codes::{ANY_VERSION, Retriability};
 use super::*;
 use crate::wire::versions::{Api, TABLE};
 use ResponseError as Kafka;
 
-/// The codes after which a client retries by itself.
+/// The codes after which a client retries automatically.
 enum AsksAgain {
     After(&'static [Kafka]),
     AfterAllBut(&'static [Kafka]),
@@ -165,7 +166,7 @@ const HANDLERS: &[Handler] = &[
         ]),
     },
     Handler {
-        // For groups, both retry after any other code. The codes below end a transactional producer.
+        // For groups, both clients retry after any other code. The codes below are fatal to a transactional producer.
         api: Api::FindCoordinator,
         refusals: &[Refusal::CoordinatorUnavailable, Refusal::TransactionsNotServed],
         java: After(RETRIABLE),
@@ -174,7 +175,8 @@ const HANDLERS: &[Handler] = &[
     Handler {
         api: Api::InitProducerId,
         refusals: &[Refusal::CoordinatorUnavailable, Refusal::TransactionsNotServed],
-        // After `COORDINATOR` it looks up the coordinator of its transactional id, which an idempotent producer lacks.
+        // After a `COORDINATOR` code, Java's producer looks up the coordinator of its transactional id, which an
+        // idempotent producer lacks.
         java: After(&[Kafka::CoordinatorLoadInProgress, Kafka::RequestTimedOut, Kafka::NotEnoughReplicas]),
         librdkafka: AfterAllBut(&[
             Kafka::InvalidTransactionTimeout,
@@ -231,7 +233,7 @@ const HANDLERS: &[Handler] = &[
             Kafka::IllegalGeneration,
             Kafka::RebalanceInProgress,
         ]),
-        // It joins again whatever the error.
+        // librdkafka joins the group again after any other error.
         librdkafka: AfterAllBut(&[Kafka::FencedInstanceId]),
     },
     Handler {
@@ -264,7 +266,7 @@ const HANDLERS: &[Handler] = &[
         api: Api::OffsetFetch,
         refusals: &[Refusal::CoordinatorLoading, Refusal::CoordinatorUnavailable],
         java: After(&[Kafka::CoordinatorLoadInProgress, Kafka::NotCoordinator]),
-        // After `COORDINATOR` it looks for the coordinator, but does not ask it for the offsets.
+        // After a `COORDINATOR` code, librdkafka looks for the coordinator, but does not ask it for the offsets.
         librdkafka: After(&[Kafka::CoordinatorLoadInProgress]),
     },
 ];
@@ -349,7 +351,8 @@ fn exceptions_for_administrators_are_retriable_when_the_cause_passes() {
     }
 }
 
-/// Either code would end a transactional producer, but Java's shows the message of the answer only with this one.
+/// Both authorisation codes are fatal to a transactional producer, but Java's producer only shows the response's
+/// message with CLUSTER_AUTHORIZATION_FAILED.
 #[test]
 fn a_transactional_producer_that_looks_for_its_coordinator_reads_why_there_is_none() {
     let chosen = |version| Refusal::TransactionsNotServed.kafka_for(Api::FindCoordinator, version);

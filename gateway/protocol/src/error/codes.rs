@@ -1,9 +1,9 @@
-//! The error code for each refusal, by API and version.
+//! Chooses the error code for each refusal, by API and version.
 //!
 //! A client's reaction to a code depends on its handler for that API: a code that a producer retries may be fatal to a
-//! consumer. A client also knows only the codes of its time, which its request version indicates, and treats any other
-//! as a server fault. So each refusal has a default code ([`Refusal::kafka`]), and [`Refusal::code_for`] has the
-//! exceptions.
+//! consumer. A client also knows only the codes that existed when it was released, which its request version indicates,
+//! and treats any other code as a server fault. Each refusal therefore has a default code ([`Refusal::kafka`]), and
+//! [`Refusal::code_for`] has the exceptions.
 //!
 //! The rule is that a transient cause gets a code that both the Java client and librdkafka retry, and a permanent cause
 //! gets one that both report to the application. The tests record what the two clients do with each code, and check
@@ -15,7 +15,7 @@ use super::Refusal;
 use crate::error::GroupError;
 use crate::wire::versions::Api;
 
-/// For an API in which the choice is the same in every version.
+/// The version to pass for an API whose codes are the same in every version.
 pub const ANY_VERSION: i16 = 0;
 
 /// How a client should react to a refusal.
@@ -46,15 +46,17 @@ impl Refusal {
             (Api::ListOffsets, Kafka::KafkaStorageError) if version <= 2 => Kafka::NotLeaderOrFollower,
             // KIP-207 brought OFFSET_NOT_AVAILABLE with version 5.
             (Api::ListOffsets, Kafka::OffsetNotAvailable) if version <= 4 => Kafka::LeaderNotAvailable,
-            // A Java consumer of Kafka 2.2, which fetches with version 10, throws an IllegalStateException.
+            // A Java consumer of Kafka 2.2, which fetches with version 10, would throw an IllegalStateException on
+            // OFFSET_NOT_AVAILABLE.
             (Api::Fetch, Kafka::OffsetNotAvailable) if version <= 10 => Kafka::NotLeaderOrFollower,
 
-            // As in Kafka: not every producer sends a batch again after an error of the coordinator.
+            // Kafka substitutes the same code, because not every producer resends a batch after a coordinator's error.
             (
                 Api::Produce,
                 Kafka::CoordinatorNotAvailable | Kafka::CoordinatorLoadInProgress | Kafka::ConcurrentTransactions,
             ) => Kafka::NotEnoughReplicas,
-            // librdkafka's producer gives up after the code that consumers get. After this one it knows that nothing was appended.
+            // librdkafka's producer gives up after OFFSET_NOT_AVAILABLE, which consumers get. After NOT_ENOUGH_REPLICAS
+            // it knows that nothing was appended.
             (Api::Produce, _) if matches!(self, Self::PartnerHeld) => Kafka::NotEnoughReplicas,
             // PRODUCER_FENCED came with KIP-588, and only for the coordinator's own APIs.
             (Api::Produce | Api::TxnOffsetCommit, Kafka::ProducerFenced) => Kafka::InvalidProducerEpoch,
@@ -66,21 +68,26 @@ impl Refusal {
             (Api::TxnOffsetCommit, Kafka::StaleMemberEpoch) if version <= 5 => Kafka::IllegalGeneration,
             (Api::TxnOffsetCommit, Kafka::ConcurrentTransactions) => Kafka::CoordinatorLoadInProgress,
 
-            // Java's producer would look for the coordinator of its transactional id, and has none: a NullPointerException.
+            // Java's producer would look for the coordinator of its transactional id, and throw a NullPointerException
+            // if it has no such id.
             (Api::InitProducerId, Kafka::CoordinatorNotAvailable | Kafka::NotCoordinator) => {
                 Kafka::CoordinatorLoadInProgress
             }
-            // Java's consumers throw before Kafka 3.9, and librdkafka ignores the partition until the next rebalance.
+            // After COORDINATOR_NOT_AVAILABLE, Java's consumers before Kafka 3.9 throw, and librdkafka ignores the
+            // partition until the next rebalance.
             (Api::OffsetFetch, Kafka::CoordinatorNotAvailable) => Kafka::CoordinatorLoadInProgress,
-            // As in Kafka: Java's consumer expects no such error here and throws. This one makes it join again.
+            // Kafka substitutes the same code. Java's consumer does not expect COORDINATOR_LOAD_IN_PROGRESS here and
+            // throws, whereas REBALANCE_IN_PROGRESS makes it join again.
             (Api::SyncGroup, Kafka::CoordinatorLoadInProgress) => Kafka::RebalanceInProgress,
 
-            // Both clients give up at once after either code, but Java's shows our message only with this one.
+            // Both clients give up at once after either authorisation code, but Java's client only shows our message
+            // with this one.
             (Api::FindCoordinator, _) if matches!(self, Self::TransactionsNotServed) => {
                 Kafka::ClusterAuthorizationFailed
             }
 
-            // As in Kafka, for a topic that the client may not create. Any other code leaves it waiting for the topic.
+            // Kafka also returns this code for a topic that the client may not create. Any other code leaves the client
+            // waiting for the topic.
             (Api::Metadata, Kafka::ClusterAuthorizationFailed) => Kafka::TopicAuthorizationFailed,
             // The topic is being created, or will be when the client retries, as with Kafka.
             (Api::Metadata, _) if matches!(self.retriability(), Retriability::Retriable) => Kafka::LeaderNotAvailable,

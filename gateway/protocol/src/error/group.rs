@@ -1,4 +1,4 @@
-//! A consumer group's refusals.
+//! Lists the reasons for which a consumer group refuses a request, and maps them to Kafka's codes.
 
 use kafka_protocol::ResponseError;
 use thiserror::Error;

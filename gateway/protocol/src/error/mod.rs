@@ -1,4 +1,4 @@
-//! The reasons for which the gateway refuses a request, and the default Kafka code for each.
+//! Lists the reasons for which the gateway refuses a request, and the default Kafka code for each.
 //!
 //! Other modules have their own error types, and convert them to a [`Refusal`] when they respond. Only this module
 //! knows Kafka's codes. A code determines what a client does next, so wherever our choice differs from Kafka's, its

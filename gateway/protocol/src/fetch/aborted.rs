@@ -1,26 +1,27 @@
-//! The aborted transactions of one partition's response (KIP-98).
+//! Lists the aborted transactions in one partition's Fetch response (KIP-98).
 //!
-//! A `read_committed` consumer drops a producer's batches from a listed offset until that producer's abort marker, and it
-//! tells producers by their ids alone. Here two organisations may use one id, and a transaction that the state machine aborted has
-//! no marker. So an aborted transaction that could be mistaken for another gets a spare id. Consumers keep nothing of the
-//! list from one response to the next, so neither do we. Batches that were not aborted never change.
+//! A `read_committed` consumer drops a producer's batches from a listed offset until that producer's abort marker, and
+//! it tells producers apart by their ids alone. In Waybill two organisations may use the same id, and a transaction
+//! that the state machine aborted has no marker. An aborted transaction that could be mistaken for another is therefore
+//! given an unused producer id. Consumers keep nothing of the list from one response to the next, so neither do we.
+//! Batches that were not aborted never change.
 
 use crate::batch::Stamped;
 use std::collections::{BTreeMap, HashMap};
 
-/// An entry of the list.
+/// One aborted transaction in a response's list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aborted {
-    /// The id that its batches have in this response.
+    /// The producer id that the transaction's batches carry in this response.
     pub producer_id: i64,
-    /// Its first offset, which may lie before the response.
+    /// The transaction's first offset, which may lie before the response's first batch.
     pub first_offset: i64,
 }
 
 /// Lists the aborted transactions among these batches, in the order of their first offsets.
 pub fn list(batches: &mut [Stamped]) -> Vec<Aborted> {
-    // librdkafka takes a response without records for one that did not fit, unless something in it was aborted, and after ten
-    // of them reports MSG_SIZE_TOO_LARGE.
+    // librdkafka assumes that a response without records means a batch that did not fit, unless something in it was
+    // aborted. After ten such responses it reports MSG_SIZE_TOO_LARGE, so we mark the last empty batch as aborted.
     if !batches.iter().any(Stamped::has_records)
         && let Some(last) = batches.last_mut()
     {

@@ -1,5 +1,5 @@
-//! A hand-written Fetch response encoder. `kafka-protocol` would copy every record, whereas this keeps them as slices
-//! of their buffers.
+//! Encodes Fetch responses. `kafka-protocol`'s encoder would copy every record, whereas this one keeps the records as
+//! slices of their buffers.
 
 use super::aborted::Aborted;
 use crate::batch::Stamped;
@@ -17,26 +17,26 @@ const BY_ID_SINCE: i16 = 13;
 /// One topic's part of the response.
 #[derive(Debug)]
 pub struct FetchedTopic {
-    /// As the client has named it.
+    /// The topic's name as the client gave it.
     pub name: TopicName,
     /// The id that the client sent instead of a name.
     pub id: Uuid,
-    /// In the order of the request.
+    /// The topic's partitions, in the order of the request.
     pub partitions: Vec<FetchedPartition>,
 }
 
 /// One partition's part of the response.
 #[derive(Debug)]
 pub struct FetchedPartition {
-    /// Which partition.
+    /// The partition's index.
     pub index: i32,
     /// The partition's error, if any.
     pub refusal: Option<Refusal>,
     /// Where the partition begins and ends.
     pub ends: Ends,
-    /// In the order of their offsets.
+    /// The batches to return, in the order of their offsets.
     pub batches: Vec<Stamped>,
-    /// `None` for a consumer that reads aborted batches too.
+    /// The aborted transactions among the batches, or `None` for a consumer that reads aborted batches too.
     pub aborted: Option<Vec<Aborted>>,
 }
 
@@ -185,7 +185,7 @@ impl Writer {
         }
     }
 
-    /// Small records are cheaper to copy than to refer to.
+    /// Appends records to the response by reference. Small ones are copied instead, which is cheaper.
     fn refer_to(&mut self, records: Bytes) {
         const COPIED_BYTES_MAX: usize = 1024;
         if records.len() <= COPIED_BYTES_MAX {

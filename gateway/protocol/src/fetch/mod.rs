@@ -1,4 +1,4 @@
-//! Fetch responses, which are written without copying a batch, and the sessions that shorten them.
+//! Encodes Fetch responses without copying their batches, and keeps the fetch sessions that shorten them.
 
 pub mod aborted;
 pub mod encode;

@@ -1,8 +1,8 @@
-//! Fetch sessions (KIP-227): after a first full fetch, requests and responses name only the partitions that have
-//! changed.
+//! Implements fetch sessions (KIP-227): after a first full fetch, requests and responses name only the partitions that
+//! have changed.
 //!
-//! A session belongs to its connection, so there is no cache to size and no client can evict another's. A client that
-//! reconnects is told that its session is unknown and starts a new one, as after an eviction in Kafka.
+//! A session belongs to its connection, so there is no cache to size and no client can evict another's session. A
+//! client that reconnects is told that its session is unknown and starts a new one, as after an eviction in Kafka.
 
 use super::encode::{Ends, FetchedTopic};
 use crate::error::Refusal;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 /// A topic as the client names it, and a partition.
 type Key = (TopicName, Uuid, i32);
 
-/// Longer than any topic's name with its owner's before it.
+/// The longest topic name that a session keeps. Every valid full name, with the owner in front, is shorter.
 const NAME_BYTES_MAX: usize = 320;
 
 /// A connection's fetch session, if it has one. Clones share it.
@@ -37,7 +37,7 @@ struct State {
 #[derive(Debug)]
 struct Followed {
     wanted: FetchPartition,
-    /// What the client was last told.
+    /// The partition's ends as they were last reported to the client.
     told: Option<Ends>,
     /// Partitions are read in this order. One that returned batches moves to the back, so that none starves.
     turn: u64,
@@ -118,7 +118,8 @@ impl State {
         }
     }
 
-    /// As in Kafka, a topic appears more than once if its partitions are not adjacent in the order.
+    /// Lists the session's partitions in the order of their turns. As in Kafka, a topic appears more than once if its
+    /// partitions are not adjacent in that order.
     fn topics(&self) -> Vec<FetchTopic> {
         let mut partitions = Vec::from_iter(&self.partitions);
         partitions.sort_unstable_by_key(|(_, followed)| followed.turn);

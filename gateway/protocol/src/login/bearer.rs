@@ -1,4 +1,4 @@
-//! The messages of SASL/OAUTHBEARER (RFC 7628). Extensions (KIP-342) are accepted and ignored.
+//! Parses and writes the messages of SASL/OAUTHBEARER (RFC 7628). Extensions (KIP-342) are accepted and ignored.
 
 /// What a server answers to a token that it refuses. The client acknowledges it, and is then told of the failure.
 pub const REFUSAL: &str = r#"{"status":"invalid_token"}"#;

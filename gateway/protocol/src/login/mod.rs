@@ -1,4 +1,4 @@
-//! What Kafka's logins have that needs neither a key nor a user.
+//! Implements the parts of Kafka's logins that need no access to keys or users.
 
 pub mod bearer;
 pub mod principal_rules;

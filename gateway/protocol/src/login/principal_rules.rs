@@ -1,6 +1,7 @@
-//! `ssl.principal.mapping.rules` (KIP-371), which turn the subject of a certificate into a user's name.
+//! Implements `ssl.principal.mapping.rules` (KIP-371), which turn a certificate's subject into a user's name.
 //!
-//! Names come out as in Kafka, so that ACLs can be copied from there. Kafka skips a rule that it cannot read; here that is an error.
+//! The rules give the same names as in Kafka, so that ACLs can be copied from there. Kafka skips a rule that it cannot
+//! read, whereas we report an error.
 
 use regex_lite::{Captures, Regex, RegexBuilder};
 use std::str::FromStr;
@@ -92,7 +93,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 }
 
 impl Rule {
-    /// Java's `replaceAll`, which also finds an empty match right after another.
+    /// Applies the rule if its pattern matches the whole subject. It replaces like Java's `replaceAll`, which also
+    /// finds an empty match right after another match.
     fn apply(&self, subject: &str) -> Option<String> {
         self.whole.is_match(subject).then_some(())?;
         let mut name = String::new();
@@ -109,7 +111,8 @@ impl Rule {
         Some((self.case)(&(name + &subject[copied..])))
     }
 
-    /// A reference to a group that the pattern lacks stays as it is written.
+    /// Appends the replacement to `name`, with its group references filled in. A reference to a group that the pattern
+    /// lacks stays as it is written.
     fn expand(&self, groups: &Captures<'_>, name: &mut String) {
         let mut characters = self.replacement.chars();
         while let Some(character) = characters.next() {
@@ -125,7 +128,8 @@ impl Rule {
         }
     }
 
-    /// The group that `{name}` or the most digits at the start of the text name, and the length of that.
+    /// Parses the group reference at the start of the text: `{name}`, or the longest run of digits that numbers a
+    /// group. Returns the group and the reference's length in bytes.
     fn reference(&self, text: &str) -> Option<(usize, usize)> {
         if let Some((wanted, _)) = text.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
             return Some((self.pattern.capture_names().position(|name| name == Some(wanted))?, wanted.len() + 2));

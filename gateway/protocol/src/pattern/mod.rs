@@ -1,4 +1,5 @@
-//! Regular expressions that clients send. Kafka reads them with RE2/J, so we [`translate`] that syntax for our matcher.
+//! Compiles the regular expressions that clients send. Kafka reads them with RE2/J, so we [`translate`] that syntax for
+//! our matcher.
 
 mod translate;
 
@@ -6,7 +7,8 @@ use crate::error::{Failure, Refusal};
 use crate::wire::request::TEXT_BYTES_MAX;
 use regex_lite::{Regex, RegexBuilder};
 
-/// The size of a compiled pattern, to which the time of a match is proportional. A list of names of the longest length fits.
+/// The size limit of a compiled pattern, to which the time of a match is proportional. A pattern of the maximum length
+/// that only lists names still fits.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// How deep groups may be nested: once for each character of a topic's name.
 /// The matcher's parser recurses, so this also protects the stack.
@@ -22,13 +24,13 @@ pub fn compile(pattern: &str) -> Result<Regex, Failure> {
         return Err(invalid(&format!("it has {} bytes, and the limit is {TEXT_BYTES_MAX}", pattern.len())));
     }
     let build = |pattern: &str, nesting: u32| {
-        // Compile it alone first, since `a)|(b` would be valid inside the brackets.
+        // Compile the pattern alone first, since `a)|(b` would be valid inside the brackets.
         let build = |text: &str| RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).nest_limit(nesting).build();
         build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
     };
     match translate::translate(pattern) {
         Ok(translated) => build(&translated, 4 * DEPTH_MAX as u32).map_err(|error| invalid(&error.to_string())),
-        // Release 0.2 took the matcher's own syntax, which has a few things more.
+        // Fall back to the matcher's own syntax, which release 0.2 accepted and which has a few more features.
         Err(reason) => build(pattern, FALLBACK_NESTING_MAX).map_err(|_| invalid(reason)),
     }
 }

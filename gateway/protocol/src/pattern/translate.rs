@@ -1,5 +1,5 @@
-//! Reads RE2's syntax, and writes the same in the small part of it that means the same to `regex-lite`: groups, alternatives,
-//! counted repetitions, and explicit ranges of characters.
+//! Translates RE2's syntax into the small subset that `regex-lite` reads in the same way: groups, alternatives, counted
+//! repetitions, and explicit ranges of characters.
 
 use super::{COMPILED_BYTES_MAX, DEPTH_MAX};
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind};
@@ -26,12 +26,13 @@ struct Translator<'a> {
     flags: Flags,
     /// For each open group, where it begins in `out`, and the flags outside it.
     groups: Vec<(usize, Flags)>,
-    /// Where that begins in `out` which a repetition would repeat, and whether it is a repetition itself.
+    /// The start in `out` of the atom that a following repetition would repeat, and whether that atom is itself a
+    /// repetition.
     atom: Option<(usize, bool)>,
     stacked: usize,
 }
 
-/// The error says what is wrong.
+/// Translates a pattern for `regex-lite`, or says what is wrong with it.
 pub(super) fn translate(pattern: &str) -> Parsed<String> {
     let mut it = Translator { rest: pattern, ..Translator::default() };
     let mut follows_repetition = false;
@@ -152,7 +153,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// True if a group follows the flags.
+    /// Reads the flags after `(?`. Returns true if a group follows them.
     fn flags(&mut self) -> Parsed<bool> {
         let mut is_set = true;
         loop {
@@ -309,7 +310,7 @@ fn count(digits: &str) -> Option<u32> {
     is_count.then(|| digits.parse().unwrap_or(u32::MAX))
 }
 
-/// The characters from one code point to another. Surrogates are none.
+/// Returns the characters from one code point to another, leaving out surrogates.
 fn range(first: u32, last: u32) -> ClassUnicode {
     let first = char::from_u32(first).unwrap_or('\u{e000}');
     let last = char::from_u32(last).unwrap_or('\u{d7ff}');

@@ -71,7 +71,7 @@ impl FrameError {
 /// A frame that is larger than a connection's first buffer, and has arrived in part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Large {
-    /// Its size, as announced.
+    /// The frame's size in bytes, as its length prefix announces it.
     pub bytes: usize,
     /// Bytes received, including the length prefix.
     pub arrived: usize,

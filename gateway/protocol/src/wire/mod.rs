@@ -1,4 +1,4 @@
-//! Kafka's protocol as bytes: frames, requests, responses, and the versions in which they are served.
+//! Handles Kafka's protocol on the wire: frames, requests, responses, and the versions that are served.
 
 pub mod frame;
 pub mod request;

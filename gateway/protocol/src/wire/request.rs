@@ -1,7 +1,7 @@
-//! From a frame's body to a typed request, safely.
+//! Decodes a frame's body into a typed request, without trusting its lengths.
 //!
 //! [`Request::decode`] is the only place where `kafka-protocol` sees a client's bytes, and they have passed
-//! `shape::check` by then. The structs are that crate's, and the records in them are slices of the frame.
+//! `shape::check` by then. The request structs come from that crate, and the records in them are slices of the frame.
 
 mod old_produce;
 mod oversized;

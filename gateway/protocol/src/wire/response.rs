@@ -1,4 +1,4 @@
-//! Encodes responses: length, header and body. Records stay slices of their buffers.
+//! Encodes responses with their length prefix and header. Records are not copied, but stay slices of their buffers.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;

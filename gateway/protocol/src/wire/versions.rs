@@ -1,7 +1,7 @@
-//! The Kafka APIs this gateway speaks, and in which versions.
+//! Lists the Kafka APIs that this gateway speaks, and their versions.
 //!
-//! Each row ends at the newest version that Kafka 4.4 advertises. The table is written by hand, so that a newer
-//! `kafka-protocol` advertises nothing by itself: everything in it is served and tested.
+//! Each row ends at the newest version that Kafka 4.4 advertises. The table is written by hand, so that upgrading
+//! `kafka-protocol` does not advertise anything new: everything in the table is served and tested.
 //!
 //! Some rows need a reason:
 //! - Produce starts at 0, because librdkafka 2.0 otherwise believes that the broker knows no gzip, snappy or lz4 and
@@ -9,9 +9,9 @@
 //! - Fetch 17 and 18 only add fields for Kafka's followers, which are ignored. AddPartitionsToTxn 4 and 5 are only for
 //!   Kafka's brokers, and are refused as Kafka refuses them to a client.
 //! - InitProducerId ends at 5: Kafka 4.4 marks version 6, for two-phase commit (KIP-939), as unstable.
-//! - Client telemetry (KIP-714) is not listed, as in a Kafka without a plugin for it: every librdkafka client would log
-//!   a line.
-//! - JoinGroup starts at 0, because librdkafka takes a higher minimum for a broker without consumer groups.
+//! - Client telemetry (KIP-714) is not listed, as in a Kafka without a plugin for it. If it were, every librdkafka
+//!   client would log a line.
+//! - JoinGroup starts at 0, because librdkafka takes a higher minimum to mean that the broker has no consumer groups.
 //! - ApiVersions answers with a version 0 header whatever the version (KIP-511), so that a client can always read it.
 
 macro_rules! apis {
@@ -28,7 +28,7 @@ macro_rules! apis {
             [$(Row { api: Api::$api, min: $min, max: $max, flexible_since: $flexible_since },)*];
 
         impl Api {
-            /// Its name in metrics and logs.
+            /// Returns the API's name as it appears in metrics and logs.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Api::$api => stringify!($api),)*

@@ -1,4 +1,4 @@
-//! Hostile input, under an allocator that counts.
+//! Tests hostile input, under an allocator that counts the memory used.
 
 mod corpus;
 #[path = "../../../../consensus/fuzz/replay.rs"]

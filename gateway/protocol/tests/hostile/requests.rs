@@ -1,4 +1,5 @@
-//! Decoding never takes more memory than a bounded multiple of what a client sent, whatever lengths it claims.
+//! Tests that decoding never takes more memory than a bounded multiple of what a client sent, whatever lengths it
+//! claims.
 
 use crate::replay::peak_bytes;
 use bytes::{BufMut, Bytes, BytesMut};

@@ -1,6 +1,7 @@
-//! Compares the ledgers on a node's disk with the copies of its partners and of its backup.
+//! Compares the ledgers on a node's disk with its partners' copies and with its backup.
 //!
-//! Where they contradict the disk, they win: partners must not be rolled back. The disk's blocks from there on are a branch.
+//! Where those copies contradict the disk, they win, because partners must not be rolled back. The disk's blocks from
+//! that point on become a branch.
 
 use std::collections::BTreeSet;
 
@@ -22,14 +23,15 @@ const LEDGERS_AT_ONCE: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Comparison {
-    /// What the disk has, and the successor will not.
+    /// The blocks that the disk has and that the successor will not continue from.
     pub branches: Vec<Branch>,
     pub rewinds: Rewinds,
-    /// The ledgers of which the backup has such a branch too.
+    /// The ledgers in which the backup is on such a branch too, so that its copy cannot be used.
     pub unusable: BTreeSet<LedgerId>,
 }
 
-/// With `takes_backups_state`, the organisation's private topics are those of the backup.
+/// Compares the ledgers that only our organisation sequences, and adds the results to the plan. With
+/// `takes_backups_state`, the backup decides which private topics the organisation has.
 pub(super) async fn compare(
     copy: &NodeCopy,
     backup: Option<&Source>,

@@ -25,25 +25,26 @@ use super::{Case, Plan};
 use crate::Failure;
 use crate::source::Source;
 
-/// What in a data directory belongs to the node's key. A successor inherits the archive, and all that is not listed.
+/// The entries of a data directory that belong to the node's key. A successor inherits the archive, and everything that
+/// is not listed here.
 pub(super) const OF_THE_KEY: [&str; 7] =
     ["archive", "journal", "journal.recovery", "journal.earlier-recovery", "snapshots", "history", REWINDS_FILE];
-/// A peer that has not answered by then counts as off. Those that run dial every two seconds.
+/// A peer that has not answered within this time counts as switched off. Running peers dial every two seconds.
 const PEERS_AWAITED: Duration = Duration::from_secs(8);
 /// How many entries the copy's own elections may have added to the organisation's ledger.
 const ENTRIES_OF_A_START: u64 = 2;
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// What is known of a node.
+/// The result of examining a node.
 pub(super) struct Examination {
-    /// `None` if its journal is of no use.
+    /// The running copy of the node, or `None` if its journal is unusable.
     pub copy: Option<NodeCopy>,
     pub needs_successor: bool,
     /// Whether the backup has a later state of the organisation than the disk.
     pub backup_is_newer: bool,
 }
 
-/// The running copy.
+/// A copy of the node that runs on a copy of its ledgers.
 pub(super) struct NodeCopy {
     pub node: Node,
     pub identity: Arc<Identity>,
@@ -55,7 +56,7 @@ pub(super) struct NodeCopy {
     settled: Settled,
 }
 
-/// The heights of the ledgers that the copy sequences alone, when it had executed what the disk has.
+/// The heights of the ledgers that the copy sequences alone, at the moment when it had executed everything on the disk.
 type Settled = BTreeMap<LedgerId, Height>;
 
 impl Examination {
@@ -126,13 +127,15 @@ impl NodeCopy {
         if backup.node == self.node.id() {
             return Ok(backup.statement.is_some() && entries > backup.organisation_entries);
         }
-        // A successor moves the producer ids on when it has inherited all else.
+        // Advancing the producer ids is a successor's last step of inheriting, so it shows that the inheritance is
+        // complete.
         let has_inheritance = RestoreState::load(data)?
             .is_some_and(|state| self.node.organisation().next_producer_id() >= state.first_producer_id);
         Ok(entries > 0 && has_inheritance && RestoreCatchUp::load(data)?.has_inherited(backup.time_ms))
     }
 
-    /// Returns those that have a statement of another instance.
+    /// Asks every peer for its statement of this node's history. Returns the names of the peers whose statement is from
+    /// another instance of the node.
     async fn ask_peers(&mut self, plan: &mut Plan) -> Vec<String> {
         let mut peers = self.node.linked();
         peers.retain(|peer| peer.node != self.node.id());
@@ -160,7 +163,8 @@ impl NodeCopy {
         shown_reset_by
     }
 
-    /// A peer with blocks that this node alone has certified, and does not know. It need not keep statements.
+    /// Returns a peer that has blocks which this node certified alone but no longer knows. This also reveals a reset
+    /// through a peer that keeps no statements.
     async fn keeper_of_forgotten_blocks(&self) -> Option<String> {
         for replica in self.node.replicas().iter().filter(|replica| replica.lost_blocks().is_none()) {
             if !matches!(&replica.reader.membership().members[..], [only] if only.node == self.node.id()) {
@@ -177,7 +181,7 @@ impl NodeCopy {
         None
     }
 
-    /// True if a ledger can go on only by a takeover.
+    /// Adds the ledgers with lost blocks to the plan. Returns true if one of them can only continue through a takeover.
     async fn report_lost_blocks(&self, gap: u32, plan: &mut Plan) -> Result<bool, Failure> {
         let mut needs_takeover = false;
         for replica in incomplete(&self.node) {
@@ -212,7 +216,8 @@ impl NodeCopy {
         Ok(needs_takeover)
     }
 
-    /// The peers that answer and may have a ledger. Nobody outside the organisation is asked about a private topic.
+    /// Returns the peers that have answered and may have a copy of a ledger. No node outside the organisation is asked
+    /// about a private topic.
     pub fn keepers_of(&self, replica: &ReplicaHandle) -> Vec<NodeId> {
         self.answered.iter().copied().filter(|peer| replica.concerns(*peer)).collect()
     }
@@ -223,8 +228,9 @@ impl NodeCopy {
         node.roster().nodes_of(node.org()).iter().map(|other| other.id).filter(|other| *other != node.id()).collect()
     }
 
-    /// Frees its port and its directory. Returns the rewinds that take back the blocks which it has added since it settled: nobody has
-    /// seen them, and a partner or the backup may have others of the same heights.
+    /// Shuts the copy down, which frees its port and its directory. Returns the rewinds that undo the blocks which the
+    /// copy has added since it settled. No other node has seen those blocks, and a partner or the backup may have
+    /// different ones at the same heights.
     pub async fn close(self) -> Rewinds {
         #[cfg(feature = "misbehave")]
         waybill_node::misbehave::sequence_after_comparing(&self.node).await;
@@ -238,14 +244,14 @@ impl NodeCopy {
     }
 }
 
-/// The ledgers that the node orders alone, and of which it has lost blocks.
+/// Returns the ledgers that the node sequences alone, and of which it has lost blocks.
 pub(super) fn incomplete(node: &Node) -> Vec<ReplicaHandle> {
     let is_ours =
         |replica: &ReplicaHandle| matches!(&replica.membership().members[..], [only] if only.org == *node.org());
     node.replicas().into_iter().filter(|replica| replica.lost_blocks().is_some() && is_ours(replica)).collect()
 }
 
-/// The inner error is damage to the journal.
+/// Starts the copy without links, and waits until it has settled. The inner error means that the journal is damaged.
 async fn start(case: Case<'_>) -> Result<Result<(Node, Settled), NodeError>, Failure> {
     match Node::start_alone(NodeParts { dir: case.scratch(), preallocate: false, ..case.directory.parts_alone()? })
         .await
@@ -259,7 +265,7 @@ async fn start(case: Case<'_>) -> Result<Result<(Node, Settled), NodeError>, Fai
     }
 }
 
-/// Cuts the copy's journal off where it is damaged. It then looks like that of a node that was reset.
+/// Truncates the copy's journal where it is damaged. The copy then looks like a node that was reset.
 async fn drop_damaged_journal(case: Case<'_>, error: &NodeError) -> Result<(), Failure> {
     if let NodeError::Journal(OpenError::Corrupt { file, offset, .. }) = error {
         File::options().write(true).open(file)?.set_len(*offset)?;
@@ -300,7 +306,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
             copy(&from.join(&name), &to.join(&name))?;
         }
     } else {
-        // The archive's tables are large, and never change.
+        // Hard-link the archive's tables if possible, since they are large and never change.
         let is_linked =
             from.parent().is_some_and(|dir| dir.ends_with("archive/tables")) && fs::hard_link(from, to).is_ok();
         if !is_linked {

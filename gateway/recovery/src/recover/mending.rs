@@ -1,4 +1,5 @@
-//! What a node can get back and keep its key: blocks and batches from its backup, the ledgers of lost nodes, and the right time.
+//! Makes the repairs after which a node can keep its key. It restores blocks and batches from the backup, takes over
+//! the ledgers of lost nodes, and sets back a ledger's time that has run ahead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,11 +23,11 @@ use crate::{Failure, payloads};
 use waybill_setup::credentials::Root;
 use waybill_types::plural::{agreeing, count};
 
-/// The network as a node knows it that takes over from lost ones.
+/// The network as it is known to a node that takes over from lost nodes.
 struct Survivor {
     agreement: Agreement,
     system: SystemCopy,
-    /// The organisation's other nodes that go on.
+    /// The organisation's other nodes that stay in the network.
     kept: BTreeSet<NodeId>,
 }
 
@@ -73,7 +74,7 @@ pub(super) async fn mend(
     }
 
     if let Some(backup) = backup.filter(|_| !completed.is_empty()) {
-        // A start salvages the archive, if none has yet.
+        // Start the node once, which salvages the archive if no earlier start has done so.
         Node::start_alone(directory.parts_alone()?).await?.shutdown().await;
         backup.seed(&directory.process().data_dir, |ledger| completed.contains(&ledger)).await?;
     }
@@ -164,7 +165,7 @@ async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor,
     taken
 }
 
-/// True if any can be taken.
+/// Adds to the plan the ledgers whose time has run ahead. Returns true if the time of any of them can be set back.
 fn plan_time_steps(node: &Node, plan: &mut Plan) -> bool {
     let before = plan.steps.len();
     for (ledger, step) in node.plan_time_steps() {
@@ -185,7 +186,8 @@ fn plan_time_steps(node: &Node, plan: &mut Plan) -> bool {
     plan.steps.len() > before
 }
 
-/// The node has no links meanwhile, so no block comes between the plan and the root's signature.
+/// Sets back the time of the ledgers where it has run ahead. The node runs without links, so no block can come between
+/// planning a step and the root's signature on it.
 async fn set_time_back(case: Case<'_>) -> Result<(), Failure> {
     let root = Root::load(&case.asked.restore.root)?;
     let node = Node::start_alone(case.directory.parts_alone()?).await?;

@@ -1,4 +1,4 @@
-//! `waybill recover`, for a node that does not run.
+//! Implements `waybill recover`, which examines and repairs a node that is not running.
 //!
 //! ```text
 //! a copy of its ledgers starts without links -> partners and the backup are compared with it -> the plan is printed
@@ -9,9 +9,9 @@
 //! | module | job |
 //! |---|---|
 //! | `examination` | starts the copy, and asks peers and the backup whether the node is outdated |
-//! | `comparison` | finds what they have beyond the copy, and where they contradict it |
+//! | `comparison` | finds the blocks that they have beyond the copy, and where they contradict it |
 //! | `succession` | puts a successor in the node's directory |
-//! | `mending` | what needs no successor |
+//! | `mending` | makes the repairs that need no successor |
 
 mod comparison;
 mod examination;
@@ -39,17 +39,17 @@ use waybill_setup::credentials::{NodeKeys, Root, renewal};
 
 /// What the operator has asked for.
 pub struct Recover {
-    /// The options that a restore has too.
+    /// The options that `recover` shares with a restore.
     pub restore: Restore,
-    /// The backup, if not the last one that the node knows of.
+    /// The backup to use instead of the last one that the node knows of.
     pub backup: Option<String>,
-    /// Whether that one is not to be used.
+    /// Whether to ignore the last backup that the node knows of.
     pub ignores_backup: bool,
     /// Whether the operator says that the node was reset.
     pub was_reset: bool,
     /// Whether to carry out the plan.
     pub is_confirmed: bool,
-    /// All that has been presented, for `--json`.
+    /// All plans that have been presented so far, merged, for `--json`.
     pub presented: RefCell<Option<Plan>>,
 }
 
@@ -60,12 +60,12 @@ pub struct Plan {
     pub found: Vec<String>,
     /// What the command does.
     pub steps: Vec<String>,
-    /// What is lost then.
+    /// What is lost if the steps are taken.
     pub lost: Vec<String>,
 }
 
 impl Plan {
-    /// Prints it. True if there are steps, and they are to be taken.
+    /// Prints the plan. Returns true if it has steps and the operator has confirmed them.
     pub fn present(&self, is_confirmed: bool, say: Say<'_>) -> bool {
         let section = |title: &str, lines: &[String], otherwise: &str| {
             say(format!("{title}\n  {}", if lines.is_empty() { otherwise.to_owned() } else { lines.join("\n  ") }));
@@ -86,7 +86,7 @@ impl Plan {
     }
 }
 
-/// A node that is being looked at.
+/// The node that is being recovered, with the operator's options.
 #[derive(Clone, Copy)]
 struct Case<'a> {
     asked: &'a Recover,
@@ -165,7 +165,8 @@ impl Recover {
         if self.present(&plan, say) { self.restore.run(BackupFiles::new(backup)?, say).await } else { Ok(()) }
     }
 
-    /// False if the certificate has expired and stays so. Nobody can be asked without one.
+    /// Renews the node's certificate if that is due and confirmed. Returns false if the certificate has expired and is
+    /// not renewed, since no peer can be asked without a valid one.
     fn renew_certificate(&self, config: &ProcessConfig, say: Say<'_>) -> Result<bool, Failure> {
         let agreement = config.own_agreement()?;
         let current = Current::find(&config.keys, agreement.roster())?;

@@ -1,6 +1,8 @@
-//! Puts a successor in a node's directory. It has a new key and an empty journal, and inherits the archive, the stores and all else.
+//! Puts a successor in a node's directory.
 //!
-//! Everything is tried on the copy first. Saving the [`RestoreState`] is the first step that cannot be undone, and all later ones can be repeated.
+//! The successor has a new key and an empty journal, and inherits the archive, the stores and everything else. Every
+//! step is tried on the copy first. Saving the [`RestoreState`] is the first step that cannot be undone, and all later
+//! steps can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -40,13 +42,14 @@ use waybill_setup::credentials::{NodeKeys, Root};
 const FILE: &str = "handover";
 /// The files of a signing key. The successor inherits the other keys.
 const KEY_FILES: [&str; 5] = ["signing.pk8", "tls.key.der", NodeKeys::CERTIFICATE, "journal", "node"];
-/// After our links have closed, another instance of the node gets this long to connect again, so that its peers can name it.
+/// After our links have closed, another instance of the node gets this long to reconnect, so that its peers can report
+/// it as running.
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(3);
 
-/// What a successor needs beside the archive.
+/// What a successor needs in addition to the archive. It is stored, so that an interrupted recovery can continue.
 pub(super) struct Handover {
     predecessor: NodeId,
-    /// The organisation's other nodes that go on.
+    /// The organisation's other nodes that stay in the network.
     kept: BTreeSet<NodeId>,
     state: State,
     /// The moment that the state shows, in milliseconds since 1970.
@@ -128,7 +131,7 @@ pub(super) async fn replace(
     handover.carry_out(case).await
 }
 
-/// Writes branches to files beside the copy, from where the successor gets them.
+/// Writes branches to files beside the copy, from where they are later moved to the successor.
 async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> Result<(), Failure> {
     let node = &copy.node;
     let data = &case.directory.process().data_dir;
@@ -147,7 +150,8 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
         let copy_rule = CopyRule::new(node.clone(), &case.scratch());
         let evidence = Arc::new(EvidenceLedgers(node.clone(), copy_rule, RestoreCatchUp::default()));
         connector = match Connector::open(data, context, evidence, case.directory.settings().payloads).await {
-            // The node has met the same error since its reset, so it has taken no batches.
+            // The node has failed with the same error ever since its reset, so it has stored no batches for these
+            // branches.
             Err(OpenError::Outdated { .. }) => None,
             opened => Some(opened?),
         };
@@ -163,7 +167,8 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
     let store = Branches::open(ledgers, connector.clone(), &case.scratch());
     let kept = async {
         store.keep(branches).await?;
-        // A ledger that goes on may have the same batch at another offset, so its payloads are left to the scrub.
+        // Release only the payloads of ledgers that vanish whole. A ledger that continues may have the same batch at
+        // another offset, so its payloads are left to the scrub.
         let vanishing: Vec<_> = branches.iter().filter(|branch| branch.shared == 0).cloned().collect();
         store.release_payloads(&vanishing).await
     };
@@ -174,7 +179,8 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
     kept
 }
 
-/// Fails unless the backup can be read, its ledgers continue those of the disk, the others will let the successor in, and its store answers.
+/// Rehearses the succession on the copy. Fails unless the backup can be read, its ledgers continue the disk's ledgers,
+/// the other nodes will let the successor in, and the successor's store responds.
 async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
     let restore = &case.asked.restore;
     let root = Root::load(&restore.root)?;
@@ -205,11 +211,12 @@ async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
 }
 
 impl Handover {
-    /// That of a recovery that was interrupted.
+    /// Returns the handover of an interrupted recovery, if there is one.
     pub fn unfinished(case: Case<'_>) -> Result<Option<Self>, Failure> {
         let Some(bytes) = files::load(&case.scratch().join(FILE))? else { return Ok(None) };
         let handover = Handover::from_bytes(&bytes.into())?;
-        // Without this state the node may have run since, and the copy is outdated.
+        // Without an unfinished `RestoreState`, the node may have run since the handover was stored, so the copy is
+        // outdated.
         let state = RestoreState::load(&case.directory.process().data_dir)?;
         Ok(state.is_some_and(|state| !state.is_finished).then_some(handover))
     }
@@ -311,7 +318,7 @@ impl Handover {
         let source = self.source(case, backup)?;
         if !self.has_moved {
             data_dir::check_unused(data)?;
-            // From here on neither node starts until the successor is complete.
+            // From here on, neither the old node nor the successor can start until the successor is complete.
             RestoreState::begun(self.predecessor, self.time_ms).save(data)?;
             files::store(&data.join(INHERITED_BACKUP_FILE), &known_ms.unwrap_or(0).to_bytes())?;
             Stores::leave_to_successor(data, self.predecessor, &case.directory.settings().payloads)?;
@@ -335,7 +342,8 @@ impl Handover {
     }
 }
 
-/// The time of the newest batch or change. The copy may have added empty blocks.
+/// Returns the time of the newest batch or change. The newest block's time would not do, since the copy may have added
+/// empty blocks.
 fn last_block_ms(node: &Node) -> Result<u64, ReadError> {
     let mut newest_ms = 0;
     for replica in node.replicas() {
@@ -349,7 +357,7 @@ fn last_block_ms(node: &Node) -> Result<u64, ReadError> {
     Ok(newest_ms)
 }
 
-/// Moves file by file, since the node may have begun to write the same branch.
+/// Moves the branches file by file, since the node may already have begun to write the same branch.
 fn move_branches(from: &Path, to: &Path) -> Result<(), Failure> {
     if !from.exists() {
         return Ok(());

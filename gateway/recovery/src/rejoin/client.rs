@@ -1,4 +1,5 @@
-//! The successor's side of the [protocol](super::protocol): it finds out what the network is like by now, and signs itself in.
+//! Implements the successor's side of the [protocol](super::protocol). It learns the network's current state, and signs
+//! the change that admits the successor.
 
 use super::protocol::{self, NetworkView, Side, holder};
 use super::server::SEEK_EVERY;
@@ -34,16 +35,16 @@ struct Known {
     agreement: Agreement,
     /// The newest replicas of the system ledger that anybody has named.
     system: Membership,
-    /// The organisations of which a node has talked to us.
+    /// The organisations from which at least one node has talked to us.
     heard: BTreeSet<OrgId>,
-    /// Nodes of our organisation that respond to one of those.
+    /// The nodes of our organisation that those nodes report as responding.
     responding: BTreeSet<NodeId>,
     ours: SystemCopy,
     /// The hidden members that know of more entries of the system ledger than our copy has, each with how many more.
     ahead: BTreeMap<OrgId, u64>,
 }
 
-/// What the successor begins with of the system ledger.
+/// A summary of the copy of the system ledger that the successor starts with.
 #[derive(Clone, Debug)]
 pub struct SystemCopy {
     pub replicas: Membership,
@@ -54,7 +55,7 @@ pub struct SystemCopy {
 }
 
 impl SystemCopy {
-    /// That of a global ledger.
+    /// Describes the system ledger as a global ledger has it.
     pub fn of(global: &GlobalLedger) -> Self {
         let replicas = global.membership_of(LedgerId::SYSTEM);
         SystemCopy {
@@ -90,7 +91,7 @@ pub fn with_successor(
                 format!("the network has or had a node {}: begin again in an empty directory", successor.id).into()
             );
         }
-        // Backups and takeovers need these rules.
+        // Make the change under rules 0.3, which backups and takeovers need.
         let mut change = roster.change_under(Rules::THIRD, part);
         root.consent(roster, &mut change);
         agreement.propose(change)?;
@@ -99,7 +100,7 @@ pub fn with_successor(
 }
 
 impl RejoinClient {
-    /// Begins with what the backup knows.
+    /// Creates a client that starts from what the backup knows.
     pub fn new(root: Root, kept: BTreeSet<NodeId>, agreement: Agreement, ours: SystemCopy) -> Self {
         let system = ours.replicas.clone();
         let heard = BTreeSet::new();
@@ -117,7 +118,8 @@ impl RejoinClient {
         self.learn_from(changes, false);
     }
 
-    /// A list with gaps does not say in which order the network has made its changes.
+    /// Like `learn`. A list that `has_gaps` does not show in which order the network made its changes, so it can only
+    /// extend our list.
     fn learn_from(&self, changes: &[NetworkChange], has_gaps: bool) {
         if !self.is_alone() {
             self.learn_of_network(changes, has_gaps);
@@ -141,13 +143,13 @@ impl RejoinClient {
             return;
         }
         let mut next = known.agreement.clone();
-        // Earlier rules also count the repetitions that ours leave out.
+        // Detect repeated changes, which earlier rules count and our rules leave out.
         let has_replays = news.len() < unrecorded(changes, next.changes(), Rules::FIRST).len();
         if !has_gaps && !has_replays && next.catch_up(changes).is_ok() && next.proposed().is_none() {
             known.agreement = next;
             return;
         }
-        // A member that we do not know tells only of its own changes, which follow ours.
+        // A member that we do not know sends only its own changes, which follow ours, so append them one by one.
         for change in news {
             if known.agreement.roster().check(&change).is_err() || known.agreement.propose(change).is_err() {
                 break;
@@ -155,7 +157,7 @@ impl RejoinClient {
         }
     }
 
-    /// Takes in those of the changes that follow ours. Unlike [`learn`](Self::learn), it replaces none.
+    /// Appends the changes that follow ours. Unlike [`learn`](Self::learn), it never replaces a change that we have.
     pub fn append(&self, changes: &[NetworkChange]) {
         let Known { agreement, ours, .. } = &mut *self.known();
         for change in unrecorded(changes, agreement.changes(), ours.rules) {
@@ -165,7 +167,8 @@ impl RejoinClient {
         }
     }
 
-    /// Whether the system ledger has no quorum without our organisation's nodes, apart from the successor.
+    /// Whether the system ledger must be re-created, because it has no quorum without the nodes that the successor
+    /// replaces.
     pub fn must_recreate(&self, successor: &NodeEntry) -> bool {
         if self.is_alone() {
             return false;
@@ -186,7 +189,8 @@ impl RejoinClient {
         self.known().system.clone()
     }
 
-    /// The hidden members that know of entries of the system ledger which our copy lacks, each with how many. They cannot supply them.
+    /// Returns the hidden members that know of system ledger entries which our copy lacks, each with the number of such
+    /// entries. Those members cannot supply the entries.
     pub fn members_ahead(&self) -> BTreeMap<OrgId, u64> {
         self.known().ahead.clone()
     }
@@ -197,7 +201,7 @@ impl RejoinClient {
         known.hides_members() && !known.ours.hides_members
     }
 
-    /// Takes in what a hidden member knows.
+    /// Processes the changes and the checkpoint that a hidden member has sent.
     fn hear_hidden(&self, from: PublicKey, mut changes: Vec<NetworkChange>, extract: &Certificate) {
         let sender = changes.iter().find(|change| change.part.nodes.iter().any(|node| node.key == from));
         let sender = sender.map(|change| change.part.org.id.clone());
@@ -206,7 +210,7 @@ impl RejoinClient {
         let theirs = &extract.checkpoint;
         let roster = agreement.roster();
         let sender = holder(roster, from).map(|(org, _)| org.clone()).or(sender);
-        // We cannot verify the checkpoint of later replicas.
+        // We cannot verify a checkpoint of a later epoch's replicas, so we accept it from any sender that we know.
         let is_credible = match theirs.epoch.cmp(&ours.replicas.epoch) {
             Ordering::Less => false,
             Ordering::Equal => extract.verify(&ours.replicas).is_ok(),
@@ -215,7 +219,8 @@ impl RejoinClient {
         if is_credible && theirs.cluster == agreement.genesis.system_cluster() && theirs.tree_size > ours.size {
             ahead.extend(sender.map(|org| (org, theirs.tree_size - ours.size)));
         }
-        // Our copy is from before the decision, and would show a member that has joined since to all others.
+        // If our copy is from before the decision to hide members, ignore the members that have joined since. It would
+        // reveal them to all others.
         changes.retain(|change| ours.hides_members || roster.has_known(&change.part.org.id));
         drop(known);
         self.learn_from(&changes, true);
@@ -226,8 +231,8 @@ impl RejoinClient {
         self.known().heard.clone()
     }
 
-    /// Talks to others until it is safe to sign: to one node of the core or, if the system ledger is lost, to all that
-    /// [must be heard](Roster::must_be_heard) and are awaited.
+    /// Talks to other nodes until it is safe to sign the successor in. That needs an answer from one node of the core
+    /// or, if the system ledger is lost, from all awaited organisations that [must be heard](Roster::must_be_heard).
     pub async fn ask_around(
         &self,
         successor: &NodeEntry,
@@ -235,7 +240,8 @@ impl RejoinClient {
         is_awaited: impl Fn(&Roster, &OrgId) -> bool,
         deadline: Instant,
     ) -> Result<(), Failure> {
-        // Somebody who has joined since the backup may be the only one to know of it, and may have no address.
+        // Listen for a while, because an organisation that joined after the backup may be the only one that knows of
+        // its join, and may have no address that we can call.
         let listens_until = Instant::now() + SEEK_EVERY * 3;
         self.call_lost_nodes(successor, route).await;
         loop {
@@ -283,7 +289,7 @@ impl RejoinClient {
         }
     }
 
-    /// From now on, others are told of the successor.
+    /// Signs the change that admits the successor. From now on, other nodes are told of it.
     pub fn sign_in(&self, successor: &NodeEntry) -> Result<Agreement, Failure> {
         let mut known = self.known();
         known.agreement = with_successor(&known.agreement, successor, &self.kept, &self.root)?;
@@ -312,7 +318,8 @@ impl RejoinClient {
         join_all(calls).await.into_iter().flatten().collect()
     }
 
-    /// One that answers names itself as running. No partner could, if they all dial its address and not ours.
+    /// Calls the nodes that are supposed to be lost. A node that answers reports itself as running. No partner could
+    /// tell us that if they all dial its address and not ours.
     async fn call_lost_nodes(&self, successor: &NodeEntry, route: Route) {
         let agreement = self.agreement();
         let lost = agreement.roster().nodes_of(&successor.org).iter().filter(|node| !self.stays(node.id, successor));

@@ -1,12 +1,12 @@
-//! How a successor, which no node knows yet, gets into the network.
+//! Gets a successor, which no node knows yet, into the network.
 //!
 //! | module | holds |
 //! |---|---|
 //! | [`protocol`] | the exchange in which two nodes prove their keys and tell each other of the network's changes |
 //! | [`client`] | the successor's side |
 //! | [`server`] | a running node's side |
-//! | [`removal`] | what it hears of its own organisation's removal |
-//! | [`unrecorded`] | which of the changes that it hears of are new |
+//! | [`removal`] | what a running node learns of its own organisation's removal |
+//! | [`unrecorded`] | which of the changes that a node receives are new to it |
 
 pub(super) mod client;
 pub(super) mod protocol;

@@ -1,13 +1,15 @@
-//! How the network's changes reach a node that links cannot tell, because it does not know the other side yet.
+//! Carries the network's changes between two nodes that have no link, because one of them does not know the other yet.
 //!
 //! ```text
 //! caller: its proof  ->  answerer: its proof, and what it knows  ->  caller: what it knows  ->  answerer: what came of that
 //! ```
-//! A successor calls the core's nodes. A node that misses the system ledger's replicas calls their addresses, where a successor may
-//! be by now: one without an address cannot be called.
+//! A successor calls the core's nodes. A node that cannot reach the system ledger's replicas calls their addresses,
+//! where a successor may be running by now. That is necessary because the successor cannot call a node without an
+//! address.
 //!
-//! Changes prove themselves, so they may come from anybody. They go only to whoever has signed this TLS session with the key of a
-//! root or a node of the network. A dismissed node gets them up to its dismissal, and a hidden member only those that it may know.
+//! Changes carry their own proof, so they may come from anybody. They are sent only to a peer that has signed this TLS
+//! session with the key of a root or a node of the network. A dismissed node gets the changes up to its dismissal, and
+//! a hidden member only the changes that it may know.
 
 use std::io;
 use std::sync::Arc;
@@ -34,10 +36,10 @@ pub(super) const VIEW_BYTES_MAX: u32 = 64 << 20;
 /// How many lists of changes an answerer receives at a time.
 const HEARD_AT_ONCE: usize = 4;
 
-/// In place of the number with which a statement begins, and which is never that high.
+/// Marks that an extract follows instead of a statement. A statement begins with a number, which is never this high.
 const EXTRACT_FOLLOWS: [u8; 8] = [0xff; 8];
 
-/// What one side knows.
+/// What one side of an exchange knows of the network.
 #[derive(Clone, Debug)]
 pub struct NetworkView {
     pub changes: Vec<NetworkChange>,
@@ -45,9 +47,11 @@ pub struct NetworkView {
     pub system: Membership,
     /// The nodes of the other side's organisation that respond.
     pub responding: Vec<NodeId>,
-    /// Its newest statement, if the caller has its own key. Otherwise nothing is encoded, as in release 0.3.
+    /// The sender's newest statement, sent only to a caller that has the sender's own key. Otherwise nothing is
+    /// encoded, as in release 0.3.
     pub statement: Option<Statement>,
-    /// From a hidden member, whose changes have gaps: the last checkpoint of the system ledger that it has.
+    /// The last checkpoint of the system ledger that the sender has. Only a hidden member sends it, and its changes
+    /// then have gaps.
     pub extract: Option<Certificate>,
 }
 
@@ -83,29 +87,30 @@ codec_struct!(Proof { key, signature });
 
 /// One side of an exchange.
 pub trait Side: Send + Sync + 'static {
-    /// How many bytes it takes from those whom it does not know. They may have joined since its backup.
+    /// How many bytes this side accepts from a peer that it does not know. Such a peer may have joined since this
+    /// side's backup.
     fn stranger_bytes_max(&self) -> u32;
 
-    /// What it tells an answerer if neither knows the other.
+    /// Returns the view to send to an answerer if neither side knows the other.
     fn introduction(&self) -> BoxFuture<'_, Option<NetworkView>>;
 
-    /// Its key, and its signature.
+    /// Signs the preimage, and returns this side's public key with the signature.
     fn sign(&self, preimage: &[u8]) -> (PublicKey, Signature);
 
-    /// `None` if it does not know this key.
+    /// Returns the view to send to the holder of a key, or `None` if this side does not know the key.
     fn tell(&self, to: PublicKey) -> BoxFuture<'_, Option<NetworkView>>;
 
-    /// The error says why it has not acted on the changes.
+    /// Processes the other side's view. The error says why this side has not acted on the changes.
     fn hear(&self, from: PublicKey, view: NetworkView) -> BoxFuture<'_, Result<(), String>>;
 }
 
-/// Whose key this is: a root's, or a node's.
+/// Returns the organisation that a key belongs to, and the node unless it is the root's key.
 pub(super) fn holder(roster: &Roster, key: PublicKey) -> Option<(&OrgId, Option<NodeId>)> {
     let node = || roster.members().iter().find(|member| member.key == key).map(|it| (&it.org, Some(it.node)));
     roster.parts().find(|part| part.org.root_key == key).map(|part| (&part.org.id, None)).or_else(node)
 }
 
-/// Where a node of `caller` can dial this one.
+/// Returns the address at which a node of `caller` can dial `node`, if there is one.
 pub(super) fn address_for<'a>(caller: &OrgId, node: &'a NodeEntry) -> Option<&'a str> {
     if node.is_reachable() {
         Some(&node.peer_address)
@@ -143,7 +148,8 @@ async fn answer<S: Side>(side: &S, mut stream: TlsStream<TcpStream>, turns: &Sem
     Ok(())
 }
 
-/// The error says why there was no exchange, or why the other side has not acted on it.
+/// Runs one exchange with the node at an address. The error says why there was no exchange, or why the other side has
+/// not acted on it.
 pub(super) async fn call(side: &impl Side, address: &str, route: Route) -> Result<(), String> {
     let socket = dial(address, route, DIAL_TIMEOUT).await.map_err(|error| error.to_string())?;
     let exchange = async {
@@ -188,7 +194,8 @@ impl Proof {
     }
 }
 
-/// What the caller and the answerer sign. It is the same at both ends only if nobody is between them (RFC 8446, section 7.5).
+/// Returns the bytes that the caller and the answerer sign. Both ends derive the same bytes only if nobody intercepts
+/// the session (RFC 8446, section 7.5).
 fn preimages<Data>(session: &rustls::ConnectionCommon<Data>) -> io::Result<[Vec<u8>; 2]> {
     let secret = session.export_keying_material([0; 32], b"EXPORTER-waybill-successor-v1", None);
     let secret = secret.map_err(io::Error::other)?;

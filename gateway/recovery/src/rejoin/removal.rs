@@ -1,4 +1,5 @@
-//! What a running node hears of its organisation's removal apart from the system ledger, and of the nodes that its root has replaced since.
+//! Keeps what a running node learns outside the system ledger about its organisation's removal, and about the nodes
+//! that its root has replaced since.
 
 use std::io;
 use std::path::Path;
@@ -15,7 +16,8 @@ use waybill_types::NetworkChange;
 pub struct Removal {
     founders: Roster,
     file: SmallFile,
-    /// The [`Departure::changes`] that the node goes by. Empty unless its files or another node have told it.
+    /// The [`Departure::changes`] that the node follows. Empty unless the node has learned of a removal from its files
+    /// or from another node.
     changes: Mutex<Vec<NetworkChange>>,
 }
 
@@ -31,7 +33,8 @@ impl Removal {
         self.changes.lock().await.clone()
     }
 
-    /// Makes a removal that only the genesis file has told part of the node's data, and so of its backups.
+    /// Stores the removal in the data directory, so that backups include it even if the node learned of it only from
+    /// the genesis file.
     pub(super) async fn keep(&self) -> io::Result<()> {
         let changes = self.changes.lock().await;
         if changes.is_empty() { Ok(()) } else { self.file.store(&*changes).await }
@@ -50,7 +53,7 @@ impl Removal {
         (ours.is_alone() || is_news).then_some(departure)
     }
 
-    /// Has the node go by a departure from now on, if that has more than it knew.
+    /// Stores a departure and adopts its roster, if it has more changes than the node knew.
     pub(super) async fn follow(&self, node: &Node, departure: Departure) -> io::Result<()> {
         let mut changes = self.changes.lock().await;
         if departure.changes.len() > changes.len() {

@@ -1,7 +1,9 @@
-//! A running node's side of the [protocol](super::protocol): it lets successors in, and looks for that of the system ledger's lost replicas.
+//! Implements a running node's side of the [protocol](super::protocol). It lets successors in, and looks for a
+//! successor to the system ledger's lost replicas.
 //!
-//! A successor's change goes on the system ledger like any other. If it dismisses that ledger's quorum it cannot, so the node only
-//! opens its links to the successor, which then re-creates the ledger with that change as its first.
+//! A successor's change goes on the system ledger like any other. That is impossible if the change dismisses that
+//! ledger's quorum. The node then only opens its links to the successor, which re-creates the ledger with that change
+//! as its first.
 
 use super::protocol::{self, NetworkView, Side, holder};
 use super::removal::Removal;
@@ -27,9 +29,10 @@ use waybill_types::{LedgerId, NetworkChange, OrgId, Outcome, PublicKey, Rejectio
 /// How often a node calls the addresses of the system ledger's replicas while they have no quorum.
 pub(super) const SEEK_EVERY: Duration = Duration::from_secs(2);
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Enough for the changes of one member.
+/// The size limit for a stranger's view, which is enough for the changes of one member.
 const STRANGER_BYTES_MAX: u32 = 256 << 10;
-/// How often a node that others do not link to asks whether it was dismissed, and how long it waits for the answers at its start.
+/// How often a node whose links are refused asks whether it was dismissed. The next constant is how long it waits for
+/// the answers at start-up.
 const ASK_EVERY: Duration = Duration::from_secs(15);
 const FIRST_ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
@@ -39,11 +42,12 @@ struct RejoinServer {
     identity: Arc<Identity>,
     is_successor: bool,
     removal: Removal,
-    /// The changes that the links follow although the system ledger lacked them. Callers must build on them.
+    /// The changes that our links have adopted although the system ledger lacked them. Callers must build on them.
     adopted: Mutex<Vec<NetworkChange>>,
 }
 
-/// Starts its jobs. If the node turns out to be dismissed, it has stopped by the time this returns.
+/// Starts answering calls, and the background jobs that make calls. If the node turns out to be dismissed, it has
+/// stopped by the time this returns.
 pub async fn serve_successors(broker: &Broker, identity: Arc<Identity>, removal: Removal, port: &Port, tasks: &Tasks) {
     if let Err(error) = removal.keep().await {
         tracing::error!(%error, "the organisation's removal cannot be noted in the data directory, so backups may lack it");
@@ -90,8 +94,9 @@ impl RejoinServer {
         }
     }
 
-    /// Calls the nodes that refuse our links. If no link is up, also calls our own address: partners without an address dial whoever has
-    /// that, so a successor or another instance there is the only one who can tell us.
+    /// Asks the nodes that refuse our links whether we were replaced. If no link is up, also calls our own address.
+    /// Partners without an address dial whichever node has ours, so a successor or another instance at that address is
+    /// the only one that can tell us.
     async fn ask_whether_replaced(&self, port: &Port) {
         let node = &self.ledgers.consensus;
         let system = self.ledgers.system();
@@ -119,7 +124,7 @@ impl RejoinServer {
         join_all(calls).await;
     }
 
-    /// All changes that we know of, and that an organisation may know.
+    /// Returns a view with all the changes that we know of and that this organisation may know.
     async fn view(&self, org: &OrgId) -> Option<NetworkView> {
         let node = &self.ledgers.consensus;
         let system = self.ledgers.system();
@@ -140,7 +145,8 @@ impl RejoinServer {
         Some(NetworkView { changes, system, responding: Vec::new(), statement: None, extract })
     }
 
-    /// The changes up to the dismissal of the node that had this key, or to the removal of the organisation whose root it is.
+    /// Returns a view for a key that has left the network. It has the changes up to the dismissal of the key's node, or
+    /// up to the removal of the organisation whose root it is.
     async fn view_for_dismissed(&self, key: PublicKey) -> Option<NetworkView> {
         let node = &self.ledgers.consensus;
         if let Some(org) = self.ledgers.system().roster().removed_with_root(key) {
@@ -149,7 +155,7 @@ impl RejoinServer {
             return Some(view);
         }
         let former = node.global().scrutiny().keyring().holder_of(key)?.clone();
-        // What our root has changed since our removal is no partner's concern.
+        // Partners are not told what our root has changed since our removal.
         if node.roster().is_alone() && former.org != *node.org() {
             return None;
         }
@@ -161,7 +167,8 @@ impl RejoinServer {
         Some(view)
     }
 
-    /// Hidden members cannot show each other's removals, so the operator must say that a forgotten one is still wanted.
+    /// Checks that a member which our backup lacks may be admitted again. Hidden members cannot show each other's
+    /// removals, so the operator must confirm, by a new invitation, that it is still wanted.
     fn check_readmission(&self, org: &OrgId) -> Result<(), String> {
         let is_invited = |issued: &Issued| issued.invitation.org == *org && issued.is_open(self.ledgers.access_ms());
         if !self.ledgers.system().hides_members() || self.invitations.all().iter().any(is_invited) {
@@ -179,7 +186,7 @@ impl RejoinServer {
         let ordered =
             registry::order(&self.ledgers, SystemChange::ChangeNetwork(change), Instant::now() + ORDER_TIMEOUT);
         match ordered.await.map_err(|failure| failure.into_parts().1)? {
-            // Another node of the core may have been faster.
+            // A stale version is no error, since another node of the core may have recorded the change first.
             Outcome::Recorded | Outcome::Rejected(Rejection::StaleVersion) => Ok(()),
             _ => Err("the system ledger would be left without a quorum, and still has one: stop the lost nodes".into()),
         }
@@ -276,8 +283,8 @@ impl Side for RejoinServer {
                 }
                 return Ok(());
             }
-            // Any other change that the caller has is on the ledger already, and on its way here.
-            // That is not so for the join of a member that our predecessor has admitted after its backup.
+            // Submit only the changes of the caller's root, and the join of a member that our predecessor admitted
+            // after its backup. Any other change that the caller has is already on the ledger, and on its way here.
             let forgotten = holder(&roster, from)
                 .map(|(org, _)| org)
                 .filter(|_| self.is_successor && holder(&node.roster(), from).is_none());

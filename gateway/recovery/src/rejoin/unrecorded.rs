@@ -1,19 +1,23 @@
-//! Tells which of the network's changes a node lacks.
+//! Works out which of the network's changes a node lacks.
 //!
-//! Checking them against its roster does not tell that: before rules 0.4, a change [can be valid twice](Roster::check_replay).
+//! Checking them against the node's roster is not enough: before rules 0.4, a change [can be valid
+//! twice](Roster::check_replay).
 
 use std::collections::BTreeMap;
 use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_types::{Digest, NetworkChange, Rules};
 
-/// After this many invalid changes the rest of a list is ignored, since each may cost a signature check. Old ones cost none.
+/// After this many invalid changes the rest of a list is ignored, since each may cost a signature check. Stale changes
+/// cost none, and are not counted.
 const INVALID_MAX: usize = 16;
 
-/// Those of the changes that `recorded` lacks. Both lists have an organisation's changes from its first on.
+/// Returns the changes that `recorded` lacks. Both lists must contain an organisation's changes from its first change
+/// on.
 ///
-/// `rules` are in force after the recorded ones. They decide whether a change that is listed once more may have been made again.
+/// `rules` are the rules in force after the recorded changes. They decide whether a change that is listed an extra time
+/// may really have been made again.
 pub(crate) fn unrecorded(changes: &[NetworkChange], recorded: &[NetworkChange], rules: Rules) -> Vec<NetworkChange> {
-    // Without the signatures, of which two copies may have different ones.
+    // Compare changes without their signatures, which may differ between two copies of a change.
     let content = |change: &NetworkChange| change.signed(&Digest::ZERO);
     let mut unmatched = BTreeMap::<_, usize>::new();
     recorded.iter().for_each(|change| *unmatched.entry(content(change)).or_default() += 1);
@@ -31,7 +35,7 @@ pub(crate) fn unrecorded(changes: &[NetworkChange], recorded: &[NetworkChange], 
     lacking
 }
 
-/// Those of the changes that follow this roster, and the roster after them.
+/// Returns the changes that validly follow this roster, and the roster that results from them.
 pub(crate) fn following(roster: &Roster, mut changes: Vec<NetworkChange>) -> (Vec<NetworkChange>, Roster) {
     let mut roster = roster.clone();
     let mut invalid = 0;

@@ -1,4 +1,4 @@
-//! Topics of files as buckets.
+//! Serves the operations on buckets, each of which is a topic of files.
 
 use super::listing::owner;
 use crate::call::Call;
@@ -39,7 +39,8 @@ pub async fn list(call: &Call, request: S3Request<ListBucketsInput>) -> S3Result
     })
 }
 
-/// Succeeds for a bucket that exists. rclone asks before it uploads, which must not hide a partner's topic behind a new one.
+/// Creates a bucket, and also succeeds if it exists. rclone calls this before it uploads, and that must not hide a
+/// partner's topic behind a new topic.
 pub async fn create(call: &Call, request: S3Request<CreateBucketInput>) -> S3Result<CreateBucketOutput> {
     let name = &request.input.bucket;
     let mut opened = call.open(name).await.map(drop);
@@ -56,7 +57,8 @@ pub async fn create(call: &Call, request: S3Request<CreateBucketInput>) -> S3Res
     }
 }
 
-/// A partner's name is taken before and after its grant too. Otherwise uploads would succeed, and reach nobody.
+/// Whether a name is in use. A partner's name counts as taken before and after its grant too, or uploads to a new topic
+/// of that name would succeed and reach no partner.
 fn is_taken(call: &Call, name: &str) -> bool {
     let names = call.session.names();
     names.find(name).is_ok_and(|found| !found.is_awaited()) || names.check_free(name, Use::Write).is_err()
@@ -64,7 +66,7 @@ fn is_taken(call: &Call, name: &str) -> bool {
 
 pub async fn head(call: &Call, request: S3Request<HeadBucketInput>) -> S3Result<HeadBucketOutput> {
     call.bucket(&request.input.bucket).await?;
-    // Any region will do, so the client need not change its own.
+    // Any region is accepted, so report the client's own, which it then need not change.
     let region = request.region.as_ref().map_or("us-east-1", |region| region.as_str());
     Ok(HeadBucketOutput { bucket_region: Some(region.to_owned()), ..Default::default() })
 }
@@ -73,7 +75,7 @@ pub async fn location(call: &Call, request: S3Request<GetBucketLocationInput>) -
     call.bucket(&request.input.bucket).await.map(|_| Default::default())
 }
 
-/// Never enabled. rclone asks before it empties a bucket.
+/// Reports that versioning is not enabled. rclone asks for this before it empties a bucket.
 pub async fn versioning(
     call: &Call,
     request: S3Request<GetBucketVersioningInput>,

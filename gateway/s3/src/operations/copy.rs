@@ -1,4 +1,4 @@
-//! CopyObject and UploadPartCopy. A copy is a new file, whose bytes are read and written again.
+//! Serves CopyObject and UploadPartCopy. A copy is a new file, whose bytes are read and written again.
 
 use super::{uploads, write};
 use crate::body;
@@ -70,12 +70,13 @@ async fn source(call: &Call, headers: &HeaderMap) -> S3Result<File> {
     if is_wanted(headers, "x-amz-copy-source-", &file)? { Ok(file) } else { Err(refused(FileError::ConditionFailed)) }
 }
 
-/// The copy's metadata: the request's, on top of the source's unless that is to be replaced.
+/// Returns the copy's metadata: the request's metadata on top of the source's, or the request's alone if it says
+/// REPLACE.
 fn metadata(headers: &HeaderMap, before: &Metadata, is_ours: bool) -> S3Result<Metadata> {
     let mut sent = headers::metadata(headers)?;
     match text(headers, "x-amz-metadata-directive") {
         None | Some("COPY") => {
-            // HTTP libraries add a type of their own to a request that has none.
+            // Ignore the request's content type, because HTTP libraries add one of their own if none is set.
             sent.remove("content-type");
             Ok(before.clone().into_iter().filter(|(name, _)| is_kept(name, is_ours)).chain(sent).collect())
         }

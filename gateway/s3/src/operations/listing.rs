@@ -1,4 +1,4 @@
-//! Pages of files, uploads and parts.
+//! Lists files, uploads and parts, one page at a time.
 
 use super::uploads::{ETAG, find, upload_id};
 use crate::call::Call;
@@ -12,7 +12,7 @@ use s3s::{S3Request, S3Result, s3_error};
 use waybill_broker::files::{Listed, Listing, Page};
 use waybill_types::{OrgId, hex};
 
-/// As in S3.
+/// The most entries in one page, as in S3.
 const PAGE_MAX: usize = 1000;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
@@ -164,7 +164,7 @@ fn listing(texts: [&Option<String>; 3], asked: Option<i32>) -> S3Result<Listing<
 
 async fn page(call: &Call, bucket: &str, listing: Listing<'_>) -> S3Result<Page> {
     let page = call.bucket(bucket).await?.list(listing).await.map_err(refused)?;
-    // A client would follow empty pages for ever.
+    // With a limit of 0, return no continuation, or a client would follow empty pages for ever.
     Ok(if listing.limit == 0 { Page::default() } else { page })
 }
 

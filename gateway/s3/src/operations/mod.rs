@@ -1,4 +1,5 @@
-//! The operations that are served, here and in `route`. All others get `NotImplemented`.
+//! Dispatches the S3 operations that are served, except for those in `route`. All other operations get
+//! `NotImplemented`.
 
 mod buckets;
 mod copy;
@@ -35,7 +36,7 @@ impl<T> Outcome<T> for (T, HeaderMap) {
 
 macro_rules! operations {
     ($($name:ident($input:ident) -> $output:ident = $handler:path;)*) => {
-        /// Whether [`Operations`] has the one that S3 calls so.
+        /// Whether [`Operations`] has a handler for the operation with this S3 name.
         pub fn is_served(operation: &str) -> bool {
             [$(stringify!($input)),*].iter().any(|input| input.strip_suffix("Input") == Some(operation))
         }

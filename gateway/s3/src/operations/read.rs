@@ -1,4 +1,4 @@
-//! GetObject and HeadObject.
+//! Serves GetObject, HeadObject and GetObjectTagging.
 
 use crate::call::Call;
 use crate::checksum::{self, with_checksums};
@@ -15,12 +15,12 @@ use std::ops;
 use waybill_broker::files::{File, FileError};
 use waybill_types::files::CHUNK_BYTES;
 
-/// A reader's chunks, and the one that the connection is sending.
+/// The most memory that a download holds: the reader's chunks, and the chunk that the connection is sending.
 const READER_BYTES_MAX: u64 = 9 * CHUNK_BYTES as u64;
-/// How often a name is looked up whose file is replaced before its first byte is read.
+/// How many times a name is looked up if its file keeps being replaced before the first byte is read.
 const LOOKUPS_MAX: usize = 4;
 
-/// The two outputs have the same fields. Each comes with the standard headers of its file.
+/// Builds the output of GetObject or HeadObject, which have the same fields, together with the file's standard headers.
 macro_rules! described {
     ($output:ident, $call:expr, $input:expr, $file:expr, $range:expr) => {{
         let manifest = &$file.manifest;
@@ -57,7 +57,8 @@ pub async fn get(
         let whole_chunks = (bytes.end - bytes.start).saturating_add(2 * u64::from(CHUNK_BYTES));
         let room = call.endpoint.room(whole_chunks.min(file.manifest.size).min(READER_BYTES_MAX) as u32).await?;
         let mut content = file.read(bytes);
-        // Until the first byte an error can have a status. After it, the connection breaks.
+        // Read the first chunk before responding, so that an error can still set the status. A later error breaks the
+        // connection.
         let first = match content.try_next().await {
             Err(FileError::NoFile) => continue,
             first => first.map_err(refused)?,
@@ -73,7 +74,8 @@ pub async fn get(
     Err(s3_error!(ServiceUnavailable, "the file keeps being replaced, or its bytes are gone"))
 }
 
-/// `Write` is enough for the organisation's own files, since tools look at what they have uploaded.
+/// Describes a file. The `Write` permission is enough for the organisation's own files, since tools check what they
+/// have uploaded.
 pub async fn head(
     call: &Call,
     S3Request { input, headers, .. }: S3Request<HeadObjectInput>,
@@ -83,7 +85,7 @@ pub async fn head(
     Ok(described!(HeadObjectOutput, call, input, file, range))
 }
 
-/// There are none. aws-cli asks before it copies a large file.
+/// Returns an empty set, since files have no tags. aws-cli asks for them before it copies a large file.
 pub async fn tags(
     call: &Call,
     S3Request { input, .. }: S3Request<GetObjectTaggingInput>,
@@ -119,7 +121,7 @@ fn select(
     }
     let range = match (range, part) {
         (Some(_), Some(_)) => return Err(s3_error!(InvalidRequest, "ask for either a range or a part")),
-        // A date cannot tell two versions of one second apart, so only an ETag resumes a download.
+        // A date cannot distinguish two versions written in the same second, so only an ETag resumes a download.
         (Some(range), None) if text(headers, "if-range").is_none_or(|it| it == quoted) => {
             range.check(size).map_err(|_| {
                 with_header(

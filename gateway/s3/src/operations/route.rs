@@ -1,6 +1,7 @@
-//! The operations that give a file its metadata, and copies. `s3s` only checks their signatures.
+//! Routes the operations that give a file its metadata, and the copy operations. `s3s` only checks their signatures.
 //!
-//! Its own routes refuse headers that are repeated or not ASCII, and hold a source's bucket to S3's rules for names.
+//! They bypass `s3s`'s own routes, which refuse headers that are repeated or not ASCII, and apply S3's naming rules to
+//! the bucket that a copy reads from.
 
 use super::{copy, uploads, write};
 use crate::call::{Answer, Call, Visit, attached};
@@ -16,7 +17,7 @@ const SUBRESOURCES: [&str; 5] = ["uploadId", "acl", "legal-hold", "retention", "
 
 pub struct Writes(pub Door);
 
-/// By their names in S3.
+/// The operations that this module routes, by their names in S3.
 #[derive(Clone, Copy, strum::Display)]
 enum Operation {
     PutObject,

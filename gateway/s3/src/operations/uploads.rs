@@ -1,4 +1,4 @@
-//! Uploads in parts.
+//! Serves multipart uploads.
 
 use crate::call::{Call, ObjectPath};
 use crate::checksum::{self, ALGORITHM, Algorithm, Hashes, TYPE, etag_of_parts, with_checksums};
@@ -12,10 +12,11 @@ use waybill_broker::files::{Commit, Description, File, FileError, FileTopic, PAR
 use waybill_ledger::manifest::Metadata;
 use waybill_types::{Offset, hex};
 
-/// The attribute of a part that has its MD5.
+/// The name of the attribute that holds a part's MD5.
 pub const ETAG: &str = "etag";
 
-/// Sorts by age, and means nothing in a later bucket of the same name.
+/// Returns an upload's id for clients. Ids sort by age, and include the topic's id, so they mean nothing in a later
+/// bucket of the same name.
 pub fn upload_id(bucket: &FileTopic, id: Offset) -> String {
     format!("{id:019}{}", hex::encode(&bucket.ledger().topic.0))
 }
@@ -70,7 +71,8 @@ pub fn algorithm(upload: &Upload) -> Option<Algorithm> {
     Algorithm::named(upload.description.attributes.get(ALGORITHM)?).ok()
 }
 
-/// A part has no metadata, but its request may repeat that of the upload.
+/// Returns a writer for a new part. A part has no metadata of its own, but its request may repeat the upload's
+/// metadata.
 pub fn begin_part(upload: &Upload, headers: &HeaderMap) -> S3Result<Writer> {
     for (name, value) in headers::user_metadata(headers)? {
         if upload.description.metadata.get(&name) != Some(&value) {
@@ -108,7 +110,8 @@ pub async fn complete(
     let expected = etag_of_parts(&Vec::from_iter(listed.iter().map(etag_of)));
     let bucket = call.bucket(&input.bucket).await?;
     let file = match assemble(&bucket, &input, &headers, &listed, expected.clone()).await {
-        // A client that has missed the answer asks again, perhaps while its first request is still at work.
+        // A client that has missed the response asks again, perhaps while its first request is still running. Succeed
+        // if this upload has become the current file.
         Err(error) if matches!(error.code(), S3ErrorCode::NoSuchUpload | S3ErrorCode::PreconditionFailed) => {
             let is_it =
                 |it: &File| upload_id(&bucket, it.id()) == input.upload_id && Some(it.manifest.etag()) == expected;
@@ -166,7 +169,7 @@ fn is_same(it: &CompletedPart, Part { attributes, .. }: &Part) -> bool {
         && sums.into_iter().zip(Algorithm::ALL).all(|(sum, by)| sum.is_none() || sum.as_ref() == by.kept(attributes))
 }
 
-/// The file's checksum as its metadata.
+/// Computes the file's checksum from its parts, and returns it as metadata.
 async fn checksum_of(upload: &Upload, headers: &HeaderMap, parts: &[Part]) -> S3Result<Metadata> {
     let Some(algorithm) = Algorithm::sent(headers)?.or(algorithm(upload)) else { return Ok(Metadata::new()) };
     let kind = kind(algorithm, text(headers, TYPE).or(upload.description.attributes.get(TYPE).map(String::as_str)))?;
@@ -187,7 +190,8 @@ fn check_checksum(headers: &HeaderMap, metadata: &Metadata) -> S3Result {
     }
 }
 
-/// Only CRCs can be combined into that of all bytes, and S3 has no other use for CRC64NVME.
+/// Returns the checksum type for an algorithm. Only CRCs can be combined into a full-object checksum, and S3 allows no
+/// other type for CRC64NVME.
 fn kind(algorithm: Algorithm, asked: Option<&str>) -> S3Result<&'static str> {
     match asked {
         None | Some(ChecksumType::COMPOSITE) if algorithm != Algorithm::Crc64Nvme => Ok(ChecksumType::COMPOSITE),

@@ -1,4 +1,4 @@
-//! PutObject, DeleteObject and DeleteObjects.
+//! Serves PutObject, DeleteObject and DeleteObjects.
 
 use crate::call::{Call, ObjectPath};
 use crate::checksum::{self, Hashes, TYPE};
@@ -10,7 +10,7 @@ use s3s::dto::*;
 use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
 use waybill_broker::files::{Commit, Condition, Description, File, FileError, FileTopic, Writer};
 
-/// As in S3.
+/// The most files that one request can delete, as in S3.
 const DELETIONS_MAX: usize = 1000;
 const DELETIONS_AT_ONCE: usize = 64;
 

@@ -1,4 +1,4 @@
-//! The settings of the audit log.
+//! Reads the settings of the audit log.
 
 use super::WEEK_MS;
 use super::values::{Values, number};
@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 use waybill_broker::audit::Settings;
 
-/// Those that have no effect unless the log goes to files.
+/// The settings that have no effect unless the audit log is written to files.
 pub(super) const OF_FILES: [&str; 3] = ["audit.log.dir", "audit.log.segment.bytes", "audit.log.retention.bytes"];
 
 /// `None` if a setting is invalid. `values` records which.

@@ -1,4 +1,5 @@
-//! The file with the credentials of one source or sink: a line `VARIABLE=value` for each variable that would be in the environment.
+//! Reads the file with the bucket credentials of one source or sink. It has a line `VARIABLE=value` for each variable
+//! that would otherwise be in the environment.
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -10,7 +11,7 @@ use std::rc::Rc;
 use waybill_connector::store::object::BucketAddress;
 use waybill_storage::text_file;
 
-/// The error is a message, and quotes nothing from the file.
+/// Reads the variables in the file. The error message quotes nothing from the file, which holds secrets.
 pub(super) fn read(file: &Path) -> Result<Environment, String> {
     let text = text_file::read(file).map_err(|error| format!("it cannot be read: {error}"))?;
     let variables = parse(&text)?;
@@ -30,7 +31,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
         };
         variables.insert(name.to_owned(), value.to_owned());
     }
-    // The machine's own credentials would be used instead.
+    // An empty file is an error, because the machine's own credentials would be used instead.
     if variables.is_empty() { Err("it sets no variable".into()) } else { Ok(variables) }
 }
 

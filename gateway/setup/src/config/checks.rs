@@ -1,5 +1,5 @@
-//! What is found by comparing settings with each other and with the machine: mistakes, which keep a process from starting, and
-//! warnings, which do not.
+//! Checks settings against each other and against the machine. A mistake keeps the process from starting, whereas a
+//! warning does not.
 
 use super::ports::Ports;
 use super::process::{Prepared, ProcessConfig};
@@ -14,7 +14,7 @@ use waybill_node::data_dir;
 use waybill_node::listener::Address;
 use waybill_storage::journal::Journal;
 
-/// The settings of the process that keeps payloads.
+/// The settings that matter only to a process that has a connector, and thus stores payloads.
 const OF_CONNECTORS: [&str; 6] = [
     "connector.listener",
     "payload.store",
@@ -28,7 +28,7 @@ const OF_CONNECTORS: [&str; 6] = [
 pub(super) type Listening<'a> = (&'static str, &'a Address);
 
 impl ProcessConfig {
-    /// Fails for each listener whose port an earlier one takes.
+    /// Reports a mistake for each listener whose port an earlier listener already uses.
     pub(super) fn check_ports(&self, listeners: &[Listening<'_>]) -> Result<(), Mistakes> {
         let clashes = listeners.iter().enumerate().filter_map(|(index, (setting, address))| {
             let (other, taken) = listeners[..index].iter().find(|(_, taken)| overlap(taken, address))?;
@@ -52,7 +52,8 @@ impl ProcessConfig {
         self.audit.check().map_err(|reason| self.wrong(setting, format!("{setting}: {reason}")))
     }
 
-    /// The first start writes a note beside the keys. After that their directory may be read-only.
+    /// Checks that the keys' directory is writable if the keys are unused, because the first start writes a note there.
+    /// Afterwards the directory may be read-only.
     pub(super) fn check_keys_can_be_bound(&self) -> Result<(), Mistakes> {
         if !NodeKeys::are_unused(&self.keys) {
             return Ok(());
@@ -109,8 +110,8 @@ impl ProcessConfig {
         warnings
     }
 
-    /// What may keep the process from starting, where a check cannot be sure: the service may run as another user, and with
-    /// another `data.dir` in its environment.
+    /// Returns possible obstacles to starting. A check cannot be sure of them, because the service may run as another
+    /// user, or with another `data.dir` in its environment.
     pub fn doubts(&self, prepared: &Prepared) -> Vec<String> {
         let mut doubts = Vec::new();
         let dir = self.data_dir.display();
@@ -121,7 +122,8 @@ impl ProcessConfig {
                  WAYBILL_DATA_DIR, set it for this check as well"
             ));
         }
-        // Root can write everywhere, so the owner of the keys stands for the service's user.
+        // The check may run as root, who can write everywhere, so assume that the service runs as the owner of the
+        // keys.
         if let (Ok(keys), Ok(data)) = (self.keys.metadata(), self.data_dir.metadata())
             && ![0, data.uid()].contains(&keys.uid())
             && data.mode() & 0o022 == 0
@@ -134,7 +136,7 @@ impl ProcessConfig {
     }
 }
 
-/// Whether both cannot be bound at once. Names other than `localhost` are not resolved.
+/// Returns whether the two addresses cannot be bound at the same time. Names other than `localhost` are not resolved.
 fn overlap(one: &Address, other: &Address) -> bool {
     let ip = |address: &Address| match address.host.as_str() {
         "localhost" => Some(IpAddr::from(Ipv4Addr::LOCALHOST)),

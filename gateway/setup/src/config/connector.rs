@@ -1,4 +1,4 @@
-//! `connector.toml`: the configuration of a connector that runs as a separate process.
+//! Reads `connector.toml`, the configuration of a connector that runs as a separate process.
 
 use super::process::{Prepared, ProcessConfig};
 use super::values::{Mistakes, Values, number};
@@ -6,13 +6,13 @@ use std::path::Path;
 use waybill_broker::settings::Settings;
 
 const GIBIBYTE: i64 = 1 << 30;
-/// Half are for gateways, each of which may need over a hundred.
+/// The connector's limit on connections. Half of them are for gateways, each of which may need over a hundred.
 const CONNECTIONS_MAX: usize = 2048;
 
 /// A connector's configuration, as it was written.
 #[derive(Clone, Debug)]
 pub struct ConnectorConfig {
-    /// Keys, network, directory, addresses.
+    /// The settings shared with nodes: keys, network, data directory and addresses.
     pub process: ProcessConfig,
     cache_bytes: usize,
     gateways_bytes: usize,

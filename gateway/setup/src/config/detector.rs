@@ -1,9 +1,9 @@
-//! The detector of unusual behaviour.
+//! Reads the settings of the detector of unusual behaviour.
 
 use super::values::{Values, flag, number};
 use waybill_observe::detector::Settings;
 
-/// None if one of the settings is mistaken: `values` knows which.
+/// Returns `None` if a setting is invalid. `values` records which one.
 pub(super) fn read(values: &mut Values) -> Option<Settings> {
     let enabled = values.read("detector.enable", "true", flag);
     let percent = values.read("detector.tolerance.percent", "100", |text| number(text, 25..=1000));

@@ -1,4 +1,4 @@
-//! The event log, and the tables `[webhooks.NAME]`.
+//! Reads the settings of the event log, and the tables `[webhooks.NAME]`.
 
 use super::ports;
 use super::values::{Values, flag, number};

@@ -1,6 +1,7 @@
-//! The commented configuration files that `waybill config example` prints. The reference of settings is generated from them.
+//! The commented configuration files that `waybill config example` prints. The reference of settings is generated from
+//! them, so their lines have fixed forms:
 //!
-//! | a line that begins with | is |
+//! | A line that begins with | Is |
 //! |---|---|
 //! | `## ` | a section's title |
 //! | `# ` | a comment on the settings below it |
@@ -12,18 +13,18 @@
 pub struct Example {
     /// What such a file is usually called.
     pub file_name: &'static str,
-    /// Its content.
+    /// The text of the example file.
     pub text: &'static str,
 }
 
 /// A setting as an example describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// The title above it.
+    /// The title of the section that contains the setting.
     pub section: &'static str,
-    /// Its key.
+    /// The setting's name, such as `num.partitions`.
     pub name: String,
-    /// Its default in TOML, if it has one.
+    /// The setting's default as a TOML value, if it has one.
     pub default: Option<&'static str>,
     /// The nearest comment above it.
     pub comment: String,
@@ -38,7 +39,7 @@ impl Example {
         Example { file_name: "connector.toml", text: include_str!("../../../../docs/examples/connector.toml") };
     pub(super) const ALL: [Self; 2] = [Self::NODE, Self::CONNECTOR];
 
-    /// Its settings, in order.
+    /// Parses the example, and returns its settings in the order in which they appear.
     pub fn settings(&self) -> Vec<Described> {
         let mut settings = Vec::new();
         let mut section = "";

@@ -1,4 +1,5 @@
-//! The tables `[[source]]`, `[[sink]]` and `[receipt.archive]`.
+//! Reads the tables `[[source]]`, `[[sink]]` and `[receipt.archive]`, which name the folders and buckets that a node
+//! shares with other programs.
 
 use super::WEEK_MS;
 use super::bucket_credentials;
@@ -14,7 +15,8 @@ use waybill_folders::{
 use waybill_transport::http::client::Url;
 use waybill_types::NodeId;
 
-/// The node's own files and directories, each with what it is called. No partner may read or write there.
+/// The node's own files and directories, each with its name for messages. No source, sink or archive may overlap them,
+/// since partners must not read or write there.
 type Own<'a> = [(&'static str, Option<&'a Path>)];
 
 /// `None` if a setting is invalid. `values` records which.
@@ -36,7 +38,8 @@ pub(super) fn read(values: &mut Values, dir: &Path, own: &Own, genesis: Option<&
     is_valid.then_some(settings)
 }
 
-/// Partners pull from the connector, so that is the process which must read a source.
+/// Checks that sources, sinks and archived content have the connector that they need. Partners pull from the connector,
+/// so a source must be read by the connector's process.
 pub(super) fn check_connector(
     config: &ProcessConfig,
     is_embedded: bool,
@@ -247,7 +250,7 @@ impl<'a> Table<'a> {
         })
     }
 
-    /// A setting that has no default, and no meaning for a bucket.
+    /// Reads an optional setting that applies only to a folder, and is a mistake for a bucket.
     fn read_for_folder<T>(
         &mut self,
         key: &str,
@@ -261,7 +264,7 @@ impl<'a> Table<'a> {
         })
     }
 
-    /// Where a bucket's credentials come from.
+    /// Returns the variables with a bucket's credentials: those in `credentials.file`, or otherwise the environment.
     fn environment(&mut self) -> Environment {
         let dir = self.dir;
         let own = self.read("credentials.file", "", |text| {
@@ -297,7 +300,8 @@ fn ms(text: &str, least: i64) -> Result<Duration, String> {
     number(text, least..=WEEK_MS).map(|ms| Duration::from_millis(ms.unsigned_abs()))
 }
 
-/// TOML's `0o640` arrives here as `416`. Asking for four digits tells the two apart.
+/// Parses a file mode of four octal digits. TOML's integer `0o640` arrives here as `416`, so requiring four digits
+/// keeps it from being misread as octal.
 fn mode(text: &str, needed: u32, allowed: u32) -> Result<u32, String> {
     match u32::from_str_radix(text, 8).ok().filter(|_| text.len() == 4) {
         None => Err("write four octal digits in quotes, as in \"0640\"".into()),

@@ -1,10 +1,10 @@
-//! The settings of consumer groups and share groups, under Kafka's names.
+//! Reads the settings of consumer groups and share groups, which have Kafka's names.
 
 use super::values::{Values, number};
 use std::ops::RangeInclusive;
 use waybill_groups::group::{Bounded, Limits};
 
-/// Kafka's settings have 32 bits.
+/// The largest allowed value, since Kafka's settings are 32-bit integers.
 const MAX: i64 = i32::MAX as i64;
 
 pub(super) fn limits(values: &mut Values) -> Option<Limits> {

@@ -1,4 +1,5 @@
-//! The settings of the HTTP port. Commands read only these, so they need none of the secrets that other settings name.
+//! Reads the settings of the HTTP port. Commands read only these settings to find a node, so they need none of the
+//! secrets that other settings name.
 
 use super::values::{Mistakes, Origins, Values, address, remedy_for};
 use std::net::{IpAddr, Ipv4Addr};
@@ -8,7 +9,7 @@ use waybill_storage::text_file;
 
 /// The setting with the token of the HTTP port.
 pub const TOKEN_FILE: &str = "http.token.file";
-/// A shorter token could be guessed: the port does not slow down whoever tries.
+/// The shortest token allowed. A shorter one could be guessed, because the port does not slow down failed attempts.
 const TOKEN_LENGTH_MIN: usize = 16;
 
 /// Where health, metrics, receipts and commands are served.
@@ -16,12 +17,13 @@ const TOKEN_LENGTH_MIN: usize = 16;
 pub struct HttpPort {
     /// `http.listener`.
     pub listener: Address,
-    /// The file with the token that it demands.
+    /// The file with the token that the port requires, if any.
     pub token_file: Option<PathBuf>,
 }
 
 impl HttpPort {
-    /// Where this machine reaches the port of a node's or a connector's configuration, and its token.
+    /// Reads a node's or connector's configuration, and returns the address at which this machine reaches its HTTP
+    /// port, with the port's token.
     pub fn find(file: &Path) -> Result<(Address, Option<String>), Mistakes> {
         let mut values = Values::load(file)?;
         let port = Self::read(&mut values, file.parent().unwrap_or(Path::new(""))).ok_or_else(|| values.mistakes())?;
@@ -33,7 +35,7 @@ impl HttpPort {
         Ok((address, token))
     }
 
-    /// `None` if a setting is wrong: `values` knows which.
+    /// Returns `None` if a setting is invalid. `values` records which one.
     pub(super) fn read(values: &mut Values, dir: &Path) -> Option<Self> {
         let listener = values.read("http.listener", "127.0.0.1:9096", address);
         let token_file = values.read(TOKEN_FILE, "", |text| Ok((!text.is_empty()).then(|| dir.join(text))));

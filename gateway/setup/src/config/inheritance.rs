@@ -1,7 +1,8 @@
-//! What a further node takes over from the node that has invited it: every setting but addresses, paths, keys, sources and sinks.
+//! Passes settings from a node to another node of the same organisation that it has invited.
 //!
-//! A small file that a setting needs, such as a trust store, travels with it. The guest chooses what it accepts, and where files
-//! go. So an inviter cannot make it run a command, or read or write a path of its machine.
+//! The new node, the guest, inherits every setting except addresses, paths, keys, sources and sinks. A small file that
+//! a setting needs, such as a trust store, is sent along with it. The guest decides which settings it accepts and where
+//! it stores the files, so an inviter cannot make it run a command, or read or write an arbitrary path.
 
 use super::keys::KEY_COMMAND;
 use super::logins::KEYS_TOKEN;
@@ -15,7 +16,8 @@ use waybill_identity::key_file;
 use waybill_node::listener::Address;
 use waybill_types::codec_struct;
 
-/// Settings about one node's own machine, besides those that name its state or a folder.
+/// Settings that concern one node's own machine, and are not inherited. Settings that name the node's state or a folder
+/// are excluded too, without being listed here.
 const OWN: [&str; 12] = [
     KEY_COMMAND,
     "key.timeout.ms",
@@ -30,43 +32,43 @@ const OWN: [&str; 12] = [
     KEYS_TOKEN,
     TOKEN_FILE,
 ];
-/// What is not inherited, and for which the guest makes nothing of its own.
+/// Settings that are not inherited, and for which the guest creates no replacement. The operator is told about them.
 const MISSED: [&str; 4] = [KEY_COMMAND, KEYS_TOKEN, "audit.log.dir", "receipt.archive.path"];
 /// The HTTP listeners for clients. Like Kafka's, each node opens its own.
 const ENDPOINTS: [&str; 3] = ["web.listener", "s3.listener", "schema.listener"];
 
-/// What the inviter sends.
+/// The settings and files that the inviter sends to the guest.
 #[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
 #[debug("Heritage({:?})", settings.keys())]
 pub struct Heritage {
     settings: BTreeMap<String, String>,
     /// The content of the file that a setting names.
     files: BTreeMap<String, Bytes>,
-    /// Whether its listeners have a certificate from the operator.
+    /// Whether the inviter's listeners have a certificate that its operator has provided.
     has_keystore: bool,
-    /// Whether its HTTP port demands a token.
+    /// Whether the inviter's HTTP port requires a token.
     has_token: bool,
-    /// Those of [`MISSED`] that it has.
+    /// The settings in [`MISSED`] that the inviter has set.
     left_out: Vec<String>,
 }
 codec_struct!(Heritage { settings, files, has_keystore, has_token, left_out });
 
-/// What the guest accepts of that.
+/// The part of a `Heritage` that the guest accepts.
 #[derive(Default)]
 pub struct Inherited {
-    /// The settings that it takes as they are.
+    /// The settings that the guest takes unchanged.
     pub settings: BTreeMap<String, String>,
-    /// Those that need a file, with its content.
+    /// The settings that name a file, each with the file's content.
     pub files: Vec<(NamedPath, Bytes)>,
     /// The inviter's Kafka listeners.
     pub listeners: Vec<ClientListener>,
-    /// Its HTTP listeners for clients, each with its setting.
+    /// The inviter's HTTP listeners for clients, each with the name of its setting.
     pub endpoints: Vec<(&'static str, Address)>,
-    /// Whether its listeners have a certificate from the operator.
+    /// Whether the inviter's listeners have a certificate that its operator has provided.
     pub has_keystore: bool,
-    /// Whether its HTTP port demands a token.
+    /// Whether the inviter's HTTP port requires a token.
     pub has_token: bool,
-    /// Settings that stay behind, and that the operator may want here too.
+    /// The inviter's settings that are not inherited, but that the operator may want to set here too.
     pub left_out: Vec<String>,
     /// The settings that this release does not know.
     pub unknown: Vec<String>,
@@ -95,7 +97,8 @@ impl Heritage {
         Ok(heritage)
     }
 
-    /// Leaves out what is not to be inherited, whatever the inviter says.
+    /// Returns the settings that the guest accepts. Settings that must not be inherited are dropped, even if the
+    /// inviter has sent them.
     pub fn accept(mut self) -> Result<Inherited, String> {
         let mut take = |setting: &str| self.settings.remove(setting).filter(|text| !text.is_empty());
         let bound = listeners(&take("listeners").unwrap_or_else(|| super::DEFAULT_LISTENERS.into()))?;
@@ -124,14 +127,14 @@ impl Heritage {
 
 fn is_inherited(setting: &str, value: &str) -> bool {
     let is_in = |table: &&str| setting.strip_prefix(*table).is_some_and(|rest| rest.starts_with('.'));
-    // By the setting, so that no value can hide what it is.
+    // Decide from the setting's name whether it is a path, so that a crafted value cannot disguise one.
     let is_path = NamedPath::of(setting, "path").map(|named| named.purpose);
     !OWN.contains(&setting)
         && !REPEATED.iter().chain(&["receipt.archive"]).any(is_in)
         && is_path.is_none_or(|purpose| purpose == Purpose::File && NamedPath::of(setting, value).is_some())
 }
 
-/// The example has one webhook, which stands for all.
+/// Maps a webhook's setting to its name in the example, whose single webhook stands for all of them.
 fn as_in_example(setting: &str) -> String {
     let of_webhook = setting.strip_prefix("webhooks.").and_then(|rest| rest.split_once('.'));
     of_webhook.map_or_else(|| setting.to_owned(), |(_, key)| format!("webhooks.billing.{key}"))

@@ -1,4 +1,5 @@
-//! What takes the place of the settings in Kafka's `server.properties`. No message quotes a value, which may be a password.
+//! Advises users of Kafka on what replaces each setting of `server.properties`. No message quotes a value, since it may
+//! be a password.
 
 use super::example::Example;
 use super::values::Mistake;
@@ -6,8 +7,8 @@ use std::path::Path;
 use waybill_node::policy::settings::{TOPIC_SETTINGS, topic_setting};
 use waybill_protocol::properties;
 
-/// Names, in which `*` stands for any text, and the advice for them. The first match counts. Kafka's defaults for topics are not
-/// here, since [`TOPIC_SETTINGS`] has them.
+/// Patterns of names, in which `*` stands for any text, each with its advice. The first match wins. Kafka's defaults
+/// for topics are not listed, since [`TOPIC_SETTINGS`] has them.
 const ADVICE: &[(&str, &str)] = &[
     ("log.dir log.dirs metadata.log.dir", "use data.dir, which is one directory"),
     (
@@ -114,11 +115,11 @@ pub(super) fn advice(name: &str) -> Option<String> {
     }
 }
 
-/// For a file that is not TOML: a line about each of its settings, if it looks like a `server.properties`.
+/// Returns advice on each setting of a file that is not valid TOML, if it looks like a Kafka `server.properties`.
 pub(super) fn review(file: &Path, text: &str) -> Option<Vec<Mistake>> {
     let given = properties::parse(text).ok()?;
     let is_ours = |name: &str| Example::NODE.has(name);
-    // A node.toml with one stray setting needs to hear about its syntax instead.
+    // A node.toml with only a stray Kafka setting should get its syntax error reported instead.
     let foreign = given.keys().filter(|name| !is_ours(name) && advice(name).is_some()).count();
     if foreign < 3 && file.extension().is_none_or(|extension| extension != "properties") {
         return None;

@@ -1,4 +1,4 @@
-//! `key.command`, and the files with keys that a configuration names.
+//! Reads `key.command`, and finds the key files that a configuration names.
 
 use super::process::ProcessConfig;
 use super::tls::{ISSUER, KEY, KEYSTORE};
@@ -15,7 +15,8 @@ pub fn names_key_file(setting: &str) -> bool {
     setting.ends_with(KEYSTORE) || [KEY, ISSUER].contains(&setting) || setting.ends_with(".secret.file")
 }
 
-/// Gives the process its command, so it comes before any setting whose file may be encrypted.
+/// Reads `key.command`, installs it for the whole process, and returns `key.timeout.ms`. Call this before reading any
+/// setting whose file may be encrypted.
 pub(super) fn read_command(values: &mut Values) -> u64 {
     let timeout_ms =
         values.read("key.timeout.ms", &TIMEOUT_MS_DEFAULT.to_string(), |text| number(text, 1..=TIMEOUT_MS_MAX as i64));
@@ -29,7 +30,8 @@ pub(super) fn read_command(values: &mut Values) -> u64 {
     timeout_ms
 }
 
-/// A node's user must not be able to choose what root runs in `waybill config check`.
+/// Returns a refusal if the file belongs to neither root nor the current user. Otherwise a node's user could choose the
+/// command that root runs in `waybill config check`.
 fn foreign_owner(file: &Path) -> Option<String> {
     let owner = file.metadata().ok()?.uid();
     (![0, rustix::process::geteuid().as_raw()].contains(&owner)).then(|| {
@@ -44,14 +46,15 @@ fn foreign_owner(file: &Path) -> Option<String> {
 /// Where a node's or connector's keys are.
 #[derive(Debug)]
 pub struct KeyFiles {
-    /// Those in `keys` and `root.dir`, and those that single settings name.
+    /// The key files in the directories `keys` and `root.dir`, and those that individual settings name.
     pub files: Vec<PathBuf>,
     /// `key.timeout.ms`.
     pub timeout_ms: u64,
 }
 
 impl KeyFiles {
-    /// Reads only the settings about keys, and opens none of these: they may be half-way between two secrets.
+    /// Lists a configuration's key files. It reads only the settings about keys, and opens no key, because an
+    /// interrupted conversion may have left them under two different secrets.
     pub fn named_in(config: &Path) -> Result<Self, Mistakes> {
         let mut values = Values::load(config)?;
         let dir = config.parent().unwrap_or(Path::new(""));
@@ -74,7 +77,8 @@ impl KeyFiles {
 }
 
 impl ProcessConfig {
-    /// Opens the keys that the process needs only later, and asks for the secret of those that it has yet to make.
+    /// Checks at start-up that all encrypted keys can be opened, including those that are needed only later. If none is
+    /// encrypted yet, checks that the key command works, for keys that the process will create.
     pub(super) fn check_keys_open(&self) -> Result<(), Mistakes> {
         let mut encrypted = key_file::keys_in(&self.keys).unwrap_or_default();
         encrypted.retain(|path| !key_file::is_of_root(path) && key_file::is_encrypted(path).unwrap_or(false));
@@ -87,7 +91,7 @@ impl ProcessConfig {
         })
     }
 
-    /// A warning if there is a command, and some keys are plain all the same.
+    /// Returns a warning if a key command is set but some keys are not encrypted.
     pub(super) fn plain_keys(&self) -> Option<String> {
         key_file::command()?;
         let files = KeyFiles::named_in(&self.file).ok()?.files;

@@ -1,4 +1,5 @@
-//! The settings of logins: SASL's mechanisms, the provider of tokens, and clients' certificates.
+//! Reads the settings for logins: the SASL mechanisms, the identity provider that issues tokens, and clients'
+//! certificates.
 
 use super::values::{Mistakes, Values, flag, list, number};
 use super::{ClientListener, NodeConfig, WEEK_MS};
@@ -30,7 +31,7 @@ const COMMON_CLAIMS: [&str; 6] = ["iss", "tid", "token_use", "typ", "ver", "vers
 /// Claims that a user or an administrator can change, or that pass to another person.
 const CHANGING_CLAIMS: [&str; 6] = ["email", "preferred_username", "unique_name", "upn", "name", "nickname"];
 
-/// None if a setting is wrong: `values` knows which.
+/// Returns `None` if a setting is invalid. `values` records which one.
 pub(super) fn read(values: &mut Values, dir: &Path) -> Option<LoginSettings> {
     let named = |name: &str| {
         Mechanism::named(name)
@@ -113,7 +114,7 @@ fn provider(values: &mut Values, dir: &Path) -> Option<Option<oidc::Settings>> {
     }))
 }
 
-/// The settings that SIGHUP reads again.
+/// Reads the settings for clients' certificates, which SIGHUP reloads.
 pub(super) fn certificates(values: &mut Values, dir: &Path) -> Option<certificates::Settings> {
     let [on_ssl, on_sasl_ssl] = [ON_SSL, ON_SASL_SSL].map(|name| {
         values.read(name, "none", |text| {
@@ -154,13 +155,13 @@ impl NodeConfig {
         self.certificates.load().map_err(|(setting, what)| self.process.wrong(setting, what))
     }
 
-    /// Whether each client of a listener must show who it is.
+    /// Returns whether every client of this listener must authenticate, with SASL or with a certificate.
     pub fn needs_login(&self, listener: &ClientListener) -> bool {
         let protocol = listener.protocol;
         protocol.uses_sasl() || protocol.uses_tls() && self.certificates.on_ssl == ClientAuth::Required
     }
 
-    /// What leaves a listener more open than it looks, or keeps all tokens out.
+    /// Returns warnings about settings that leave a listener more open than it looks, or that make every token fail.
     pub(super) fn login_warnings(&self, trust: &Trust) -> Vec<String> {
         let process = &self.process;
         let certificates = &self.certificates;

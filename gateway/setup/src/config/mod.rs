@@ -1,11 +1,13 @@
-//! The configuration files: `node.toml` for a node, and `connector.toml` for a separate connector process. Settings
-//! that Kafka has keep Kafka's names (`listeners`, `num.partitions`).
+//! Reads and checks `node.toml` for a node, and `connector.toml` for a separate connector process.
 //!
-//! Each setting can be given in the file, or in the environment, which wins: `num.partitions` is
-//! `WAYBILL_NUM_PARTITIONS` there. Relative paths are relative to the file. A new setting also goes into the
-//! [`Example`], from which `docs/reference/configuration.md` is generated; tests check both.
+//! Settings that Kafka also has keep Kafka's names, such as `listeners` and `num.partitions`. Each setting can be given
+//! in the file or in the environment, which takes precedence: the variable for `num.partitions` is
+//! `WAYBILL_NUM_PARTITIONS`. Relative paths are resolved against the file's directory.
 //!
-//! The whole file is checked, and all problems are reported together with their lines ([`Mistakes`]).
+//! The whole file is checked, and all problems are reported together with their line numbers, as [`Mistakes`].
+//!
+//! A new setting must also be added to the [`Example`], from which `docs/reference/configuration.md` is generated.
+//! Tests check both.
 
 mod audit;
 mod bucket_credentials;
@@ -79,11 +81,11 @@ const WEEK_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 /// A node's configuration, as it was written.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// Keys, network, directory, addresses.
+    /// The settings shared with connectors: keys, network, data directory and addresses.
     pub process: ProcessConfig,
-    /// The node whose connector is used, where this one has none.
+    /// The node whose connector this node uses, if it has no connector of its own.
     connector: Option<NodeId>,
-    /// What clients connect to.
+    /// The listeners for Kafka clients.
     pub listeners: Vec<ClientListener>,
     /// The web page with a sign-in.
     pub web: WebConfig,
@@ -91,7 +93,7 @@ pub struct NodeConfig {
     pub s3: S3Config,
     /// Schemas that travel with records.
     pub schemas: SchemasConfig,
-    /// Where their certificate comes from.
+    /// The source of the listeners' TLS certificate.
     pub tls: Option<TlsConfig>,
     logins: LoginSettings,
     certificates: certificates::Settings,
@@ -118,14 +120,14 @@ pub struct NodeConfig {
 pub struct ClientListener {
     /// The security protocol.
     pub protocol: SecurityProtocol,
-    /// Where it listens.
+    /// The address on which the listener accepts connections.
     pub bind: Address,
     /// What clients are told to connect to.
     pub advertised: Address,
 }
 
 impl ClientListener {
-    /// The values of `listeners` and `advertised.listeners` that give these.
+    /// Returns the values of `listeners` and `advertised.listeners` that would configure these listeners.
     pub fn to_settings(listeners: &[Self]) -> [(String, String); 2] {
         let join = |address: fn(&Self) -> &Address| {
             listeners.iter().map(|it| format!("{}://{}", it.protocol, address(it))).collect::<Vec<_>>().join(",")
@@ -133,7 +135,7 @@ impl ClientListener {
         [("listeners".into(), join(|it| &it.bind)), ("advertised.listeners".into(), join(|it| &it.advertised))]
     }
 
-    /// Whether one of these lets in whoever reaches this host, without a login.
+    /// Returns whether any of the listeners accepts clients on this host address without a login.
     fn admit_everybody(listeners: &[Self], host: &str) -> bool {
         let mut plain = listeners.iter().filter(|it| it.protocol == SecurityProtocol::Plaintext);
         plain.any(|it| [host, "0.0.0.0", "::"].contains(&it.bind.host.as_str()))
@@ -146,7 +148,7 @@ impl NodeConfig {
         Self::read(&mut Values::load(file)?)
     }
 
-    /// Reads a text as if it were in that file, without the variables that override settings.
+    /// Parses `text` as if it were the content of `file`, ignoring the environment variables that override settings.
     pub fn of_text(file: &Path, text: &str) -> Result<Self, Mistakes> {
         let environment = values::environment_of(file);
         Self::parse(file, text, move |name| environment(name).filter(|_| !name.starts_with(variables::PREFIX)))
@@ -267,7 +269,7 @@ impl NodeConfig {
         Ok(Prepared { tls, warnings, ..prepared })
     }
 
-    /// Fails if two of its listeners have one port. Unlike [`prepare`](Self::prepare), it reads no file.
+    /// Fails if two of the node's listeners use the same port. Unlike [`prepare`](Self::prepare), it reads no file.
     pub fn check_own_ports(&self) -> Result<(), Mistakes> {
         self.process.check_ports(&[self.client_ports(), self.process.listeners(None)].concat())
     }
@@ -280,7 +282,7 @@ impl NodeConfig {
         clients
     }
 
-    /// Settings of the gateway that have no effect.
+    /// Returns warnings about the gateway's settings that have no effect.
     fn warnings(&self, prepared: &Prepared) -> Vec<String> {
         let process = &self.process;
         let mut warnings = Vec::new();
@@ -324,7 +326,8 @@ impl NodeConfig {
         for (setting, named) in
             [("default.readers", &self.default_readers[..]), ("plain.names.of.partners", plain_names)]
         {
-            // Not a mistake: it may be about to join, or have joined since the file was last synced.
+            // This is only a warning: the organisation may be about to join, or may have joined since the genesis file
+            // was last synced.
             for org in named.iter().filter(|org| !members.contains(&org.as_str()) && !prepared.roster.is_alone()) {
                 let genesis = process.genesis();
                 let members = members.join(", ");
@@ -402,7 +405,8 @@ fn organisations(text: &str) -> Result<Vec<OrgId>, String> {
     list(text).map(|name| OrgId::new(name).map_err(|error| format!("{name}: {error}"))).collect()
 }
 
-/// `PLAINTEXT://host:port,SASL_SSL://host:port`, as in Kafka. Without a host it is every address of the machine.
+/// Parses a list such as `PLAINTEXT://host:port,SASL_SSL://host:port`, as Kafka does. An empty host means every address
+/// of the machine.
 fn listeners(text: &str) -> Result<Vec<(SecurityProtocol, Address)>, String> {
     let one = |text: &str| {
         let (name, at) = text.split_once("://").ok_or_else(|| format!("{text:?} is not PROTOCOL://host:port"))?;

@@ -1,4 +1,5 @@
-//! What backups and moves need to know of a configuration file: the paths that it names, and how to change its settings.
+//! Finds the paths that a configuration file names, and edits its settings in place. Backups need this, and so does
+//! moving a node's directory.
 
 use super::logins::{KEYS_TOKEN, KEYS_URL};
 use super::values::{flatten, text_of};
@@ -17,9 +18,9 @@ use waybill_storage::text_file;
 /// A file or a folder that a setting names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedPath {
-    /// The setting.
+    /// The name of the setting, such as `ssl.keystore.location`.
     pub setting: String,
-    /// As it is written, so perhaps relative to the configuration.
+    /// The path as it is written, which may be relative to the configuration file.
     pub path: PathBuf,
     /// What the node does with it.
     pub purpose: Purpose,
@@ -28,13 +29,13 @@ pub struct NamedPath {
 /// What a node does with a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Its keys, its root, its genesis or its data.
+    /// The path holds the node's keys, root, genesis or data.
     State,
-    /// It reads this small file.
+    /// The path is a small file that the node reads.
     File,
-    /// It shares this folder with other programs.
+    /// The path is a folder that the node shares with other programs.
     Folder,
-    /// It checks that something is mounted there.
+    /// The path is a mount point, where the node checks that something is mounted.
     Mount,
 }
 
@@ -54,7 +55,7 @@ impl NamedPath {
         }
     }
 
-    /// The value with which the setting names another path.
+    /// Returns the value that makes this setting name `path`.
     pub fn value_for(&self, path: &Path) -> String {
         let scheme = if self.setting == KEYS_URL { "file:" } else { "" };
         format!("{scheme}{}", path.display())
@@ -66,11 +67,13 @@ pub fn named_paths(text: &str) -> Vec<NamedPath> {
     settings(text).iter().filter_map(|(setting, (value, _))| NamedPath::of(setting, value.trim())).collect()
 }
 
-/// The configuration in `file` under this name, and what it names apart from keys and data.
+/// Lists the files that a backup copies: the configuration `file` under `name`, the genesis, and the small files that
+/// settings name. Keys and data are not included.
 pub(super) fn own_files(file: &Path, name: &str, genesis: &Path) -> Vec<OwnFile> {
     let dir = file.parent().unwrap_or(Path::new(""));
     let text = text_file::read(file).unwrap_or_default();
-    // Something else keeps these fresh. A restored node must go on reading them there, and not from a copy.
+    // Another program keeps the files of these two settings up to date. A restored node must keep reading the
+    // originals, and not stale copies.
     let is_copied =
         |named: &NamedPath| named.purpose == Purpose::File && ![KEYS_TOKEN, KEYS_URL].contains(&&*named.setting);
     let named = named_paths(&text).into_iter().filter(is_copied);
@@ -79,8 +82,8 @@ pub(super) fn own_files(file: &Path, name: &str, genesis: &Path) -> Vec<OwnFile>
     own.into_iter().chain(named).collect()
 }
 
-/// The text with other values for these settings. Comments and all else stay. One that the text does not have is added if
-/// `is_added` says so.
+/// Returns the text with new values for the `wanted` settings, keeping comments and everything else. A setting that the
+/// text lacks is added only if `is_added` returns true for it.
 pub fn with_settings(text: &str, wanted: &BTreeMap<String, String>, is_added: impl Fn(&str) -> bool) -> String {
     let given = settings(text);
     let mut text = text.to_owned();
@@ -94,8 +97,9 @@ pub fn with_settings(text: &str, wanted: &BTreeMap<String, String>, is_added: im
     text
 }
 
-/// At the end, unless a table would swallow it there. A dotted key cannot stand beside a `[table]` of the same name, but a
-/// quoted one can.
+/// Adds a line for a setting at the end of the text, or at the start if it would otherwise fall inside a table. If
+/// neither works, the name is quoted, because TOML allows a quoted key, but not a dotted one, beside a `[table]` of the
+/// same name.
 fn with_line(text: &str, name: &str, literal: &str) -> String {
     let line_end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
     let plain = [format!("{text}{line_end}{name} = {literal}\n"), format!("{name} = {literal}\n{text}")];
@@ -103,7 +107,8 @@ fn with_line(text: &str, name: &str, literal: &str) -> String {
     fitting.unwrap_or_else(|| format!("{} = {literal}\n{text}", quoted(name)))
 }
 
-/// A line for each setting, with its name in quotes. A later line without them then overrides it, where TOML would refuse a second one.
+/// Formats one line for each setting, with its name in quotes. A later line with the unquoted name can then override
+/// it, whereas TOML would reject an exact duplicate.
 pub fn quoted_lines(settings: &BTreeMap<String, String>) -> String {
     settings.iter().map(|(name, value)| format!("{} = {}\n", quoted(name), literal(value))).collect()
 }
@@ -138,7 +143,7 @@ fn settings(text: &str) -> BTreeMap<String, (String, Range<usize>)> {
     let mut found = BTreeMap::<String, (String, Range<usize>)>::new();
     if let Ok(document) = Document::parse(text) {
         flatten("", document.as_table(), &mut |name, item| {
-            // Of two lines for one setting, the later counts.
+            // If two lines give the same setting, the later one wins.
             let is_last = |place: &Range<usize>| found.get(&name).is_none_or(|(_, other)| other.start < place.start);
             if let Some(place) = item.span().filter(is_last) {
                 found.insert(name, (item.as_value().and_then(text_of).unwrap_or_default(), place));

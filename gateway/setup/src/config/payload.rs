@@ -1,4 +1,4 @@
-//! The settings for payload storage: disk, bucket or database.
+//! Reads the settings that choose where payloads are stored: on disk, in a bucket or in a database.
 
 use super::values::{Values, flag, number};
 use waybill_connector::store::choice::Choice;

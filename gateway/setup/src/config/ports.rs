@@ -1,23 +1,25 @@
-//! Which ports a node opens for other nodes, and how it dials them. Both follow from its addresses in the network.
+//! Decides which ports a node opens for other nodes, and how it dials them. Both follow from the addresses that the
+//! network lists for the node.
 
 use super::values::{Values, flag};
 use waybill_transport::Route;
 use waybill_transport::http::client::{Proxies, Url};
 use waybill_types::NodeEntry;
 
-/// How a node meets other nodes.
+/// The ports that a node opens for other nodes, and its route to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
-    /// Whether it binds `peer.listener`: unless it has no address.
+    /// Whether the node binds `peer.listener`, which it does if it has an address.
     pub peer: bool,
-    /// Whether it binds `connector.listener`: if it has two addresses.
+    /// Whether the node binds `connector.listener`, which it does if its connector has a separate address.
     pub connector: bool,
-    /// How it dials other organisations.
+    /// Whether the node dials other organisations directly, or through the environment's proxy.
     pub route: Route,
 }
 
 impl Ports {
-    /// Unless told otherwise, a node that partners can dial ignores `HTTPS_PROXY`, which may be set for its bucket.
+    /// Derives the ports from a node's addresses. By default, a node that partners can dial ignores `HTTPS_PROXY`,
+    /// which may be set only for its bucket.
     pub fn of(node: &NodeEntry, uses_proxy: Option<bool>) -> Self {
         Ports {
             peer: !node.peer_address.is_empty(),
@@ -27,7 +29,8 @@ impl Ports {
     }
 }
 
-/// The proxies for a service that is often inside the company, and so takes those of the environment only if `setting` says so.
+/// Returns the proxies for reaching `urls`. Such a service is often inside the company, so the environment's proxies
+/// are used only if `setting` is true.
 pub(super) fn proxies(values: &mut Values, setting: &str, urls: &[Url]) -> Option<Proxies> {
     let environment = values.environment();
     values.read(setting, "false", |text| {

@@ -1,4 +1,4 @@
-//! The settings that nodes and connectors share: identity, network and listeners.
+//! Reads and checks the settings that nodes and connectors share, such as their keys, network and listeners.
 
 use super::checks::Listening;
 use super::http_port::HttpPort;
@@ -27,7 +27,7 @@ const ADD_NODE: &str =
 /// The settings that `node.toml` and `connector.toml` have in common.
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
-    /// The file that they are from.
+    /// The configuration file that the settings were read from.
     pub file: PathBuf,
     /// The genesis file.
     pub genesis: PathBuf,
@@ -35,19 +35,20 @@ pub struct ProcessConfig {
     pub follows_genesis: bool,
     /// The directory of the node's keys.
     pub keys: PathBuf,
-    /// Where the organisation's root is while it is not offline.
+    /// The directory of the organisation's root, which may be absent while the root is offline.
     pub root: Option<PathBuf>,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// Where other nodes dial in.
+    /// The address on which the process accepts connections from other nodes.
     pub peer_listener: Address,
-    /// Where other organisations' connectors pull.
+    /// The address on which the process accepts pulls from other organisations' connectors.
     pub connector_listener: Address,
-    /// Whether other organisations are dialled through `HTTPS_PROXY`. `None` leaves it to the node's address.
+    /// Whether other organisations are dialled through `HTTPS_PROXY`. With `None`, only a node that partners cannot
+    /// dial uses the proxy.
     pub(super) uses_proxy: Option<bool>,
-    /// Health, metrics, receipts and audits.
+    /// The HTTP port, which serves health checks, metrics, receipts and audits.
     pub http: HttpPort,
-    /// The host names under which browsers may ask, in lower case.
+    /// The host names, in lower case, under which browsers may send requests.
     pub web_hosts: Vec<String>,
     /// Where payloads are kept, if the process has a connector.
     pub(super) payload_store: Choice,
@@ -66,7 +67,7 @@ pub struct ProcessConfig {
     pub folders: waybill_folders::Settings,
     /// The detector of unusual behaviour.
     pub(super) detector: waybill_observe::detector::Settings,
-    /// How work avoids slow nodes.
+    /// The policy by which work is steered away from slow nodes.
     pub(super) load_policy: waybill_broker::leaders::Policy,
     /// Where the settings were given. Set when all of them have been read.
     pub(super) origins: Origins,
@@ -78,9 +79,9 @@ pub struct Prepared {
     pub identity: Identity,
     /// The network's genesis, signed by all its organisations.
     pub genesis: Genesis,
-    /// The same with its signatures.
+    /// The genesis together with its signatures and the network's later changes.
     pub agreement: Agreement,
-    /// Its organisations and nodes, as far as the file says.
+    /// The network's organisations and nodes, as far as the genesis file knows them.
     pub roster: Roster,
     /// The identities and addresses of other nodes.
     pub directory: Arc<Directory>,
@@ -88,7 +89,7 @@ pub struct Prepared {
     pub tls: Option<Keystore>,
     /// Whether other organisations pull payloads here.
     pub has_connector: bool,
-    /// What it opens for other nodes.
+    /// The ports that the process opens for other nodes.
     pub ports: Ports,
     /// What the operator should know, such as settings that have no effect.
     pub warnings: Vec<String>,
@@ -173,7 +174,8 @@ impl ProcessConfig {
         self.genesis.display()
     }
 
-    /// Finds what the settings name, and checks that the process can start with it and with the listeners for its `clients`.
+    /// Loads the keys and genesis that the settings name, and checks that the process can start. `clients` are its
+    /// listeners for clients, whose ports must not clash with the others.
     pub(super) fn prepare(&self, clients: &[Listening<'_>]) -> Result<Prepared, Mistakes> {
         let prepared = self.find_keys_and_network();
         let listeners = self.listeners(prepared.as_ref().ok().map(|prepared| prepared.ports));
@@ -231,8 +233,8 @@ impl ProcessConfig {
         Ok(Prepared { identity, tls: None, has_connector, ports, directory, genesis, agreement, roster, warnings })
     }
 
-    /// An agreement as an organisation that may have been removed [sees](Agreement::seen_by) it, with what the data directory has
-    /// noted of that.
+    /// Returns the agreement as `org` [sees](Agreement::seen_by) it. If the organisation has been removed from the
+    /// network, that includes the changes that are noted in the data directory.
     pub(crate) fn seen_by(&self, agreement: Agreement, org: &OrgId) -> std::io::Result<Agreement> {
         let file = self.data_dir.join(REMOVAL_FILE);
         let unreadable = |error| std::io::Error::other(format!("{}: {error}", file.display()));
@@ -245,7 +247,8 @@ impl ProcessConfig {
         Ok(self.seen_by(Agreement::load(&self.genesis)?, &NodeKeys::owner(&self.keys)?.0)?)
     }
 
-    /// Writes the genesis file, and beside the node's data what only a removed organisation knows.
+    /// Writes the genesis file. If the organisation has been removed, also stores its list of changes in the data
+    /// directory, since only it knows some of them.
     pub fn save_agreement(&self, agreement: &Agreement) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         if agreement.roster().is_alone() {
             waybill_storage::files::store(&self.data_dir.join(REMOVAL_FILE), &agreement.changes().to_vec().to_bytes())?;
@@ -253,7 +256,7 @@ impl ProcessConfig {
         Ok(agreement.save(&self.genesis)?)
     }
 
-    /// What all organisations have signed.
+    /// Loads the genesis file, and checks that all organisations have signed it.
     fn agreement(&self) -> Result<Agreement, Mistakes> {
         let agreement = Agreement::load(&self.genesis).map_err(|error| match error {
             GenesisError::File { path, source } if source.kind() == ErrorKind::NotFound => {

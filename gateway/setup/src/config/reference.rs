@@ -1,5 +1,5 @@
-//! Tests that the examples have every setting with its default, and that `docs/reference/configuration.md` says what they say. With
-//! `WAYBILL_CONFIG_RECORD=1` the tables of that page are written.
+//! Tests that the example files list every setting with its default, and that `docs/reference/configuration.md` agrees
+//! with them. With `WAYBILL_CONFIG_RECORD=1`, the test rewrites that page's tables instead.
 
 use super::example::{Described, Example};
 use super::values::Values;
@@ -71,7 +71,7 @@ fn tables(example: &Example, settings: &[Described]) -> String {
     text
 }
 
-/// The numbers that a setting takes, from the message that refuses another value.
+/// Describes a numeric setting's range, which it extracts from the error for an invalid value.
 fn range(example: &Example, name: &str) -> String {
     let refusal = read(example, &format!("{name} = '?'")).1.err().unwrap_or_default();
     let range = refusal.lines().find_map(|line| line.split_once("not a number from ")?.1.split_once(" to "));

@@ -1,4 +1,5 @@
-//! Reads again what a running node can change: which clients' certificates it accepts, and its sources and sinks.
+//! Reloads the settings that a running node can change: which clients' certificates it accepts, and its sources and
+//! sinks.
 
 use super::{ConnectorConfig, NodeConfig, folders};
 use std::path::Path;
@@ -8,7 +9,8 @@ use waybill_auth::certificates::Trust;
 use waybill_broker::broker::Broker;
 use waybill_folders::Folders;
 
-/// A mistake elsewhere in the configuration must not hold up a revocation, so the files are then read under the old settings.
+/// Reloads the settings for clients' certificates, and their files. If the configuration has a mistake, the files are
+/// still reloaded under the old settings, so that an unrelated mistake cannot delay a revocation.
 pub fn reload_trust(config_file: &Path, logins: &Logins) {
     let loaded = match NodeConfig::load(config_file) {
         Ok(config) => config.trust().map_err(|mistakes| mistakes.to_string()),
@@ -38,7 +40,7 @@ fn replace_trust(logins: &Logins, loaded: Result<Trust, String>) {
     }
 }
 
-/// After a mistake in the configuration, the sources and sinks go on as they are.
+/// Reloads the sources and sinks. If the configuration has a mistake, they keep running unchanged.
 pub fn reload_folders(config_file: &Path, is_connector: bool, broker: &Broker, running: &Folders) {
     let loaded = match is_connector {
         true => ConnectorConfig::load(config_file).map(|config| config.process),

@@ -1,4 +1,4 @@
-//! The settings of the S3 endpoint.
+//! Reads the settings of the S3 endpoint.
 
 use super::values::{Values, address, flag, number};
 use super::{ClientListener, WEEK_MS};
@@ -6,22 +6,22 @@ use std::time::Duration;
 use waybill_node::listener::Address;
 use waybill_s3::Settings;
 
-/// Those that have no effect without `s3.listener`.
+/// The settings that have no effect without `s3.listener`.
 pub(super) const DETAILS: [&str; 5] =
     ["s3.tls.enable", "s3.anonymous.enable", "s3.max.connections", "s3.connections.max.idle.ms", "s3.buffer.memory"];
 
 /// `s3.listener`, and what belongs to it.
 #[derive(Clone, Debug)]
 pub struct S3Config {
-    /// Where it is served, if anywhere.
+    /// The endpoint's address, or `None` if it is off.
     pub listener: Option<Address>,
     /// Whether it is served over HTTPS.
     pub uses_tls: bool,
-    /// Who is let in, and the limits.
+    /// Whether anonymous clients are admitted, and the endpoint's limits.
     pub settings: Settings,
 }
 
-/// None if a setting is wrong: `values` knows which.
+/// Returns `None` if a setting is invalid. `values` records which one.
 pub(super) fn read(values: &mut Values, lacks_keystore: bool, kafka: Option<&[ClientListener]>) -> Option<S3Config> {
     let listener = values.read("s3.listener", "", |text| (!text.is_empty()).then(|| address(text)).transpose());
     let uses_tls = values.read("s3.tls.enable", "true", flag);

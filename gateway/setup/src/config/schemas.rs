@@ -1,4 +1,5 @@
-//! The settings for schemas: the company's own registry, and the listener at which the gateway serves those that have travelled.
+//! Reads the settings for schemas: the company's own schema registry, and the listener at which the gateway serves the
+//! schemas that have arrived with records.
 
 use super::values::{Values, address, flag, list, number};
 use super::{ClientListener, ports};
@@ -18,10 +19,10 @@ const KEYSTORE: &str = "schema.registry.ssl.keystore.location";
 const PROXY: &str = "schema.registry.proxy.enable";
 const PARTNER_SUBJECTS: &str = "schema.registry.partner.subjects";
 
-/// Those that have no effect without `schema.listener`.
+/// The settings that have no effect without `schema.listener`.
 pub(super) const LISTENER_DETAILS: [&str; 3] =
     ["schema.tls.enable", "schema.anonymous.enable", "schema.max.connections"];
-/// Those that have no effect without `schema.registry.url`.
+/// The settings that have no effect without `schema.registry.url`.
 pub(super) const REGISTRY_DETAILS: [&str; 6] = [USER_INFO, TOKEN, TRUSTSTORE, KEYSTORE, PROXY, PARTNER_SUBJECTS];
 
 /// The settings `schema.*`.
@@ -33,11 +34,11 @@ pub struct SchemasConfig {
     pub listener: Option<Address>,
     /// Whether it is served over HTTPS.
     pub uses_tls: bool,
-    /// Who is let in, and the limits.
+    /// Whether anonymous clients are admitted, and the listener's limits.
     pub settings: Settings,
 }
 
-/// None if a setting is wrong: `values` knows which.
+/// Returns `None` if a setting is invalid. `values` records which one.
 pub(super) fn read(
     values: &mut Values,
     dir: &Path,
@@ -69,7 +70,7 @@ pub(super) fn read(
 
 fn registry(values: &mut Values, dir: &Path) -> Option<Option<Source>> {
     let urls = values.read(URL, "", |text| list(text).map(Source::url).collect::<Result<Vec<_>, _>>());
-    // These two are checked below, since a mistake here would quote them.
+    // These two secrets are validated further down, because an error from `read` would quote them.
     let user_info = values.read(USER_INFO, "", |text| Ok(text.to_owned()));
     let token = values.read(TOKEN, "", |text| Ok(text.to_owned()));
     let authorities = values.read(TRUSTSTORE, "", |file| match file {

@@ -1,12 +1,14 @@
-//! The variables that systemd gives a node's service. Commands that read the service's configuration need them too, or they would
-//! miss a bucket's account, or a setting that a variable overrides.
+//! Reads the environment variables that systemd gives a node's service.
+//!
+//! Commands that read the service's configuration need them too, or they would miss a bucket's credentials, or a
+//! setting that a variable overrides.
 
 use super::bucket_credentials::assignment;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use waybill_storage::text_file;
 
-/// The directory of the service without a name. Those of the others have `-NAME` appended.
+/// The directory of the unnamed service. A named service's directory has `-NAME` appended.
 pub const SERVICE_DIR: &str = "/etc/waybill";
 
 /// The file with the variables of the service that has this directory.
@@ -17,7 +19,8 @@ pub fn variables_file(dir: &Path) -> Option<PathBuf> {
     is_of_service.then(|| format!("/etc/default/waybill{suffix}").into())
 }
 
-/// Those for a configuration file. Only root can read them, and the service itself has them already.
+/// Returns the variables of the service that uses this configuration file, or none if they cannot be read. Only root
+/// can read their file, but the service itself already has them in its environment.
 pub(super) fn of(config: &Path) -> BTreeMap<String, String> {
     let file = std::path::absolute(config).ok().and_then(|config| variables_file(config.parent()?));
     let text = file.and_then(|file| text_file::read(&file).ok()).unwrap_or_default();

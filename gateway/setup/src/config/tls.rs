@@ -1,4 +1,4 @@
-//! Where the listeners for clients get their certificate.
+//! Reads the settings that say where the listeners for clients get their TLS certificate.
 
 use super::NodeConfig;
 use super::values::{Mistakes, Values};
@@ -22,11 +22,12 @@ pub enum TlsConfig {
     Issuer(PathBuf),
 }
 
-/// `None` if a setting is wrong: `values` knows which.
+/// Returns `None` if a setting is invalid. `values` records which one.
 pub(super) fn read(values: &mut Values, dir: &Path) -> Option<Option<TlsConfig>> {
     let [keystore, key, issuer] = [KEYSTORE, KEY, ISSUER]
         .map(|name| values.read(name, "", |text| Ok((!text.is_empty()).then(|| dir.join(text)))));
-    // A key store wins, so that the environment can give one to a node that has a CA.
+    // A key store takes precedence over an issuer, so that an environment variable can supply one to a node that has a
+    // CA.
     match (keystore?, key?, issuer?) {
         (Some(certificate_chain), key, _) => {
             let private_key = key.unwrap_or_else(|| certificate_chain.clone());

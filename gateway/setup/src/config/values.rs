@@ -1,4 +1,5 @@
-//! Reads named settings from a TOML file and the environment, and collects their mistakes.
+//! Reads named settings from a TOML file and the environment, and collects all mistakes so that they can be reported
+//! together.
 
 use super::example::Example;
 use super::kafka;
@@ -22,7 +23,7 @@ pub(super) const REPEATED: [&str; 2] = ["source", "sink"];
 pub struct Mistake {
     /// The line in the file, counting from 1. `None` if the mistake is not tied to a line.
     pub line: Option<usize>,
-    /// One sentence.
+    /// One sentence that describes the problem.
     pub what: String,
 }
 
@@ -68,7 +69,7 @@ impl fmt::Display for Mistakes {
     }
 }
 
-/// The value of a variable.
+/// Looks up an environment variable by its name.
 pub(super) type Environment = Rc<dyn Fn(&str) -> Option<String>>;
 
 /// The given settings, and which of them have been read.
@@ -77,7 +78,8 @@ pub(super) struct Values {
     environment: Environment,
     /// The names of all variables in the environment.
     variables: Vec<String>,
-    /// Whether they are this process's own, and not a text that is only looked at.
+    /// Whether these are the settings of this process, as opposed to a text that is only being inspected. Only the
+    /// former may install `key.command`.
     pub(super) are_own: bool,
     pub(super) asked: BTreeSet<String>,
     origins: Origins,
@@ -100,7 +102,7 @@ impl Origins {
         self.changed.contains_key(setting)
     }
 
-    /// Puts the setting's place before a message about it.
+    /// Creates a mistake about a setting, prefixed with the line or variable that gave the setting.
     pub(super) fn locate(&self, setting: &str, what: impl ToString) -> Mistakes {
         let what = what.to_string();
         match self.changed.get(setting) {
@@ -131,7 +133,7 @@ impl Values {
         Ok(Values { variables, are_own: true, ..values })
     }
 
-    /// `a.b = 1`, `[a] b = 1` and `a = { b = 1 }` all give `a.b`.
+    /// Parses TOML text into flat settings: `a.b = 1`, `[a] b = 1` and `a = { b = 1 }` all give `a.b`.
     pub(super) fn parse(
         file: &Path,
         text: &str,
@@ -144,7 +146,8 @@ impl Values {
             }
             let line = error.span().map_or(1, |span| line_at(span.start));
             let reason = error.message().lines().collect::<Vec<_>>().join(", ");
-            // What a browser or a word processor leaves in copied text is hard to see.
+            // Point out odd characters that a browser or word processor has left in copied text, since they are hard to
+            // see.
             let code = text.lines().nth(line - 1).and_then(|line| line.split('#').next()).unwrap_or_default();
             let odd = code.chars().find(|letter| !letter.is_ascii() && !letter.is_alphanumeric());
             let hint = odd.map(|odd| format!(". The line has U+{:04X}: use plain spaces and quotes", u32::from(odd)));
@@ -156,7 +159,7 @@ impl Values {
         flatten("", document.as_table(), &mut |name, item| {
             let line = item.span().map_or(1, |span| line_at(span.start));
             match item.as_value().and_then(text_of) {
-                // TOML takes `"a.b"` and `a.b` for two keys. The later line counts.
+                // TOML treats `"a.b"` and `a.b` as different keys, but they name one setting. The later line wins.
                 Some(_) if given.get(&name).is_some_and(|other: &Given| other.line > line) => {}
                 Some(text) => drop(given.insert(name, Given { text, line })),
                 None => {
@@ -231,12 +234,13 @@ impl Values {
         &self.origins.file
     }
 
-    /// The environment, for variables that other programs' conventions define.
+    /// Returns the environment, for reading variables that are not Waybill's own, such as `HTTPS_PROXY`.
     pub(super) fn environment(&self) -> Environment {
         self.environment.clone()
     }
 
-    /// Reports a problem with a setting that is needed because of `asking`.
+    /// Records a mistake about the setting `name`. If the file lacks that setting, the mistake gets the line of
+    /// `asking`, the setting that requires it.
     pub(super) fn mistaken(&mut self, name: &str, asking: &str, what: String) {
         let line = [name, asking].into_iter().find_map(|name| self.given.get(name)).map(|given| given.line);
         self.mistakes.push(Mistake { line, what: format!("{name} {what}") });
@@ -247,7 +251,8 @@ impl Values {
         self.given.iter().map(|(name, given)| (name.clone(), given.line)).collect()
     }
 
-    /// To be called when all settings have been read: what is left in the file, or misspelt in the environment, is a mistake.
+    /// Returns all mistakes, or otherwise the settings' origins. Call it after all settings have been read: a key in
+    /// the file that was never read, or a misspelt variable, is a mistake too.
     pub(super) fn finish(&self) -> Result<Origins, Mistakes> {
         let mut origins = self.origins.clone();
         let mut found = self.mistakes.clone();
@@ -268,7 +273,7 @@ impl Values {
             unknown.sort_unstable();
             let explained = |variable: &str| {
                 let name = variable.strip_prefix("WAYBILL_")?.to_lowercase().replace('_', ".");
-                // WAYBILL_PORT is a service link of Kubernetes.
+                // Kubernetes sets `WAYBILL_PORT` as a service link, so it must not get the advice for Kafka's `port`.
                 Some(format!("{variable} ({})", only_in_kafka(&name).filter(|_| name.contains('.'))?))
             };
             let unknown =
@@ -309,13 +314,13 @@ impl Values {
     }
 }
 
-/// The variables of this process, and then those of the service that runs with this file.
+/// Returns a lookup that tries this process's variables first, and then those of the service that runs with this file.
 pub(super) fn environment_of(file: &Path) -> impl Fn(&str) -> Option<String> + use<> {
     let of_service = super::service_variables::of(file);
     move |name| std::env::var(name).ok().or_else(|| of_service.get(name).cloned())
 }
 
-/// What to add to the error of one of a node's private files.
+/// Returns advice to append to an error from reading one of a node's private files.
 pub(super) fn remedy_for(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::PermissionDenied => ". Run this as root or as the node's user",

@@ -1,7 +1,7 @@
-//! `WAYBILL_…` variables: which setting each stands for, and which are misspelt.
+//! Maps settings to `WAYBILL_…` environment variables, and detects misspelt variables.
 //!
-//! The prefix is not ours alone. Kubernetes sets `WAYBILL_PORT` and `WAYBILL_SERVICE_HOST` for a service of that name, and
-//! scripts have their own. So only a near miss of a setting is refused.
+//! Others use the prefix too: Kubernetes sets `WAYBILL_PORT` and `WAYBILL_SERVICE_HOST` for a service of that name, and
+//! scripts have variables of their own. Only a near miss of a setting is therefore refused.
 
 use super::example::Example;
 use std::collections::BTreeSet;
@@ -40,7 +40,8 @@ pub(super) fn judge(variable: &str, settings: &BTreeSet<String>) -> Verdict {
     {
         return Verdict::Unknown;
     }
-    // The variables of another webhook may differ by one letter.
+    // Compare a variable only with its own webhook's settings, because another webhook's name may differ by just one
+    // letter.
     let is_comparable =
         |setting: &&String| match setting.strip_prefix("webhooks.").and_then(|rest| rest.split_once('.')) {
             Some((webhook, _)) => variable.starts_with(&of(&format!("webhooks.{webhook}."))),

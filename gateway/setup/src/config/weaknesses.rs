@@ -1,4 +1,5 @@
-//! What is unsafe about a node that works: the list that `waybill config check` and `waybill status` print.
+//! Finds what is unsafe for production in a working node's configuration. `waybill config check` and `waybill status`
+//! print the list.
 
 use super::moving::{Purpose, named_paths};
 use super::schemas::{TOKEN, USER_INFO};
@@ -20,7 +21,7 @@ use waybill_types::calendar::utc;
 /// The files in a node's directory with the administrator's password: for librdkafka and Waybill's commands, and for Java.
 pub const ADMINISTRATOR_FILES: [&str; 2] = ["admin.properties", "admin-java.properties"];
 
-/// A daily backup has then failed at least once.
+/// The age at which the last backup counts as a weakness. By then, a daily backup has failed at least once.
 const BACKUP_AGE_MS_MAX: u64 = 2 * 24 * 60 * 60 * 1000;
 const SECURE: &str = "run `waybill secure`, and restart the node";
 
@@ -58,7 +59,8 @@ impl Review for NodeConfig {
 }
 
 impl NodeConfig {
-    /// Clients must reach every node of their organisation, since any may coordinate their group.
+    /// Returns a weakness if this node accepts only local clients although its organisation has nodes on several
+    /// machines. Clients must reach every node, since any of them may coordinate their group.
     pub fn out_of_reach(&self) -> Option<Weakness> {
         if !self.listeners.iter().all(|listener| is_loopback(&listener.advertised.host)) {
             return None;
@@ -128,7 +130,7 @@ impl ProcessConfig {
         ))
     }
 
-    /// Those that exist and those that do not.
+    /// Lists the files that hold secrets, whether or not they exist.
     pub fn files_with_secrets(&self) -> Vec<PathBuf> {
         let dir = self.file.parent().unwrap_or(Path::new(""));
         let text = text_file::read(&self.file).unwrap_or_default();
@@ -148,15 +150,16 @@ impl ProcessConfig {
     }
 }
 
-/// Who may read a configuration file with this text. Commands of other users need it to find the node, so it is private only if
-/// it has a secret.
+/// Returns who may read a configuration file with this text. Other users' commands need the file to find the node, so
+/// it is private only if it contains a secret.
 pub fn readers_of(text: &str) -> Readers {
     let has_secret =
         [USER_INFO, TOKEN].iter().any(|setting| setting_in(text, setting).is_some_and(|it| !it.is_empty()));
     if has_secret { Readers::Owner } else { Readers::All }
 }
 
-/// A group may be how the node's user reads a file, so only others count.
+/// Returns whether every user of the machine can read the file. Group permissions are ignored, because they may be how
+/// the node's own user reads it.
 fn is_readable_by_all(file: &Path) -> bool {
     let others_may = |path: &Path, bit: u32| path.metadata().is_ok_and(|found| found.mode() & bit != 0);
     let Ok(file) = file.canonicalize() else { return false };

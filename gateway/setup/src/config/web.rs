@@ -1,4 +1,4 @@
-//! The settings of the web page's HTTPS listener.
+//! Reads the settings of the web page's HTTPS listener, and of its sign-in through an identity provider.
 
 use super::logins::{ISSUER, KEYS_URL, PAGE_NAME_CLAIM};
 use super::values::{Values, address, list};
@@ -17,11 +17,11 @@ const CLIENT_ID: &str = "web.oidc.client.id";
 pub struct WebConfig {
     /// Where the page is served with a sign-in, if anywhere.
     pub listener: Option<Address>,
-    /// The page's account at the provider, if people sign in there.
+    /// The page's client account at the identity provider, if people sign in there.
     pub client: Option<ProviderClient>,
 }
 
-/// None if a setting is wrong: `values` knows which.
+/// Returns `None` if a setting is invalid. `values` records which one.
 pub(super) fn read(
     values: &mut Values,
     dir: &Path,

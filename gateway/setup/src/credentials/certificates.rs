@@ -1,4 +1,7 @@
-//! A running node's certificates: renewed while the root is at hand, reloaded on request or when their files change, and monitored for expiry.
+//! Keeps a running node's certificates up to date.
+//!
+//! It renews them while the root is online, reloads them on request or when their files change, and warns before they
+//! expire.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -18,12 +21,13 @@ use super::renewal::{self, Current};
 use super::{Root, listeners};
 
 const DAY_S: u64 = 24 * 60 * 60;
-/// For how many days before its end the operator is warned of the certificate for links.
+/// How many days before the certificate for links expires the operator is warned.
 const WARNING_DAYS: u64 = 60;
-/// The same for that of listeners. Public authorities issue those for a few weeks only.
+/// How many days before the listeners' certificate expires the operator is warned. It is short because public
+/// authorities issue certificates that last only a few weeks.
 const LISTENER_WARNING_DAYS: u64 = 14;
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
-/// The same while the clock is in doubt.
+/// The interval between checks while the node is not sure that its clock is right.
 const LOOK_IN_DOUBT_EVERY: Duration = Duration::from_secs(10);
 
 /// The certificates that the node presents to other nodes, and to clients on TLS listeners.
@@ -37,7 +41,7 @@ pub struct Certificates {
     identity: Arc<Identity>,
     directory: Arc<Directory>,
     listeners: Option<Keystore>,
-    /// Whether the node issues that of its listeners itself.
+    /// Whether the node issues its listeners' certificate itself.
     issues_own: bool,
 }
 
@@ -55,18 +59,18 @@ impl Certificates {
         Certificates { genesis, root, notices, consensus, identity, directory, listeners, issues_own }
     }
 
-    /// Reloads them for new connections. An unusable certificate is ignored.
+    /// Reloads both certificates, which affects only new connections. An unusable certificate is ignored.
     pub fn reload(&self) {
         self.reload_links();
         self.reload_listeners();
     }
 
-    /// Reloads only the one for other nodes.
+    /// Reloads only the certificate for links to other nodes.
     pub fn reload_links(&self) {
         let mut links = self.identity.reload(&self.directory);
         if links.is_err() {
-            // If it is from the organisation's new CA, other nodes may have disconnected this one before it learned of
-            // the change.
+            // The certificate may be from the organisation's new CA, and other nodes may have disconnected this node
+            // before it learned of that change. The genesis file may have the change.
             self.read_network();
             links = self.identity.reload(&self.directory);
         }
@@ -75,7 +79,7 @@ impl Certificates {
         self.warn();
     }
 
-    /// Reloads only the one for clients.
+    /// Reloads only the certificate of the listeners for clients.
     pub fn reload_listeners(&self) {
         if let Some(listeners) = &self.listeners {
             tell("listeners", listeners.reload());
@@ -95,7 +99,7 @@ impl Certificates {
         }
     }
 
-    /// Renews or warns, until the node stops.
+    /// Periodically renews certificates that are due, and warns of those that will soon expire, until the node stops.
     pub async fn watch(self: Arc<Self>) {
         self.measure();
         let time = self.consensus.time();
@@ -124,7 +128,8 @@ impl Certificates {
         }
     }
 
-    /// Returns true if a renewal only waits for the clock to be certain.
+    /// Renews the certificate for links if it is due and the root is online. Returns true if the full renewal is only
+    /// waiting for the clock to be certain.
     fn renew_if_due(&self) -> bool {
         let (Some(keys), Some(root)) = (self.identity.dir(), self.root.as_ref().filter(|root| root.exists())) else {
             return false;
@@ -150,7 +155,7 @@ impl Certificates {
         renewed.is_ok() && !is_certain
     }
 
-    /// What each certificate is for, and its end in seconds since 1970.
+    /// Returns each certificate's purpose and its expiry, in seconds since 1970.
     fn expiries(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let of_listeners = self.listeners.as_ref().and_then(Keystore::expiry_unix_s);
         [("links", expiry_unix_s(&self.identity.certificate())), ("listeners", of_listeners)]
@@ -164,7 +169,7 @@ impl Certificates {
         }
     }
 
-    /// Updates the warning, and returns its sentences.
+    /// Updates the node's notice about expiring certificates, and returns one sentence for each of them.
     fn warn(&self) -> Vec<String> {
         let sentence = |(of, expiry): (&str, u64)| {
             let (days, remedy) = match of {

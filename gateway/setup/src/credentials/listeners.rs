@@ -1,8 +1,9 @@
-//! A CA for the listeners that clients connect to, for organisations that have none of their own.
+//! A CA for the listeners that clients connect to, for organisations without a CA of their own.
 //!
-//! It is not the CA in the organisation's root: trusting it means trusting only these listeners, and no node accepts its
-//! certificates on a link. All nodes of the organisation have its key. Each issues its own certificate at every start and keeps
-//! that in memory, so a new host name needs no further step, and nothing expires unnoticed.
+//! It is separate from the CA in the organisation's root: a client that trusts it trusts only these listeners, and no
+//! node accepts its certificates on a link. All nodes of the organisation have its key. Each node issues its own
+//! certificate at every start and keeps it in memory, so a new host name needs no further step, and nothing expires
+//! unnoticed.
 
 use super::{CA_YEARS, CredentialsError, failed, from_now, generate_key, limit_validity};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -18,9 +19,10 @@ use waybill_auth::tls::{CertificateSource, TlsError};
 use waybill_identity::tls_provider;
 use waybill_types::digest::Hasher;
 
-/// Browsers refuse a certificate that lasts more than 398 days, and it begins a day early.
+/// The lifetime of a listener's certificate. Browsers refuse more than 398 days, which include the day by which ours is
+/// backdated.
 const VALID_DAYS: u32 = 365;
-/// A running node issues the next one this many days before the end.
+/// A running node issues itself a new certificate this many days before the current one expires.
 pub(super) const RENEWAL_DAYS: u64 = 90;
 /// Every certificate has these names too, for commands and tunnels on the node's machine.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -41,7 +43,7 @@ pub struct Issuing {
 }
 
 impl ListenerAuthority {
-    /// Generates one.
+    /// Generates a CA with a new key.
     pub fn make() -> Result<Self, CredentialsError> {
         let key = generate_key()?;
         let mut params = params(&key);
@@ -49,7 +51,7 @@ impl ListenerAuthority {
         Ok(ListenerAuthority { certificate: params.self_signed(&key).map_err(failed)?.into(), key })
     }
 
-    /// Reads what [`to_pem`](Self::to_pem) gave. The error does not name the file.
+    /// Reads a file that contains the output of [`to_pem`](Self::to_pem). The error does not name the file.
     pub fn load(file: &Path) -> Result<Self, String> {
         let foreign =
             || "it is not a CA that `waybill secure` has made. Certificates of other CAs go into ssl.keystore.location";
@@ -61,12 +63,12 @@ impl ListenerAuthority {
         Ok(ListenerAuthority { key, certificate })
     }
 
-    /// Its key and its certificate.
+    /// Returns the CA's private key and certificate in PEM form.
     pub fn to_pem(&self) -> String {
         self.key.serialize_pem() + &self.certificate_pem()
     }
 
-    /// What clients trust.
+    /// Returns the CA's certificate, which clients must trust, in PEM form.
     pub fn certificate_pem(&self) -> String {
         pem(&self.certificate)
     }
@@ -76,7 +78,7 @@ impl ListenerAuthority {
         self.certify_as(hosts, |params| limit_validity(params, from_now(VALID_DAYS)))
     }
 
-    /// The same without an end, for a key store that nobody renews.
+    /// Like `certify`, but the certificate never expires. This is for a key store that nobody renews.
     pub fn certify_for_ever(&self, hosts: &[String]) -> Result<(KeyPair, rcgen::Certificate), CredentialsError> {
         self.certify_as(hosts, |_| {})
     }
@@ -91,7 +93,8 @@ impl ListenerAuthority {
         names.dedup();
         let mut wanted = CertificateParams::new(names).map_err(failed)?;
         limit(&mut wanted);
-        // Clients go by the alternative names, and this one may have only 64 characters.
+        // The common name is a constant, because clients check only the alternative names, and a common name is limited
+        // to 64 characters.
         wanted.distinguished_name.push(DnType::CommonName, "Waybill node");
         wanted.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         wanted.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -123,7 +126,7 @@ pub fn pem(certificate: &CertificateDer<'_>) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
 }
 
-/// They follow from the key, so the CA's certificate need not be parsed to issue another.
+/// Returns the CA's parameters. They are derived from its key, so its certificate need not be parsed to issue another.
 fn params(key: &KeyPair) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, common_name(key));

@@ -1,14 +1,14 @@
-//! Creating keys and certificates.
+//! Creates the keys and certificates of organisations, nodes and listeners.
 //!
-//! | who | has | which is used for |
+//! | Holder | Credential | Purpose |
 //! |---|---|---|
-//! | an organisation's [`Root`], in a directory that is connected only when it is needed | an Ed25519 key, and a CA | to say who the organisation's nodes are, and to agree to a network |
-//! | a node ([`NodeKeys`]), made on its own machine | an Ed25519 key | votes and envelopes |
-//! | | a TLS key, with a certificate of the CA | links |
-//! | all nodes of an organisation that has no other CA | the [CA of their listeners](listeners) | the certificates that clients see |
+//! | An organisation's [`Root`], in a directory that is connected only when it is needed | An Ed25519 key, and a CA | Certifies the organisation's nodes, and signs for it in a network |
+//! | A node ([`NodeKeys`]), which creates its keys on its own machine | An Ed25519 key | Signs votes and envelopes |
+//! | | A TLS key, certified by the root's CA | Authenticates links to other nodes |
+//! | All nodes of an organisation that has no other CA | The [CA of their listeners](listeners) | Issues the certificates that clients see |
 //!
-//! The private keys of roots and nodes never leave their machine: a node sends its [`Request`] to the root, and gets a certificate back. Their
-//! files may be [encrypted](key_file).
+//! The private keys of roots and nodes never leave their machine: a node sends its [`Request`] to the root, and gets a
+//! certificate back. The key files may be [encrypted](key_file).
 
 pub mod certificates;
 pub mod listeners;
@@ -35,7 +35,8 @@ use waybill_storage::journal::Journal;
 use waybill_storage::text_file;
 use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 
-/// Of all keys of certificates. A request for a certificate has the bare public key, which does not name its algorithm.
+/// The algorithm of all certificates' keys. It must be fixed, because a node's request carries the bare public key,
+/// which does not name its algorithm.
 static KEY_ALGORITHM: &rcgen::SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
 
 /// Why keys or certificates cannot be made or used.
@@ -44,7 +45,7 @@ pub enum CredentialsError {
     /// A file cannot be read or written.
     #[error("{}: {source}", path.display())]
     File {
-        /// The file.
+        /// The path of the file or directory.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
@@ -69,7 +70,7 @@ pub enum CredentialsError {
     Request {
         /// The request's file.
         path: PathBuf,
-        /// The reason.
+        /// Why the request was refused.
         reason: String,
     },
     /// The root refuses to sign a proposed change, for this reason.
@@ -149,7 +150,7 @@ impl Authority {
         Ok(params)
     }
 
-    /// Its own certificate, DER.
+    /// Returns the CA's own certificate, in DER form.
     pub fn certificate(&self) -> &[u8] {
         &self.certificate
     }
@@ -182,12 +183,14 @@ impl Authority {
     }
 }
 
-/// Informational only: links trust a CA for as long as the network names it.
+/// The lifetime written into a CA's certificate. It is informational only: links trust a CA for as long as the network
+/// names it.
 const CA_YEARS: u32 = 20;
 const NODE_DAYS: u32 = 2 * 365;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// From now on, and a day earlier for clocks that are behind this one. Both ends count from 1970.
+/// Returns a validity period that ends in `days` days. It begins a day ago, to allow for clocks that are behind ours.
+/// Both ends are measured from 1970.
 fn from_now(days: u32) -> Range<Duration> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.saturating_sub(DAY)..now + DAY * days
@@ -254,7 +257,7 @@ impl NodeKeys {
         Ok(Some(NodeKeys { dir: dir.to_owned(), signing, tls: TlsKey(tls.der_bytes().to_vec()) }))
     }
 
-    /// Signs with the key for votes. Every preimage starts with its own domain tag.
+    /// Signs with the key that the node uses for votes. Every preimage starts with its own domain tag.
     pub fn sign(&self, preimage: &[u8]) -> Signature {
         self.signing.sign(preimage)
     }
@@ -265,17 +268,18 @@ impl NodeKeys {
         Ok(())
     }
 
-    /// Whether a directory has certified keys that no start has bound to a journal yet.
+    /// Returns whether a directory has certified keys that have never been used to start a node, and so are not yet
+    /// bound to a journal.
     pub fn are_unused(dir: &Path) -> bool {
         dir.join(Self::CERTIFICATE).exists() && !Self::have_run(dir)
     }
 
-    /// Whether a start has bound the keys in a directory to a journal.
+    /// Returns whether a node has started with the keys in this directory, which binds them to its journal.
     pub fn have_run(dir: &Path) -> bool {
         dir.join("journal").exists()
     }
 
-    /// Whether the keys in a directory are bound to the journal in another.
+    /// Returns whether the keys in `dir` are bound to the journal in the directory `journal`.
     pub fn have_voted_with(dir: &Path, journal: &Path) -> bool {
         let note = fs::read_to_string(dir.join("journal")).unwrap_or_default();
         Journal::id_in(journal).is_ok_and(|id| id.is_some_and(|id| note.ends_with(&format!(" {id}\n"))))
@@ -332,7 +336,7 @@ fn make_tls_key(path: &Path) -> Result<TlsKey, CredentialsError> {
     Ok(TlsKey(key.der_bytes().to_vec()))
 }
 
-/// A new key for a certificate. rcgen's default algorithm differs between its releases.
+/// Generates a key for a certificate. The algorithm is explicit, because rcgen's default differs between its releases.
 pub(crate) fn generate_key() -> Result<KeyPair, CredentialsError> {
     KeyPair::generate_for(KEY_ALGORITHM).map_err(failed)
 }

@@ -1,4 +1,4 @@
-//! An organisation's offline root, and how it admits a node.
+//! An organisation's root, which can stay offline, and the request by which a node asks the root to admit it.
 
 use super::{Authority, CredentialsError, NodeKeys, SigningKey, TlsKey, file_error, load_key_pair, write_private};
 use bytes::Bytes;
@@ -53,7 +53,7 @@ impl Request {
         Request { node, tls_key: keys.tls.0.clone().into() }
     }
 
-    /// The node.
+    /// Returns the node's entry: its organisation, number, key and addresses.
     pub fn node(&self) -> &NodeEntry {
         &self.node
     }
@@ -63,7 +63,7 @@ impl Request {
         &self.tls_key
     }
 
-    /// Writes it for the root.
+    /// Signs the request with the node's key, and writes it to a file for the root.
     pub fn save(&self, keys: &NodeKeys, path: &Path) -> Result<(), CredentialsError> {
         let json = RequestJson {
             organisation: self.node.org.to_string(),
@@ -171,7 +171,8 @@ impl Root {
         self.key.sign(bytes)
     }
 
-    /// Opens backups. `None` if the key's file has another form than ours, in which the seed follows 16 bytes (RFC 8410, section 7).
+    /// Returns the key that decrypts backups, or `None` if the root's key file has an unexpected layout. In the files
+    /// that we write, the seed begins at byte 16 (RFC 8410, section 7).
     pub fn opener(&self) -> Option<RootOpener> {
         RootOpener::new(self.key.pkcs8.get(16..)?.first_chunk()?)
     }
@@ -197,7 +198,7 @@ impl Root {
         self.authority.certify((&self.part.org.id, node.id), &node.key, &TlsKey(tls_key.to_vec()))
     }
 
-    /// Makes the public description name these nodes, as the network does.
+    /// Replaces the nodes in the public description with those that the network lists in `part`.
     pub fn adopt(&mut self, part: OrganisationNodes) -> Result<(), CredentialsError> {
         self.part.nodes = part.nodes;
         self.save()

@@ -1,4 +1,4 @@
-//! Renews a node's certificate with a root that is at hand.
+//! Renews a node's certificate for links, if the organisation's root is available on this machine.
 
 use std::fs;
 use std::path::Path;
@@ -9,9 +9,9 @@ use waybill_ledger::roster::Roster;
 
 use super::{CredentialsError, DAY, NODE_DAYS, NodeKeys, Root, file_error, from_now};
 
-/// A certificate is renewed this many days before its end, so before anybody is warned.
+/// A certificate is renewed this many days before it expires, which is before the operator would be warned.
 const RENEWAL_DAYS: u32 = 90;
-/// How long a provisional certificate lasts. A doubt about the clock ends sooner.
+/// How long a provisional certificate lasts. Any doubt about the clock is resolved sooner than that.
 const PROVISIONAL_DAYS: u32 = 30;
 
 /// The certificate of the key that the network lists for a node.
@@ -19,17 +19,18 @@ pub struct Current<'a> {
     roster: &'a Roster,
     dir: &'a Path,
     keys: NodeKeys,
-    /// Its end, in seconds since 1970.
+    /// When the certificate expires, in seconds since 1970.
     pub expiry_s: u64,
 }
 
-/// Whether a certificate with this end should be replaced: it ends soon, or a clock that was ahead has made it last too long.
+/// Returns whether a certificate with this expiry should be replaced. That is so if it expires soon, or if it lasts too
+/// long because the clock was ahead when it was issued.
 pub fn is_due(expiry_s: u64) -> bool {
     !(from_now(RENEWAL_DAYS).end..from_now(NODE_DAYS + 2).end).contains(&Duration::from_secs(expiry_s))
 }
 
 impl<'a> Current<'a> {
-    /// Looks in a key directory, and in those below it.
+    /// Finds the certificate in a key directory, or in one of its subdirectories.
     pub fn find(dir: &'a Path, roster: &'a Roster) -> Result<Self, CredentialsError> {
         let listed = roster.member(NodeKeys::owner(dir)?.1).map(|member| member.key);
         let below = fs::read_dir(dir).map_err(file_error(dir))?.flatten().map(|entry| entry.path());
@@ -48,17 +49,18 @@ impl<'a> Current<'a> {
         Err(CredentialsError::NoKeys(dir.to_owned()))
     }
 
-    /// Whether links would refuse it, or are about to.
+    /// Returns whether the certificate has expired or will within an hour, after which links refuse it.
     pub fn has_expired(&self) -> bool {
         Duration::from_secs(self.expiry_s) < from_now(0).end + DAY / 24
     }
 
-    /// For two years.
+    /// Issues a new certificate that is valid for two years.
     pub fn renew(&self, root: &Root) -> Result<(), CredentialsError> {
         self.issue(root, NODE_DAYS)
     }
 
-    /// For a few weeks. Without any certificate, no peer could tell the node whether its clock is right.
+    /// Issues a certificate for a few weeks, while the clock is in doubt. Without a valid certificate, the node could
+    /// reach no peer that might tell it whether its clock is right.
     pub fn renew_provisionally(&self, root: &Root) -> Result<(), CredentialsError> {
         self.issue(root, PROVISIONAL_DAYS)
     }
@@ -68,7 +70,7 @@ impl<'a> Current<'a> {
         if self.roster.part(&org).is_none_or(|part| part.org != root.part().org) {
             return Err(CredentialsError::Unsigned("the network knows another root for this organisation"));
         }
-        // It has no beginning, so that it stays valid if the clock turns out to have been ahead.
+        // The validity starts in 1970, so that the certificate stays valid if the clock turns out to have been ahead.
         let validity = Duration::ZERO..from_now(days).end;
         self.keys.certify(&root.authority.certify_for(
             validity,

@@ -1,5 +1,8 @@
-//! A node's first user. Users live in the organisation's ledger, which only a running node can write, and a secured node takes
-//! no client without one. So `waybill secure` leaves a note in the node's directory, which the node applies once and removes.
+//! Creates a node's first user, the administrator.
+//!
+//! Users are stored on the organisation's ledger, which only a running node can write, but a secured node accepts no
+//! client without a login. `waybill secure` therefore leaves a note in the node's directory, which the node applies
+//! once and then removes.
 
 use super::{NodeDir, Secrecy, SetupError};
 use crate::config::ADMINISTRATOR_FILES;
@@ -16,7 +19,7 @@ use waybill_protocol::properties;
 use waybill_storage::text_file;
 use waybill_tasks::{Backoff, BoxFuture};
 
-/// The note, beside the configuration.
+/// The name of the note's file, which lies beside the configuration.
 pub(super) const PENDING: &str = "admin.pending";
 
 /// How the administrator logs in.
@@ -26,29 +29,29 @@ pub(super) const MECHANISM: &str = "SCRAM-SHA-512";
 #[derive(Clone, serde::Serialize, serde::Deserialize, derive_more::Debug)]
 #[debug("Login({user}, password not shown)")]
 pub struct Login {
-    /// Without `User:`.
+    /// The user's name, without the prefix `User:`.
     pub user: String,
-    /// In the clear.
+    /// The password, in the clear.
     pub password: String,
 }
 
 /// What a client needs to reach a secured node.
 #[derive(Clone, Debug)]
 pub struct ClientProperties {
-    /// The listener.
+    /// The address of the node's SASL_SSL listener.
     pub server: Address,
     /// The CA to trust, unless the system's will do.
     pub ca: Option<PathBuf>,
 }
 
 impl ClientProperties {
-    /// For librdkafka, kcat and Waybill's commands. They take values as they are.
+    /// Formats the properties for librdkafka, kcat and Waybill's commands, which read values without escapes.
     pub fn for_librdkafka(&self, Login { user, password }: &Login) -> String {
         let ca = self.ca.iter().map(|ca| format!("ssl.ca.location={}\n", ca.display()));
         format!("{}{}sasl.username={user}\nsasl.password={password}\n", self.common(), ca.collect::<String>())
     }
 
-    /// For Java's client, and so for Kafka's tools.
+    /// Formats the properties for Java's client, and thus for Kafka's tools.
     pub fn for_java(&self, Login { user, password }: &Login) -> String {
         let quoted = |text: &str| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""));
         let login = format!(
@@ -82,12 +85,12 @@ impl NodeDir {
         self.0.join(ADMINISTRATOR_FILES[0])
     }
 
-    /// Whether the node has yet to give the administrator the password in that file.
+    /// Returns whether a note with the administrator's password is still waiting for the node to apply it.
     pub fn has_pending_password(&self) -> bool {
         self.0.join(PENDING).exists()
     }
 
-    /// The login in that file.
+    /// Reads the login in the administrator's properties.
     pub(super) fn administrator(&self) -> Option<Login> {
         let mut found = properties::parse(&text_file::read(&self.administrator_file()).ok()?).ok()?;
         Some(Login { user: found.remove("sasl.username")?, password: found.remove("sasl.password")? })
@@ -101,13 +104,14 @@ impl NodeDir {
             .try_for_each(|(name, text)| self.write(name, text.as_bytes(), Secrecy::Private))
     }
 
-    /// Has the node give this user this password at its next start.
+    /// Leaves a note that makes the node set this user's password at its next start.
     pub(super) fn leave_note(&self, login: &Login) -> Result<(), SetupError> {
         self.write(PENDING, &serde_json::to_vec(login).expect("two strings"), Secrecy::Private)
     }
 }
 
-/// The work of applying the note beside a configuration, if there is one. It goes on until the organisation's other nodes let it.
+/// Returns a future that applies the note beside a configuration file, or `None` if there is no readable note. The
+/// future retries until enough of the organisation's nodes run for the write to succeed.
 pub fn create(config_file: &Path, broker: Arc<Broker>) -> Option<BoxFuture<'static, ()>> {
     let path = config_file.with_file_name(PENDING);
     let read = read_note(&path)

@@ -1,5 +1,6 @@
-//! The configuration of an organisation's further node: the settings that it inherits, and listeners like the inviter's at its
-//! own address.
+//! Writes the configuration of a further node, which is one that joins an organisation that already has a node.
+//!
+//! It gets the inviter's settings, and listeners like the inviter's at its own address.
 
 use super::ports::{FreePorts, default_host, listener_for};
 use super::{Listening, NodeDir, Ports, SetupError, configuration};
@@ -18,9 +19,9 @@ pub struct Further {
     pub listeners: Vec<ClientListener>,
     /// Where its page with a sign-in is.
     pub page: Option<Address>,
-    /// The names of the settings that it has taken over.
+    /// The names of the settings that the node has inherited.
     pub settings: Vec<String>,
-    /// What is left to do.
+    /// Sentences that tell the operator what is left to do.
     pub notes: Vec<String>,
 }
 
@@ -42,7 +43,7 @@ impl NodeDir {
         let is_host_given = host.is_some();
         let host = host.map_or_else(|| default_host(listening.address.as_deref().unwrap_or_default()), str::to_owned);
         let mut free = FreePorts::of_machine();
-        // Reserves the ports that are the node's already. That for Kafka is chosen again below.
+        // Reserve the ports that the node has already chosen. The Kafka port is chosen again below.
         Listening {
             kafka_port: Some(listening.kafka_port.unwrap_or(0)),
             http_port: Some(ports.http),
@@ -51,7 +52,8 @@ impl NodeDir {
         .choose_among(&mut free)?;
         for (index, theirs) in listeners.iter().enumerate() {
             let port = free.take(listening.kafka_port.filter(|_| index == 0), theirs.bind.port, "--kafka-port")?;
-            // The inviter has chosen one network for clients without a login. This node's address may be in another.
+            // The inviter's operator has opened the listener without logins to one particular network. This node's
+            // address may be in a different network, so keep the listener on loopback.
             let stays_local =
                 theirs.protocol == SecurityProtocol::Plaintext && is_one_address(&theirs.bind) && !is_host_given;
             if stays_local {
@@ -109,7 +111,8 @@ impl NodeDir {
                 .push(format!("These settings of the inviter belong to its machine: {}.", left_out.join(", ")));
         }
 
-        // Scripts for release 0.3 change the lines that every new node had, and append the other settings.
+        // Scripts written for release 0.3 edit the lines that every new node had, and append other settings. So write
+        // the usual settings plainly, and quote the others' names, which lets an appended line override them.
         let (usual, others) = settings.into_iter().partition(|(setting, _)| USUAL.contains(&setting.as_str()));
         let own = configuration(ports) + "\n# From the node that has invited this one.\n";
         self.finish_with(agreement, &(with_settings(&own, &usual, |_| true) + &quoted_lines(&others)))?;
@@ -119,7 +122,7 @@ impl NodeDir {
 
 /// A listener like the inviter's, for the node that is reached as `host`.
 fn own_listener(theirs: &ClientListener, host: &str, port: u16) -> ClientListener {
-    // Another port is that of a proxy or a load balancer.
+    // If the advertised port differs from the bound one, it belongs to a proxy or a load balancer, and is kept.
     let advertised_port = if theirs.advertised.port == theirs.bind.port { port } else { theirs.advertised.port };
     let advertised_host = if is_loopback(&theirs.advertised.host) { &theirs.advertised.host } else { host };
     ClientListener {
@@ -129,7 +132,7 @@ fn own_listener(theirs: &ClientListener, host: &str, port: u16) -> ClientListene
     }
 }
 
-/// No more open than the inviter's: on loopback, on one address, or on all.
+/// Returns an address to bind that is no more open than the inviter's: loopback, a single address, or all addresses.
 fn own_address(theirs: &Address, host: &str, port: u16) -> Address {
     match &theirs.host {
         local if is_loopback(local) => Address { host: local.clone(), port },

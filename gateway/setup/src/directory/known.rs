@@ -1,17 +1,19 @@
-//! The nodes' directories that this user has set up: a symbolic link to each, in `~/.local/state/waybill/dirs`.
+//! Remembers the nodes' directories that this user has set up, so that commands find them without `--dir`.
+//!
+//! Each is a symbolic link in `~/.local/state/waybill/dirs`.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 use waybill_types::digest::Hasher;
 
-/// In the order of their paths. Some may be gone.
+/// Returns the remembered directories, sorted by path. Some may no longer exist.
 pub(super) fn all() -> Vec<PathBuf> {
     let mut dirs: Vec<_> = links().into_iter().filter_map(|link| fs::read_link(link).ok()).collect();
     dirs.sort();
     dirs
 }
 
-/// Adds one, and forgets those that are gone.
+/// Remembers a directory, and forgets the directories that no longer exist.
 pub(super) fn remember(dir: &Path) -> io::Result<()> {
     let folder = folder().ok_or(io::ErrorKind::NotFound)?;
     let dir = dir.canonicalize()?;
@@ -21,7 +23,7 @@ pub(super) fn remember(dir: &Path) -> io::Result<()> {
     std::os::unix::fs::symlink(dir, folder.join(&name[..16]))
 }
 
-/// Waits for other commands that hold the lock. It ends with the file.
+/// Takes the lock, waiting for any other command that holds it. Dropping the file releases it.
 pub(super) fn lock() -> Option<fs::File> {
     let folder = folder()?;
     let file = fs::create_dir_all(&folder).and_then(|()| fs::File::open(&folder)).ok()?;
@@ -33,7 +35,7 @@ fn links() -> Vec<PathBuf> {
     entries.filter_map(|entry| Some(entry.ok()?.path())).collect()
 }
 
-/// As the XDG Base Directory Specification says.
+/// Returns the folder of the links, following the XDG Base Directory Specification.
 fn folder() -> Option<PathBuf> {
     let variable = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let state = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")))?;

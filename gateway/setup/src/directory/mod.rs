@@ -1,4 +1,4 @@
-//! The one directory in which `waybill init`, `join` and `restore` put all of a node.
+//! Creates and manages a node's directory, in which `waybill init`, `join` and `restore` put all of the node's files.
 //!
 //! ```text
 //! node.toml      written last: without it the directory is unfinished, and the command may be repeated
@@ -10,14 +10,14 @@
 //! tls/           from `waybill secure`: the CA of the listeners, and ca.pem for clients
 //! ```
 //!
-//! | module | holds |
+//! | Module | Purpose |
 //! |---|---|
-//! | `ports` | where a new node listens |
-//! | `further` | the configuration of a node that inherits another's settings |
-//! | [`securing`], [`administrator`] | TLS, logins, and the first user |
-//! | [`moving`], [`service`] | a node under systemd |
-//! | `owner` | root's work on the files of a service |
-//! | `known` | the directories that commands find by themselves |
+//! | `ports` | Chooses where a new node listens |
+//! | `further` | Writes the configuration of a node that inherits another node's settings |
+//! | [`securing`], [`administrator`] | Set up TLS, logins, and the first user |
+//! | [`moving`], [`service`] | Install a node as a systemd service |
+//! | `owner` | Lets a command that runs as root work on a service's files |
+//! | `known` | Remembers nodes' directories, so that commands find them without `--dir` |
 
 pub mod administrator;
 mod further;
@@ -46,11 +46,11 @@ use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
 use waybill_types::{NodeId, OrgId, OrganisationNodes};
 
-/// Numbers are drawn at random, so that nodes which join through different inviters need not agree. Lower ones are left to those
-/// who choose by hand.
+/// The range of new nodes' numbers. They are drawn at random, so that nodes which join through different inviters need
+/// no coordination. Lower numbers are left for operators who choose them by hand.
 const NUMBERS: Range<u32> = 100_000..1_000_000;
 
-/// Where the files go that inherited or restored settings name.
+/// The subdirectory for copies of the files that inherited or restored settings name.
 const NAMED_FILES: &str = "files";
 
 /// The settings of an organisation's first node.
@@ -72,14 +72,15 @@ plain.names.of.partners = []
 /// How a node has come into its network.
 #[derive(Clone, Copy, Debug)]
 pub enum Beginning<'a> {
-    /// It has founded it.
+    /// The node has founded the network.
     Founder {
         /// Whether members are not to see each other.
         hides_members: bool,
     },
     /// It was invited.
     Guest {
-        /// The inviter, if that is not accepted anyway.
+        /// The inviter, whose grants the node should accept. It is `None` if they are accepted anyway, as the core's
+        /// are.
         inviter: Option<&'a OrgId>,
     },
 }
@@ -87,21 +88,21 @@ pub enum Beginning<'a> {
 /// Why a directory cannot be set up or used.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
-    /// It has a node, or parts of another one.
+    /// The directory already has a node, or parts of a different one.
     #[error("{} {what}: nothing was changed, use an empty directory", dir.display())]
     Occupied {
-        /// The directory.
+        /// The path of the node's directory.
         dir: PathBuf,
-        /// What it has.
+        /// What was found there, as the rest of a sentence, such as "has a node already".
         what: String,
     },
-    /// It has no node.
+    /// The directory has no node.
     #[error("{} has no node.toml: name the directory that `waybill init` or `waybill join` has made", .0.display())]
     NoNode(PathBuf),
-    /// A command that makes its node has not ended.
+    /// The directory has keys but no configuration, because the command that sets it up has not finished.
     #[error("{} has no node.toml yet: `waybill join` waits for approval, or was interrupted. If it is not running, repeat that command", .0.display())]
     Unfinished(PathBuf),
-    /// The ports do not fit.
+    /// The ports clash, or cannot be used.
     #[error("{0}")]
     Ports(String),
     /// What the operator has asked for cannot be done. The text says what to change.
@@ -116,7 +117,7 @@ pub enum SetupError {
     /// The genesis cannot be made or written.
     #[error(transparent)]
     Genesis(#[from] GenesisError),
-    /// Its configuration is wrong.
+    /// The node's configuration has mistakes.
     #[error(transparent)]
     Config(#[from] Mistakes),
 }
@@ -127,17 +128,18 @@ pub enum SetupError {
 pub struct NodeDir(PathBuf);
 
 impl NodeDir {
-    /// The one at this path.
+    /// Wraps a path, without accessing it.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         NodeDir(path.into())
     }
 
-    /// Those that this user has set up on this machine, and that still exist.
+    /// Returns the directories that this user has set up on this machine, and that still have a node.
     pub fn known() -> Vec<NodeDir> {
         known::all().into_iter().map(NodeDir).filter(NodeDir::is_finished).collect()
     }
 
-    /// Held from choosing ports until the directory is finished, it keeps two commands that end at once from choosing the same.
+    /// Takes the lock on the known directories. Hold it from choosing ports until the directory is finished, so that
+    /// two concurrent commands do not choose the same ports.
     pub fn lock_known() -> Option<std::fs::File> {
         known::lock()
     }
@@ -162,17 +164,17 @@ impl NodeDir {
         self.0.join("genesis.json")
     }
 
-    /// The node's keys, likewise.
+    /// The directory of the node's keys, unless the configuration says otherwise.
     pub fn keys(&self) -> PathBuf {
         self.0.join("keys")
     }
 
-    /// The organisation's root, likewise.
+    /// The directory of the organisation's root, unless the configuration says otherwise.
     pub fn root(&self) -> PathBuf {
         self.0.join("root")
     }
 
-    /// Whether it has a node.
+    /// Returns whether the directory has a `node.toml`, which set-up writes last.
     pub fn is_finished(&self) -> bool {
         self.config().exists()
     }
@@ -192,12 +194,12 @@ impl NodeDir {
         }
     }
 
-    /// Reads the configuration of somebody else's node: its key command does not become this process's.
+    /// Reads another node's configuration, without installing its key command in this process.
     fn peek(&self) -> Option<NodeConfig> {
         NodeConfig::of_text(&self.config(), &text_file::read(&self.config()).ok()?).ok()
     }
 
-    /// Fails if it has a node, or had one that has run.
+    /// Fails if the directory has a finished node, or the keys of a node that has run.
     pub fn check_unfinished(&self) -> Result<(), SetupError> {
         if self.is_finished() {
             return Err(self.occupied("has a node already"));
@@ -251,7 +253,7 @@ impl NodeDir {
         let (keys, request) = self.make_node(org, None, listening)?;
         let part = OrganisationNodes { org: root.part().org.clone(), nodes: vec![request.node().clone()] };
         let mut genesis = Genesis::of_parts(name, now_ms, vec![part.clone()], true, 50)?;
-        // An attempt that ended between its last two files.
+        // If an earlier attempt ended between writing the genesis and the configuration, reproduce the same genesis.
         if let Ok(earlier) = Genesis::load(&self.genesis()) {
             genesis.created_ms = earlier.created_ms;
         }
@@ -291,7 +293,8 @@ impl NodeDir {
         Ok(place)
     }
 
-    /// Replaces a file in the directory or one level below. What root writes belongs to the directory's owner, who runs the node.
+    /// Replaces a file in the directory, or one level below it. If we run as root, the file is given to the directory's
+    /// owner, who runs the node.
     fn write(&self, name: &str, content: &[u8], secrecy: Secrecy) -> Result<(), SetupError> {
         let path = self.0.join(name);
         let folder = path.parent().unwrap_or(&self.0);
@@ -338,9 +341,9 @@ impl NodeDir {
 #[derive(Clone, Copy)]
 enum Secrecy {
     Public,
-    /// Its owner.
+    /// Only the file's owner may read it.
     Private,
-    /// Its owner, and it is encrypted if the node's keys are.
+    /// Only the file's owner may read it, and it is encrypted if the node's keys are.
     Key,
 }
 
@@ -362,12 +365,13 @@ pub fn free_number(roster: &Roster) -> Result<NodeId, CredentialsError> {
     }
 }
 
-/// The command that a new node's keys are encrypted for, if the operator has set the variable. Empty asks for plain keys.
+/// Returns the key command for a new node's keys, if the operator has set its variable. An empty value asks for
+/// unencrypted keys.
 pub fn key_command() -> Option<String> {
     std::env::var(key_file::VARIABLE).ok().map(|line| line.trim().to_owned())
 }
 
-/// The settings that every new node has of its own.
+/// Returns the text of the settings that are specific to a new node, such as its ports.
 fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports) -> String {
     let peer = match peer {
         Some(peer) => {

@@ -1,12 +1,13 @@
-//! Moves a stopped node's files to where its service looks for them.
+//! Moves a stopped node's files to where its service expects them.
 //!
-//! Two copies of one node must never both be able to start, since they would vote against each other. So each directory has one
-//! entry without which no node starts there, and that is hidden in the old place before it appears in the new one:
+//! Two copies of one node must never both be able to start, since they would cast conflicting votes. Each directory has
+//! one entry without which no node starts there: the configuration, or the journal. That entry is hidden in the old
+//! place before it appears in the new one:
 //!
 //! ```text
 //! link or copy all into TO/.moving -> rename FROM/ENTRY to ENTRY.moved -> move all into TO, that entry last -> empty FROM
 //! ```
-//! Whichever step was interrupted, the same call finishes the move.
+//! If any step is interrupted, repeating the same call finishes the move.
 
 use super::administrator::PENDING;
 use super::securing::{CA_FILE, ISSUER_FILE};
@@ -28,7 +29,7 @@ use waybill_storage::journal::Journal;
 use waybill_storage::text_file;
 
 const STAGE: &str = ".moving";
-/// A link to where a directory is being moved.
+/// The name of a symbolic link in the old directory that records where it is being moved to.
 const DESTINATION: &str = ".moving-to";
 const CONFIG: &str = "node.toml";
 const JOURNAL: &str = "journal";
@@ -39,11 +40,11 @@ pub struct Move {
     from: PathBuf,
     to: PathBuf,
     data: (PathBuf, PathBuf),
-    /// What belongs to the node in `from`, as paths below it. The directory may have other files too.
+    /// The node's own files in `from`, as relative paths. The directory may have other files too.
     own: BTreeSet<PathBuf>,
-    /// Values with which the settings name the same files in both places.
+    /// New values for settings, chosen so that they name the same files before and after the move.
     settings: BTreeMap<String, String>,
-    /// What the node uses, and stays where it is. The paths are absolute.
+    /// The paths that the node uses but that are not moved. They are absolute.
     pub outside: Vec<NamedPath>,
 }
 
@@ -108,7 +109,8 @@ impl Move {
     fn add(&mut self, named: NamedPath) {
         let absolute = lexical(&self.from.join(&named.path));
         let below = absolute.strip_prefix(&self.from).ok().filter(|below| !below.as_os_str().is_empty());
-        // Other programs know where a shared folder is, and a link leads to what stays.
+        // A shared folder stays, because other programs know where it is. So does anything that is reached through a
+        // link.
         let is_linked = absolute.canonicalize().is_ok_and(|real| real != absolute);
         let stays = matches!(named.purpose, Purpose::Folder | Purpose::Mount) || is_linked;
         let path = match below.filter(|_| !stays) {
@@ -138,7 +140,8 @@ impl Move {
             ));
         }
         let is_ours = |data: &Path| NodeKeys::have_voted_with(keys, &data_dir::journal(data));
-        // The service has used its own directory whatever the configuration says, or an earlier run has moved the data there.
+        // The data may already be at the destination: either the service has used its own directory whatever the
+        // configuration says, or an earlier run has moved it there.
         if is_leaving(from, JOURNAL) || from != to && !has_journal(from) && is_ours(to) {
             return Ok(());
         }
@@ -197,7 +200,7 @@ impl Move {
             entries.retain(|entry| entry != Path::new("lost+found") && entry != Path::new(DESTINATION));
             move_entries(old_data, new_data, &entries, JOURNAL)?;
             drop(reserved);
-            // It may be a mount point.
+            // Ignore a failure, since the directory may be a mount point.
             let _ = fs::remove_dir(old_data);
         }
         self.settings.insert(DATA_DIR.into(), new_data.display().to_string());
@@ -211,7 +214,8 @@ impl Move {
         Ok(NodeDir::new(self.to))
     }
 
-    /// Finishes a move of the directory that was interrupted after the node had left it. Returns whether there was one.
+    /// Finishes a move of the directory that was interrupted after its configuration had been hidden. Returns whether
+    /// there was such a move.
     pub fn resume(dir: &NodeDir, to: &Path) -> Result<bool, SetupError> {
         if !is_leaving(&dir.0, CONFIG) {
             return Ok(false);
@@ -220,14 +224,14 @@ impl Move {
     }
 }
 
-/// Moves paths below `from`, of which `last` is the one that no node starts without.
+/// Moves `entries`, which are relative to `from`, into `to`. `last` is the entry without which no node starts.
 fn move_entries(from: &Path, to: &Path, entries: &BTreeSet<PathBuf>, last: &str) -> Result<(), SetupError> {
     let stage = to.join(STAGE);
     let hidden = from.join(moved(last));
     let note = from.join(DESTINATION);
     if !is_leaving(from, last) {
         remove(&stage)?;
-        // A full disk must not stay full.
+        // Remove the partial copy after a failure, so that a disk that has filled up does not stay full.
         copy_entries(from, &stage, entries).inspect_err(|_| drop(remove(&stage)))?;
         remove(&note)?;
         symlink(to, &note).map_err(failed(&note))?;
@@ -242,7 +246,7 @@ fn move_entries(from: &Path, to: &Path, entries: &BTreeSet<PathBuf>, last: &str)
         )));
     }
 
-    // The stage is the record of what is left to do, so each original goes before its copy leaves it.
+    // The staging folder records what is left to do, so each original is removed before its copy leaves that folder.
     let mut staged: Vec<OsString> = match fs::read_dir(&stage) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => listed.and_then(|all| all.map(|entry| Ok(entry?.file_name())).collect()).map_err(failed(&stage))?,
@@ -253,7 +257,7 @@ fn move_entries(from: &Path, to: &Path, entries: &BTreeSet<PathBuf>, last: &str)
         if name == last {
             sync(to)?;
         }
-        // A start that was refused there has left files behind.
+        // Merge instead of renaming, because a start that was refused in the new place may have left files there.
         merge(&stage.join(&name), &to.join(&name)).map_err(failed(&to.join(&name)))?;
     }
     sync(to)?;
@@ -310,7 +314,7 @@ fn is_leaving(dir: &Path, last: &str) -> bool {
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let found = from.symlink_metadata()?;
     if found.is_symlink() {
-        // A relative one would lead elsewhere from its new place.
+        // Make the link absolute, since a relative link would lead elsewhere from its new place.
         symlink(from.canonicalize().or_else(|_| from.read_link())?, to)
     } else if found.is_dir() {
         fs::create_dir(to)?;
@@ -325,7 +329,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes what `copies` has a copy of, and the folders that this leaves empty.
+/// Removes each original that has a copy in `copies`, and the folders that this leaves empty.
 fn remove_originals(copies: &Path, originals: &Path) -> io::Result<()> {
     let Ok(found) = originals.symlink_metadata() else { return Ok(()) };
     if !found.is_dir() {
@@ -339,7 +343,7 @@ fn remove_originals(copies: &Path, originals: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Like a rename, but a folder that exists takes the entries.
+/// Renames `from` to `to` or, if `to` is a folder with content, moves the entries of `from` into it.
 fn merge(from: &Path, to: &Path) -> io::Result<()> {
     let is_empty = || fs::read_dir(to).map(|mut entries| entries.next().is_none());
     if !to.symlink_metadata().is_ok_and(|found| found.is_dir()) || is_empty()? {
@@ -370,7 +374,7 @@ fn moved(entry: &str) -> String {
     format!("{entry}.moved")
 }
 
-/// One that cannot be read counts.
+/// Returns whether a data directory has a journal. An unreadable journal counts too.
 fn has_journal(data: &Path) -> bool {
     !matches!(Journal::id_in(&data_dir::journal(data)), Ok(None))
 }
@@ -379,7 +383,8 @@ fn resolved(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| lexical(path))
 }
 
-/// Without `.` and `..`. Links stay, since whoever renews a certificate may replace one.
+/// Removes `.` and `..` from a path without resolving links, since a program that renews a certificate may replace a
+/// link.
 fn lexical(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();
     for component in path.components() {

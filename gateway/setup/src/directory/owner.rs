@@ -1,4 +1,4 @@
-//! Root's work on the files of a node that runs as another user.
+//! Lets a command that runs as root work on the files of a node that runs as another user.
 
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
@@ -6,10 +6,11 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// If this is root, makes it the owner of a directory, so that the node can use what it writes, even after an interruption.
-/// It can still open every file, such as a root key that only root may read. Programs that it starts cannot.
+/// If the process runs as root, switches to the user who owns `dir`, so that the node can use the files that we write,
+/// even if we are interrupted.
 ///
-/// This holds for the calling thread, and for those that it starts afterwards.
+/// We can still open every file, such as a root key that only root may read, but programs that we start cannot. The
+/// switch applies to the calling thread, and to the threads that it starts afterwards.
 pub fn become_owner(dir: &Path) -> io::Result<()> {
     let found = dir.metadata().ok().filter(|found| found.uid() != 0 && geteuid().is_root());
     let Some(found) = found else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! Where a new node listens.
+//! Chooses the addresses and ports on which a new node listens, avoiding those of other nodes on the machine.
 
 use super::{NodeDir, SetupError};
 use crate::config::NodeConfig;
@@ -34,18 +34,19 @@ pub struct Listening {
 /// Where a new node listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ports {
-    /// For other nodes, `host:port`. `None` if it only dials out.
+    /// The listener for other nodes, as `host:port`. It is `None` if the node only dials out.
     pub peer: Option<String>,
-    /// For Kafka clients, on loopback.
+    /// The port for Kafka clients, on loopback.
     pub kafka: u16,
-    /// For operators, on loopback.
+    /// The HTTP port for operators, on loopback.
     pub http: u16,
     /// Whether it dials through `HTTPS_PROXY` although it has an address.
     pub uses_proxy: bool,
 }
 
 impl Listening {
-    /// Where the node listens for others: on all interfaces, unless its address is of the loopback.
+    /// Returns where the node listens for other nodes. Without `--listen`, that is all interfaces, unless the node's
+    /// address is a loopback address.
     pub fn peer_listener(&self) -> Option<String> {
         let address = self.address.as_deref()?;
         let address = to_dial(address, true)?;
@@ -110,7 +111,8 @@ impl FreePorts {
     }
 }
 
-/// Where to listen in order to be reached as `host`: on all interfaces, unless that is a name of the loopback.
+/// Returns the address to bind in order to be reached as `host`: all interfaces, unless `host` is a loopback name or
+/// address.
 pub(super) fn listener_for(host: &str, port: u16) -> Address {
     let host = match host.parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => host,
@@ -121,7 +123,8 @@ pub(super) fn listener_for(host: &str, port: u16) -> Address {
     Address { host: host.into(), port }
 }
 
-/// The name under which clients reach a node, unless the operator gives one: that in its address, or else the machine's.
+/// Returns the default host name under which clients reach a node: the host in its address, or otherwise the machine's
+/// name.
 pub(super) fn default_host(address: &str) -> String {
     let of_machine = || client_host(std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim()).ok();
     let in_address = crate::config::host_of(address).and_then(|host| client_host(host).ok());

@@ -1,7 +1,7 @@
-//! `waybill secure`: changes a node's directory so that every client needs TLS and a login.
+//! `waybill secure` changes a node's directory so that every client needs TLS and a login.
 //!
-//! It can be repeated, and then changes only what its options ask for. The configuration is written last, so an interrupted run
-//! leaves the node as it was.
+//! It can be repeated, and then changes only what its options ask for. The configuration is written last, so an
+//! interrupted run leaves the node as it was.
 
 use super::administrator::{ClientProperties, Login, MECHANISM};
 use super::ports::{FreePorts, client_host, default_host, listener_for};
@@ -27,11 +27,11 @@ const ADMINISTRATOR: &str = "admin";
 const ANONYMOUS: &str = "User:ANONYMOUS";
 const DENY_BY_DEFAULT: &str = "allow.everyone.if.no.acl.found";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
-/// Relative to the configuration.
+/// The path of the CA's certificate for clients, relative to the configuration.
 pub(super) const CA_FILE: &str = "tls/ca.pem";
 pub(super) const ISSUER_FILE: &str = "tls/issuer.pem";
 const TOKEN_NAME: &str = "http.token";
-/// All permissions but those of others.
+/// A mask that keeps the permissions of owner and group, and removes those of other users.
 const PRIVATE: u32 = 0o770;
 
 /// What the operator has said about TLS and the administrator.
@@ -84,9 +84,9 @@ pub struct Secured {
     pub page: Address,
     /// The administrator's name.
     pub user: String,
-    /// Their password, if this run has made it up.
+    /// The administrator's password, if this run has generated it.
     pub new_password: Option<String>,
-    /// The listeners that needed no login or no TLS.
+    /// The listeners that this run has closed, because they lacked a login or TLS.
     pub closed: Vec<String>,
     /// Whether the organisation has other nodes, which lack the CA that this run has made.
     pub others_lack_ca: bool,
@@ -95,8 +95,8 @@ pub struct Secured {
 }
 
 impl Securing {
-    /// Checks all that was given, and then writes the files. If it `keeps_choices`, what the operator has opened again on a secured
-    /// node stays open.
+    /// Checks all options, and then writes the files. With `keeps_choices`, anything that the operator has reopened on
+    /// an already secured node stays open.
     pub fn apply(&self, dir: &NodeDir, keeps_choices: bool) -> Result<Secured, SetupError> {
         let _lock = NodeDir::lock_known();
         dir.load()?;
@@ -143,13 +143,14 @@ impl Securing {
 
         match (&authority, &after.tls, ca) {
             (Some(authority), ..) => drop(dir.keep_issuer(authority.to_pem().as_bytes())?),
-            // A restored node has the CA, and nothing for its clients.
+            // Write the CA's certificate again, because a restored node has the CA but not the file for its clients.
             (None, Some(TlsConfig::Issuer(file)), _) => dir.write_ca_of(file)?,
             (None, _, Some(ca)) => dir.write(CA_FILE, &ca, Secrecy::Public)?,
             (None, _, None) if matches!(before.tls, Some(TlsConfig::Issuer(_))) => dir.remove_ca()?,
             (None, _, None) => {}
         }
-        // Whoever had the password or the CA's key could read the token too.
+        // Replace the token along with a leaked password or CA key, since anybody who could read those could read the
+        // token too.
         if before.process.http.token_file.is_none() || self.new_password && given.is_none() || self.new_ca {
             dir.make_token()?;
         }
@@ -191,7 +192,8 @@ impl Securing {
 
         let mut free = FreePorts::of_machine();
         free.avoid(before);
-        // An address that the operator has chosen stays, unless it shuts the new host out.
+        // Keep an address that the operator has chosen, unless it is on loopback and clients could not reach the new
+        // host through it.
         let mut place = |earlier: Option<&Address>, given: Option<u16>, first: u16, flag: &str| {
             let port = free.take(given.or(earlier.map(|earlier| earlier.port)), first, flag)?;
             let fitting =
@@ -238,7 +240,8 @@ impl Securing {
         (user, is_new)
     }
 
-    /// Chooses the settings of the certificate, and makes sure that one of the operator's names the host.
+    /// Chooses the settings for the listeners' certificate. If the operator provides the certificate, checks that it is
+    /// valid for `host`.
     fn certificate(
         &self,
         before: &NodeConfig,
@@ -281,8 +284,8 @@ impl NodeDir {
         ClientProperties { server, ca: self.0.join(CA_FILE).canonicalize().ok() }
     }
 
-    /// Writes the administrator's files anew, after the directory has moved or with another password. Does nothing if there are none,
-    /// or if that is another user's.
+    /// Rewrites the administrator's files after the directory has moved, or with a changed password. Does nothing if
+    /// there are no such files, or if `changed` is another user's login.
     pub fn update_administrator(&self, changed: Option<Login>) -> Result<(), SetupError> {
         let Some(known) = self.administrator().filter(|known| changed.as_ref().is_none_or(|it| it.user == known.user))
         else {
@@ -316,7 +319,8 @@ impl NodeDir {
         if path.exists() { fs::remove_file(&path).map_err(failed(&path)) } else { Ok(()) }
     }
 
-    /// Files elsewhere may have other readers on purpose. They, and those that this fails for, are reported as unsafe.
+    /// Removes other users' permissions from the secret files in the node's directory. Files elsewhere are left alone,
+    /// since they may have other readers on purpose. Any file that stays readable is reported as unsafe.
     fn hide_secrets(&self, config: &NodeConfig) {
         let Ok(dir) = self.0.canonicalize() else { return };
         let files = config.process.files_with_secrets().into_iter().filter_map(|file| file.canonicalize().ok());
@@ -331,14 +335,14 @@ impl NodeDir {
 fn read_password(file: &Path) -> Result<String, SetupError> {
     let text = text_file::read(file).map_err(failed(file))?;
     let password = text.trim_end_matches(['\r', '\n']);
-    // A properties file cannot carry those.
+    // A properties file cannot hold control characters, or spaces at either end of a value.
     if password.is_empty() || password.trim() != password || password.contains(char::is_control) {
         return Err(refused(file)("it must have the password on one line, without a space at either end".into()));
     }
     Ok(password.to_owned())
 }
 
-/// Only certificates are copied, since everybody can read the copy.
+/// Reads only the certificates from a CA's file, so that no key ends up in the copy, which everybody can read.
 fn read_ca(file: &Path) -> Result<Vec<u8>, SetupError> {
     let certificates = keystore::authorities(file).map_err(refused(file))?;
     Ok(certificates.iter().map(crate::credentials::listeners::pem).collect::<String>().into_bytes())

@@ -1,7 +1,7 @@
-//! A node as a service of systemd, with a daily backup.
+//! Installs a node as a systemd service, with a daily backup.
 //!
-//! The node's unit comes with the package. What depends on this machine is written here: a drop-in with the folders that the
-//! node may write to, and the units of the backup.
+//! The node's unit comes with the package. This module writes the parts that depend on the machine: a drop-in that
+//! lists the folders to which the node may write, and the backup's units.
 
 use super::{NodeDir, SetupError, failed};
 use crate::config::{KEY_COMMAND, NamedPath, Purpose, SERVICE_DIR, setting_in, variables_file};
@@ -21,9 +21,11 @@ const USER: &str = "waybill";
 const UNITS: &str = "/etc/systemd/system";
 /// What `ProtectHome` and `PrivateTmp` hide from the units.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
-/// A node that has joined through a proxy goes on needing it.
+/// The variables that are copied into the service's environment, because a node that has joined through a proxy still
+/// needs it afterwards.
 const PROXY_VARIABLES: [&str; 6] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy"];
-/// A new node is ready only when the others are there, which may take days.
+/// How long to wait for the service to become ready. The wait is limited, because a new node is ready only once the
+/// other nodes are there, which may take days.
 const START_WAIT: Duration = Duration::from_secs(60);
 const HEADER: &str =
     "# Written by `waybill install`, which replaces this file. Make your own changes with `systemctl edit`.\n";
@@ -42,12 +44,12 @@ pub struct Account {
 }
 
 impl Service {
-    /// The one with this name, which must fit into a unit's.
+    /// Returns the service with this name, which must be valid as part of a unit's name.
     pub fn named(name: Option<String>) -> Self {
         Service { name }
     }
 
-    /// The one whose directory this is.
+    /// Returns the service that uses this directory, if it is a service's directory.
     pub fn of(dir: &NodeDir) -> Option<Self> {
         let path = std::path::absolute(&dir.0).ok()?.components().collect::<PathBuf>();
         match path.to_str()?.strip_prefix(SERVICE_DIR)? {
@@ -115,7 +117,7 @@ impl Service {
                 self.unit()
             ));
         }
-        // The archive creates no user.
+        // Create the user if necessary, since an installation from the release archive has not done so.
         if run("id", &[USER]).is_err() {
             run(
                 "useradd",
@@ -144,8 +146,10 @@ impl Service {
         if reasons.is_empty() { Ok(()) } else { Err(SetupError::Refused(reasons.join("\n") + "\nNothing was changed")) }
     }
 
-    /// Fails unless root can trust a node's configuration, which becomes root's: its key command is then run by root. The service
-    /// owns its directory, so it can put another file in the place of root's.
+    /// Fails unless root can trust the node's configuration.
+    ///
+    /// The file is about to belong to root, and root will then run its key command. The service owns its directory, so
+    /// it could have replaced root's file with one of its own.
     pub fn check_configuration(&self, dir: &NodeDir) -> Result<(), SetupError> {
         let config = dir.config();
         let owners = [config.symlink_metadata(), config.metadata()].map(|found| found.map(|found| found.uid()).ok());
@@ -164,7 +168,8 @@ impl Service {
         )))
     }
 
-    /// Gives the node's files to the stopped service, and lets it write to its folders. Returns what it still cannot use.
+    /// Gives the node's files to the stopped service, and allows it to write to its folders. Returns the paths in
+    /// `outside` that the service still cannot use.
     pub fn set_up(&self, account: Account, data: &Path, outside: &[NamedPath]) -> Result<Vec<NamedPath>, SetupError> {
         let dir = NodeDir::new(self.dir());
         fs::create_dir_all(data).map_err(failed(data))?;
@@ -194,7 +199,7 @@ impl Service {
         }
         let writable = writable(outside).into_iter().map(|folder| word(&format!("-{}", folder.display())));
         let mut lines: String = writable.map(|folder| format!("ReadWritePaths={folder}\n")).collect();
-        // With it, a source sees whether another user's file is still open.
+        // This capability lets a source see whether another user's file is still open.
         if outside.iter().any(|named| named.setting.starts_with("source.") && named.purpose == Purpose::Folder) {
             lines += "AmbientCapabilities=CAP_LEASE\n";
         }
@@ -219,8 +224,8 @@ impl Service {
         Ok(outside.iter().filter(|named| !is_usable(named)).cloned().collect())
     }
 
-    /// Writes the units of a daily backup into a bucket, or into a folder with an absolute path. One that `has_backup` already is
-    /// given to the service.
+    /// Writes and enables the units of a daily backup into a bucket, or into a folder with an absolute path. The folder
+    /// is given to the service's user if it is empty, or if `has_backup` says that it already holds a backup.
     pub fn set_up_backup(&self, account: Account, destination: &str, has_backup: bool) -> Result<(), SetupError> {
         let unit = self.backup_unit();
         let node = self.unit();
@@ -229,9 +234,10 @@ impl Service {
         if folder.is_absolute() {
             let give = || {
                 fs::create_dir_all(folder)?;
-                // Anything else there belongs to somebody, and the first backup shows whether the service can write beside it.
+                // A folder with other content belongs to somebody else, so leave its owner alone. The first backup will
+                // show whether the service can write there.
                 if is_unused(folder)? || has_backup {
-                    // A network drive may refuse that, and let the service write all the same.
+                    // A network drive may refuse the change of owner, and still let the service write.
                     let _ = account.own(&folder.canonicalize()?);
                 }
                 Ok(())
@@ -281,7 +287,7 @@ impl Service {
         let unit = self.unit();
         run("systemctl", &["daemon-reload"])?;
         run("systemctl", &["enable", &unit])?;
-        // It fails for a unit that has not failed and is not loaded.
+        // Ignore the result: `reset-failed` fails for a unit that has not failed and is not loaded.
         let _ = run("systemctl", &["reset-failed", &unit]);
         run("systemctl", &["start", "--no-block", &unit])?;
         let deadline = Instant::now() + START_WAIT;
@@ -324,7 +330,7 @@ impl Service {
 }
 
 impl Account {
-    /// Follows no link.
+    /// Gives a file, or a folder with all its content, to this account, without following links.
     fn own(self, path: &Path) -> io::Result<()> {
         if path.symlink_metadata()?.is_dir() {
             fs::read_dir(path)?.try_for_each(|entry| self.own(&entry?.path()))?;
@@ -332,7 +338,8 @@ impl Account {
         lchown(path, Some(self.user), Some(self.group))
     }
 
-    /// Asks `test`, with all the groups of the user if `runuser` is there to set them.
+    /// Runs `test` to see whether the account may access a path. All of the user's groups count if `runuser` is
+    /// available to set them.
     fn may(self, flag: &str, path: &Path) -> bool {
         let arguments = [OsStr::new(flag), path.as_os_str()];
         let with_groups = Command::new("runuser").args(["-u", USER, "--", "test"]).args(arguments).status();
@@ -347,8 +354,10 @@ fn is_unused(folder: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(folder)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
 }
 
-/// The folders in which the service may write. Each becomes a mount, and no file can be renamed from one mount to another, so
-/// the folders of one source or sink are reached through the folder that they have in common.
+/// Returns the folders in which the service may write.
+///
+/// systemd makes each of them a mount, and a file cannot be renamed from one mount to another. The folders of one
+/// source or sink are therefore replaced by their common ancestor.
 fn writable(outside: &[NamedPath]) -> BTreeSet<&Path> {
     let mut of_tables = BTreeMap::<_, Vec<&Path>>::new();
     for named in outside.iter().filter(|named| matches!(named.purpose, Purpose::Folder | Purpose::State)) {
@@ -397,7 +406,7 @@ fn write(path: &Path, text: &str, readers: Readers) -> Result<(), SetupError> {
     fs::create_dir_all(folder).and_then(|()| files::replace(path, text.as_bytes(), readers)).map_err(failed(path))
 }
 
-/// One word in a unit file (systemd.syntax(7)), in which no specifier is expanded.
+/// Quotes text as one word in a unit file (systemd.syntax(7)), so that no specifier in it is expanded.
 fn word(text: &str) -> String {
     format!("\"{}\"", escaped(text).replace('%', "%%"))
 }

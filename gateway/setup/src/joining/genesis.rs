@@ -1,4 +1,6 @@
-//! The genesis with all changes that this node's system ledger has.
+//! Tracks the genesis together with all network changes on this node's system ledger.
+//!
+//! Guests get it when they join, and the node can keep its genesis file up to date with it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use waybill_storage::files::{self, Readers};
 use waybill_tasks::blocking;
 use waybill_types::OrgId;
 
-/// After a failure to write the file.
+/// The pause after a failed attempt to update the genesis file.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 pub(super) struct Current {
@@ -19,12 +21,12 @@ pub(super) struct Current {
 }
 
 impl Current {
-    /// The file's own changes are left out: the network may not have taken them.
+    /// Starts from the file's genesis without the file's changes, because the network may not have accepted them.
     pub fn new(file: &Agreement, node: Node) -> Self {
         Current { node, agreement: Mutex::new(Arc::new(file.unchanged())) }
     }
 
-    /// Reads the system ledger if the network has changed since the last call.
+    /// Returns the current agreement. The system ledger is read only if the network has changed since the last call.
     pub async fn agreement(&self) -> Result<Arc<Agreement>, String> {
         let mut known = self.agreement.lock().await;
         let global = self.node.global().clone();
@@ -32,7 +34,8 @@ impl Current {
             let mut next = Agreement::clone(&known);
             let read = blocking(move || {
                 let changes = global.network_changes().map_err(|error| error.to_string())?;
-                // A hidden member hears of an organisation's earlier changes when it meets it.
+                // A hidden member learns of an organisation's earlier changes only when it first meets that
+                // organisation. The known changes may then no longer be a prefix of the ledger's, so start again.
                 if changes.len() < next.changes().len()
                     || !next.changes().iter().zip(&changes).all(|(ours, new)| is_same_change(ours, new))
                 {
@@ -47,7 +50,7 @@ impl Current {
         Ok(known.clone())
     }
 
-    /// The same with only the changes that an organisation may know. It need not have joined.
+    /// Like `agreement`, but with only the changes that `org` may know of. The organisation need not have joined yet.
     pub async fn shown_to(&self, org: &OrgId) -> Result<Arc<Agreement>, String> {
         let global = self.node.global().clone();
         let org = org.clone();
@@ -91,10 +94,11 @@ impl Current {
     }
 }
 
-/// What the file has been brought up to.
+/// The state that was last written to the genesis file.
 struct Written {
     agreement: Arc<Agreement>,
-    /// The file's text, if it has nothing else. That is a megabyte with a thousand members.
+    /// The agreement as JSON, which is the file's text unless somebody has added to the file. It is cached because it
+    /// reaches a megabyte with a thousand members.
     text: String,
 }
 
@@ -103,7 +107,7 @@ fn update(file: &Path, before: Option<Written>, agreement: Arc<Agreement>) -> Re
         Some(before) => agreement.to_json_after(&before.agreement, &before.text),
         None => agreement.to_json(),
     };
-    // Usually nobody has touched the file, and its signatures need not all be verified again.
+    // If nobody has touched the file, which is usual, replace it without verifying all its signatures again.
     if before.is_some_and(|before| std::fs::read(file).is_ok_and(|found| found == before.text.as_bytes())) {
         files::replace(file, text.as_bytes(), Readers::All).map_err(|error| error.to_string())?;
     } else {
@@ -112,7 +116,8 @@ fn update(file: &Path, before: Option<Written>, agreement: Arc<Agreement>) -> Re
     Ok(Written { agreement, text })
 }
 
-/// Keeps a change that an operator is collecting signatures for in the file, as `waybill network sync` does.
+/// Adds the network's changes to the file as `waybill network sync` does, keeping any change for which an operator is
+/// collecting signatures there.
 fn merge(file: &Path, current: &Agreement) -> Result<(), String> {
     let mut found = Agreement::load(file).map_err(|error| error.to_string())?;
     let same = found.changes().iter().zip(current.changes()).take_while(|(left, right)| is_same_change(left, right));

@@ -1,6 +1,6 @@
-//! The guest's side: makes a node's directory from a code.
+//! The guest's side of an invitation, which turns a code into a node's directory.
 //!
-//! All that it must remember is its keys, so it may be interrupted anywhere and started again.
+//! The guest's only state is its keys, so it may be interrupted at any point and started again.
 
 use super::wire::{self, INVITER_BYTES_MAX};
 use crate::config::Heritage;
@@ -28,10 +28,11 @@ use waybill_types::{Digest, NetworkId, NodeEntry, OrganisationNodes};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
 const TALK_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause between two talks grows from the first to the second.
+/// The first and the longest pause between two connections to the inviter.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 
-/// An inviter of release 0.3 sends no settings, and closes the connection as if it had broken. So a further node asks this often.
+/// How many times a further node of an organisation asks for the inviter's settings. It must give up eventually,
+/// because an inviter of release 0.3 sends none, and closes the connection as if it had broken.
 const HERITAGE_ATTEMPTS: u32 = 3;
 
 /// Why a guest has not joined.
@@ -62,7 +63,7 @@ pub enum JoinError {
         "this machine's clock is {seconds} s {relation} the inviter's: set the one that is wrong, and repeat the command"
     )]
     Clock {
-        /// By how much.
+        /// The difference between the clocks, in seconds.
         seconds: u64,
         /// `behind` or `ahead of`.
         relation: &'static str,
@@ -84,30 +85,30 @@ pub enum JoinError {
     Credentials(#[from] CredentialsError),
 }
 
-/// What the operator is told meanwhile.
+/// A step of joining that is reported to the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// The inviter has proved itself.
+    /// The inviter has proved that it is the node that made the code.
     Invited(Invitation, Words),
-    /// Others must approve, and see these words.
+    /// The change has been proposed. The organisations that must approve it see these words.
     Proposed(Words),
-    /// What it waits for.
+    /// The guest is waiting, for the reason in this text.
     Waiting(String),
 }
 
 /// A node that has joined.
 pub struct Joined {
-    /// Its network.
+    /// The network's signed genesis, with its changes.
     pub agreement: Agreement,
-    /// Its entry there.
+    /// The node's entry in the network.
     pub node: NodeEntry,
     /// Where it listens.
     pub ports: Ports,
-    /// What it has taken over, if it is a further node of its organisation and the inviter has sent its settings.
+    /// What the node has inherited, if it is a further node of its organisation and the inviter has sent its settings.
     pub further: Option<Further>,
 }
 
-/// The inviter's side of one connection.
+/// What the inviter has sent on one connection.
 struct Talked {
     network: NetworkId,
     answer: Answer,
@@ -116,20 +117,21 @@ struct Talked {
 
 /// One attempt to join.
 pub struct Guest {
-    /// The invitation.
+    /// The invitation code, which has the inviter's address and pins its node.
     pub code: Code,
     /// Where the node is made.
     pub dir: NodeDir,
-    /// Its address and ports.
+    /// The new node's address and ports.
     pub listening: Listening,
-    /// The name under which clients reach a further node, if not that in its address.
+    /// The host name under which clients reach a further node, if it differs from the host in the node's address.
     pub host: Option<String>,
-    /// Whether the inviter is to try that address first.
+    /// Whether the inviter should first check that it can reach the node's address.
     pub checks_address: bool,
 }
 
 impl Guest {
-    /// Waits for as long as the approvals take. `tell` gets each step, perhaps more than once.
+    /// Joins the network, waiting for as long as the approvals take. `tell` is called for each step, possibly more than
+    /// once.
     pub async fn join(&self, tell: &mut dyn FnMut(Progress)) -> Result<Joined, JoinError> {
         self.dir.check_unfinished()?;
         self.listening.choose()?;
@@ -155,7 +157,8 @@ impl Guest {
                         is_waiting = true;
                     }
                     Answer::Open { .. } => {}
-                    // `check_unfinished` has made sure that they have never run.
+                    // Delete the keys, so that new ones get another number. That is safe, because `check_unfinished`
+                    // has made sure that no node has run with them.
                     Answer::NumberTaken => files::remove_dir(&self.dir.keys())
                         .map_err(|source| CredentialsError::File { path: self.dir.keys(), source })?,
                     Answer::Later(reason) => tell(Progress::Waiting(format!("waiting: {}", plain(&reason)))),
@@ -173,7 +176,8 @@ impl Guest {
         }
     }
 
-    /// One connection. `None` if it has made the keys, which the next one proves.
+    /// Holds one conversation with the inviter. Returns `None` if it has only just created the keys, because the guest
+    /// proves that it owns them when it opens the next connection.
     async fn talk(&self, tell: &mut dyn FnMut(Progress)) -> Result<Option<Talked>, JoinError> {
         let keys = NodeKeys::find(&self.dir.keys())?;
         let (mut stream, session, welcome) = self.greet(keys.as_ref()).await?;
@@ -232,7 +236,7 @@ impl Guest {
         }
     }
 
-    /// Makes the keys that are missing.
+    /// Builds the application to join, and creates any keys that are missing.
     fn application(&self, agreement: &Agreement, invitation: &Invitation) -> Result<Application, JoinError> {
         let roster = agreement.roster();
         let Invitation { org, role, .. } = invitation;
@@ -280,7 +284,7 @@ impl Guest {
             }
             (certificate, _) => keys.certify(certificate.unwrap_or_default())?,
         }
-        // The address that was approved counts, whatever this run of the command was given.
+        // Use the address that was approved, even if this run of the command was given another.
         let address = Some(node.peer_address.clone()).filter(|address| !address.is_empty());
         let has_proxy = ["HTTPS_PROXY", "https_proxy"].into_iter().filter_map(env::var_os).any(|url| !url.is_empty());
         let _lock = NodeDir::lock_known();
@@ -296,13 +300,14 @@ impl Guest {
         let roster = agreement.roster();
         let network = agreement.genesis.network_id();
         let inviter = roster.members().iter().find(|member| Pin::new(network, &member.key) == self.code.pin);
-        // The core is accepted anyway.
+        // Record the inviter only if it is a member, since the core's grants are accepted anyway.
         let inviter = inviter.map(|member| &member.org).filter(|inviter| **inviter != org && !roster.is_core(inviter));
         self.dir.finish(&agreement, &ports, Beginning::Guest { inviter })?;
         Ok(Joined { agreement, node, ports, further: None })
     }
 
-    /// Our node among those that the inviter names for our organisation. They must have our keys.
+    /// Finds our node among those that the inviter lists for our organisation. Fails unless the inviter has used our
+    /// node's key and our root.
     fn own_among(
         &self,
         nodes: &[NodeEntry],
@@ -353,7 +358,8 @@ fn check_clock(inviter_ms: u64) -> Result<(), JoinError> {
     if offset_ms > CLOCK_OFFSET_MS_MAX { Err(JoinError::Clock { seconds, relation }) } else { Ok(()) }
 }
 
-/// Answers every connection with the token, which means nothing to anybody but the inviter.
+/// Answers every connection with the session's token, by which the inviter checks our address. The token means nothing
+/// to anybody else.
 async fn show_token(listener: Option<TcpListener>, token: Digest) -> Infallible {
     while let Some(listener) = &listener
         && let Ok((mut socket, _)) = listener.accept().await

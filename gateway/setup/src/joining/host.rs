@@ -1,4 +1,4 @@
-//! The inviter's side: answers a guest, and proposes the change that brings it in.
+//! The inviter's side of an invitation, which answers a guest and proposes the network change that admits it.
 
 use super::genesis::Current;
 use super::wire::{self, GUEST_BYTES_MAX};
@@ -23,7 +23,7 @@ use waybill_types::address::to_dial;
 use waybill_types::calendar::utc;
 use waybill_types::{Digest, NetworkChange, NodeEntry, NodeId, OrgId, PublicKey};
 
-/// For a whole talk.
+/// The time limit for a whole conversation with a guest.
 const TALK_TIMEOUT: Duration = Duration::from_secs(45);
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long an answer waits for a signed change to come into force.
@@ -35,7 +35,8 @@ pub(super) struct Host {
     pub current: Arc<Current>,
     /// Where the organisation's root is, unless it is offline.
     pub root: Option<PathBuf>,
-    /// The configuration that the organisation's further nodes inherit. A separate connector has none for them.
+    /// The configuration file that the organisation's further nodes inherit. It is `None` in a separate connector
+    /// process.
     pub config_file: Option<PathBuf>,
 }
 
@@ -86,7 +87,8 @@ impl Host {
         send_heritage(&mut stream, self.heritage(&issued, &answer).await).await
     }
 
-    /// Our settings, for a guest that has proved to be a node of our organisation. They have secrets.
+    /// Returns our settings, but only for a guest that has been admitted as a node of our own organisation, because
+    /// they contain secrets.
     async fn heritage(&self, issued: &Issued, answer: &Answer) -> Option<Heritage> {
         let is_ours = issued.invitation.org == self.broker.ledgers.org && matches!(answer, Answer::Admitted { .. });
         let file = self.config_file.clone().filter(|_| is_ours)?;
@@ -94,7 +96,8 @@ impl Host {
         read.inspect_err(|mistakes| tracing::error!(%mistakes, "a further node cannot inherit the settings")).ok()
     }
 
-    /// How things stand for a guest that has the code.
+    /// Returns the first answer to a guest that has the code, which depends on whether the code is open, expired,
+    /// withdrawn or used.
     async fn standing(&self, issued: &Issued, has_key: impl Fn(&PublicKey) -> bool) -> Answer {
         let inviter = &self.broker.ledgers.org;
         let expires_ms = issued.invitation.expires_ms;
@@ -121,7 +124,8 @@ impl Host {
     async fn outcome(&self, guest: &OrgId, node: NodeId, key: PublicKey, change: Digest) -> Answer {
         let proposals = &self.broker.proposals;
         let ledgers = &self.broker.ledgers;
-        // In this order, or a change that comes into force in between would seem to have vanished.
+        // Read the proposals before the roster, or a change that comes into force between the two reads would seem to
+        // have vanished.
         let all = proposals.all();
         let roster = ledgers.system().roster().clone();
         let its = all.into_iter().filter(|filed| roster.to_sign(&filed.proposal.change) == change);
@@ -168,7 +172,8 @@ impl Host {
         }
     }
 
-    /// Uses the code up, and proposes the guest. Until then nothing is changed.
+    /// Checks an application, marks the code as used, and proposes the guest. Nothing is changed until the checks have
+    /// passed.
     async fn take(
         &self,
         issued: &Issued,
@@ -183,7 +188,7 @@ impl Host {
             Application::Organisation { change, .. } => change.part.nodes.first().map(|node| node.key),
             Application::Node { node, .. } => Some(node.key),
         };
-        // First, since the other answers could tell whose key it is.
+        // Check this first, since the other refusals could reveal whose key it is.
         if key.is_some_and(|key| !has_key(&key)) {
             return Err(Answer::Refused("the node's key is not yours".into()));
         }
@@ -202,7 +207,7 @@ impl Host {
         invitations.take(issued, usage).map_err(|error| Answer::Later(error.to_string()))?;
         let id = proposals.propose(change, admission).map_err(|error| Answer::Later(error.to_string()))?;
         if invitations.find(&issued.invitation.key).is_none_or(|now| now.usage != usage) {
-            // It was withdrawn a moment before there was a proposal to withdraw with it.
+            // The code was withdrawn just before the proposal existed, so the withdrawal could not cancel it.
             proposals.decline(&id).map_err(|error| Answer::Later(error.to_string()))?;
         }
         if issued.is_signed {
@@ -212,7 +217,8 @@ impl Host {
         Ok(self.outcome(&node.org, node.id, node.key, signed).await)
     }
 
-    /// Checks that a guest asks for exactly what it is invited to, since the root may sign it unseen.
+    /// Checks that a guest asks for exactly what its invitation offers, since the root may sign the change without an
+    /// operator seeing it.
     fn fit(&self, roster: &Roster, invitation: &Invitation, application: Application) -> Result<Fitting, Answer> {
         let ledgers = &self.broker.ledgers;
         let org = &invitation.org;
@@ -234,7 +240,8 @@ impl Host {
                 let ours =
                     roster.part(org).zip(roster.role(org)).filter(|_| *org == ledgers.org && tls_key.len() == 65);
                 let (mut part, role) = ours.map(|(part, role)| (part.clone(), role)).ok_or_else(misfit)?;
-                // An organisation's changes are numbered, so the second of two would have to be signed again.
+                // Admit one node at a time: an organisation's changes are numbered, so the second of two pending
+                // changes would have to be signed again.
                 if let Some(other) = self
                     .broker
                     .proposals
@@ -260,7 +267,8 @@ impl Host {
         }
     }
 
-    /// Approves for our organisation, if its root is here. It is read each time, so taking it away has effect at once.
+    /// Approves the change for our organisation, if its root is online. The root is read from disk each time, so taking
+    /// it offline has effect at once.
     async fn sign(&self, id: &Digest, roster: Arc<Roster>) {
         let proposals = &self.broker.proposals;
         let pending = proposals.pending().into_iter().find(|pending| pending.filed.id == *id && pending.needs_us);
@@ -279,7 +287,8 @@ impl Host {
     }
 }
 
-/// It follows the last answer, where guests of release 0.3 have stopped reading.
+/// Sends the settings that a further node inherits. They follow the last answer, so guests of release 0.3, which stop
+/// reading there, are not disturbed.
 async fn send_heritage(stream: &mut TlsStream<TcpStream>, heritage: Option<Heritage>) -> io::Result<()> {
     match heritage {
         Some(heritage) => wire::send(stream, &heritage).await,
@@ -287,7 +296,7 @@ async fn send_heritage(stream: &mut TlsStream<TcpStream>, heritage: Option<Herit
     }
 }
 
-/// Whether the guest answers at its address. Nothing is sent there.
+/// Checks that the guest answers at its address with the session's token. Nothing is sent to that address.
 async fn check_address(address: &str, route: Route, token: Digest) -> Result<(), String> {
     let mut socket = dial(address, route, ADDRESS_TIMEOUT).await.map_err(|error| error.to_string())?;
     let mut found = [0; 32];

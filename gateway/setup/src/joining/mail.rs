@@ -1,28 +1,31 @@
-//! Finds an invitation's code in a pasted mail.
+//! Finds an invitation code in a pasted mail.
 //!
-//! A code has no mark at its end, and mail programs wrap and quote it. So each word after its beginning is tried as the last, and the
-//! checksum decides. The mail is read both as it is and as quoted-printable (RFC 2045, 6.7), since a paste has no headers that say which.
+//! A code has no end marker, and mail programs wrap and quote it. Each word after the code's beginning is therefore
+//! tried as its last, and the checksum decides. The mail is read both literally and as quoted-printable (RFC 2045,
+//! 6.7), since pasted text has no headers that name its encoding.
 
 use waybill_identity::invitation::{Code, CodeError};
 
 const PREFIX: &str = "waybill";
-/// The letters and digits of a code with the longest host name.
+/// The most letters and digits that a code can have, which it reaches with the longest host name.
 const CODE_CHARS_MAX: usize = 520;
-/// A word that begins like a code and is shorter, such as `waybill2027`, is taken for prose.
+/// The shortest word that counts as a damaged code. A shorter word that begins like a code, such as `waybill2027`, is
+/// treated as prose.
 const DAMAGED_CHARS_MIN: usize = 16;
 
 /// Why a text gives no code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MailError {
-    /// It has none that is whole.
+    /// The text has no complete code.
     #[error(transparent)]
     Code(#[from] CodeError),
-    /// A thread may quote an earlier invitation, or one for somebody else.
+    /// The text has several different codes. A mail thread may quote an earlier invitation, or one for somebody else.
     #[error("this text has {0} different invitation codes: give only the part with yours")]
     Several(usize),
 }
 
-/// The one code in a mail, however often that has it. The mail may have any encoding of which ASCII is a part.
+/// Returns the only code in a mail, which may repeat it any number of times. The mail may have any encoding that is a
+/// superset of ASCII.
 pub fn find_code(mail: &[u8]) -> Result<Code, MailError> {
     let readings = [words(mail), words(&unescaped(mail))];
     let mut codes = Vec::new();
@@ -74,13 +77,14 @@ fn codes_in(words: &[String]) -> Vec<Code> {
         let later = &ends[ends.partition_point(|end| *end <= start + PREFIX.len())..];
         let tried =
             later.iter().take_while(|end| **end <= start + CODE_CHARS_MAX).map(|end| letters[start..*end].parse());
-        // Without the version after the prefix, no further word helps.
+        // Stop at any error other than damage: if the version after the prefix is wrong, adding words cannot help.
         tried.take_while(|parsed| matches!(parsed, Ok(_) | Err(CodeError::Damaged))).find_map(Result::ok)
     };
     letters.match_indices(PREFIX).filter_map(code_at).collect()
 }
 
-/// Whether another code begins somewhere and is not whole. It may be the one that is meant, above a quoted older one.
+/// Returns whether the text also has the damaged beginning of another code. That may be the intended code, above a
+/// quoted older one.
 fn has_damaged_beside(words: &[String], found: &Code) -> bool {
     let whole = found.to_string();
     let is_of_another = |word: &str| {
@@ -88,7 +92,7 @@ fn has_damaged_beside(words: &[String], found: &Code) -> bool {
             word.strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with(|it: char| it.is_ascii_digit()));
         has_version && word.len() >= DAMAGED_CHARS_MIN && !whole.starts_with(word) && !word.starts_with(&whole)
     };
-    // Letters that look alike are read as the same, so a whole code can be spelt otherwise.
+    // The parser treats look-alike characters as equal, so a valid code may be spelt differently from `found`.
     let is_whole = |at: usize| {
         let mut letters = String::new();
         let mut longer = words[at..].iter().map_while(|word| {
@@ -100,7 +104,8 @@ fn has_damaged_beside(words: &[String], found: &Code) -> bool {
     (0..words.len()).any(|at| is_of_another(&words[at]) && !is_whole(at))
 }
 
-/// "Waybill is" would parse as a damaged code, so only a word that looks like one counts.
+/// Explains why no code was found. Only a word that looks like a code is considered, because prose such as "Waybill is"
+/// would parse as a damaged one.
 fn why_none(words: &[String]) -> CodeError {
     let looks_like_code = |word: &&String| {
         let after = word.strip_prefix(PREFIX).and_then(|rest| rest.chars().next());

@@ -1,11 +1,12 @@
-//! Both sides of an [invitation](waybill_identity::invitation), and the genesis file that follows the network.
+//! Implements both sides of an [invitation](waybill_identity::invitation), and keeps the genesis file up to date with
+//! the network.
 //!
-//! | module | holds |
+//! | Module | Purpose |
 //! |---|---|
-//! | `host` | the inviter's node: answers guests, and signs for them while the root is at hand |
-//! | `guest` | `waybill join` |
-//! | `wire` | TLS and frames between them |
-//! | `genesis` | the genesis with all changes that are in force |
+//! | `host` | Answers guests at the inviter's node, and signs for them while the root is online |
+//! | `guest` | Implements `waybill join` |
+//! | `wire` | Provides the TLS connection and the frames between the two |
+//! | `genesis` | Tracks the genesis with all changes that are in force |
 
 mod genesis;
 mod guest;

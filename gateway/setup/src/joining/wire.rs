@@ -1,7 +1,8 @@
-//! TLS and frames between guest and inviter.
+//! The TLS connection and the message frames between a guest and its inviter.
 //!
-//! The certificate means nothing: the inviter makes one up, and the guest takes any. They prove themselves inside the session, so
-//! neither a renewed certificate nor a wrong clock gets in the way, and a stranger learns no name.
+//! The TLS certificate authenticates nothing: the inviter generates a throw-away one, and the guest accepts any. Both
+//! sides prove their identity inside the session instead. A renewed certificate or a wrong clock therefore cannot break
+//! the handshake, and a stranger who connects learns no names.
 
 use bytes::Bytes;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -50,14 +51,15 @@ pub async fn connect(alpn: &[u8], host: &str, socket: TcpStream) -> io::Result<T
     }
 }
 
-/// Sends a message behind its length.
+/// Sends a message, prefixed with its length.
 pub async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Codec) -> io::Result<()> {
     let frame = message.to_bytes().to_bytes();
     stream.write_all(&frame).await?;
     stream.flush().await
 }
 
-/// Memory grows with the bytes that arrive, not with the length that is announced.
+/// Receives a length-prefixed message. The buffer grows as bytes arrive, so a peer cannot make us allocate memory
+/// merely by announcing a length.
 pub async fn receive<T: Codec>(stream: &mut (impl AsyncRead + Unpin), bytes_max: u32) -> io::Result<T> {
     let length = stream.read_u32().await?;
     let mut bytes = Vec::new();

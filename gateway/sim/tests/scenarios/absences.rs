@@ -1,4 +1,4 @@
-//! Nodes are stopped, killed or silent, and the others go on.
+//! Tests that the other nodes keep working while some are stopped, killed or silent.
 
 use crate::common::{
     ACKS_ALL, BY_NETWORK, assert_has, assert_lacks, audits_agree, global_metric, holds, refused, settle_with_receipts,

@@ -1,5 +1,6 @@
-//! A receipt archive takes what consumers got from whichever of the organisation's nodes has it, and says so if it has
-//! to go on without.
+//! Tests that a receipt archive gets delivered batches from whichever of the organisation's nodes has them.
+//!
+//! If the archive has to continue without a batch, it must say so.
 
 use crate::common::{COMPACTED_AT_ONCE, assert_lacks, holds, trade};
 use crate::owed_receipts::{AT_ONCE, PARTIES_ONLY, SETTLED, VALUE};

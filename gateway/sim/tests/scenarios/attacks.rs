@@ -1,7 +1,7 @@
-//! initech, which has a replica of every partition, attacks the exchange between acme and globex. Each attack fails, and no honest
-//! organisation is accused.
+//! Tests attacks by initech on the exchange between acme and globex.
 //!
-//! globex has its connector beside the storage. `transactions.rs` has the other way to freeze a topic: an open transaction.
+//! Initech has a replica of every partition, and globex has a separate connector. Each attack must fail, and no honest
+//! organisation may be accused. `transactions.rs` tests the other way to freeze a topic, which is an open transaction.
 
 use crate::common::{ACKS_ALL, BY_NETWORK, LAZY, assert_has, assert_lacks, holds};
 use std::fs;

@@ -1,4 +1,4 @@
-//! A founder is restored while a member is off that knows more than the backup.
+//! Tests restoring a founder while a member that knows more than the backup is offline.
 
 use std::time::Duration;
 

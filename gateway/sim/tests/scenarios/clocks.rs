@@ -1,4 +1,4 @@
-//! Clocks that are wrong, and years that pass.
+//! Tests wrong clocks, and the passing of years.
 
 use std::time::Duration;
 

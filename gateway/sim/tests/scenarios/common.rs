@@ -1,4 +1,4 @@
-//! Settings and steps that several subjects share.
+//! Provides the settings and steps that several groups of scenarios share.
 
 use kafka_protocol::ResponseError;
 use serde_json::Value;

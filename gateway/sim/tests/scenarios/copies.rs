@@ -1,4 +1,4 @@
-//! What producers and operators are told when there are too few copies of a batch.
+//! Tests what producers and operators are told when there are too few copies of a batch.
 
 use crate::common::{ACKS_ALL, BY_NETWORK, LAZY, assert_has, refused};
 use kafka_protocol::ResponseError::NotEnoughReplicas;

@@ -1,6 +1,7 @@
-//! What a record costs its sender and its reader, beyond what they do while idle. The bounds leave room for other seeds.
+//! Tests how much work a record costs its sender and its reader, beyond their work when idle.
 //!
-//! Syncs include two for each flush of a connector's notes, which sled does without.
+//! The bounds leave room for other seeds. The count of syncs includes two for each flush of a connector's notes, which
+//! the simulator's stand-in for sled makes and sled itself does not.
 
 use std::time::Duration;
 use waybill_sim::{Sim, Work, scenario};

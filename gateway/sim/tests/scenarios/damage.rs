@@ -1,4 +1,4 @@
-//! Damage to files that may have the only copy of something.
+//! Tests damage to files that may hold the only copy of something.
 
 use std::time::Duration;
 

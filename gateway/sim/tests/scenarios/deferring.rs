@@ -1,4 +1,6 @@
-//! Under a steady flow, evidence waits for up to 25 seconds. Whoever needs it earlier gets it, and no accident loses it.
+//! Tests evidence that is deferred under a steady flow, for up to 25 seconds.
+//!
+//! Any operation that needs the evidence earlier must get it, and no failure may lose it.
 
 use crate::common::{BY_NETWORK, assert_has, holds};
 use std::time::Duration;

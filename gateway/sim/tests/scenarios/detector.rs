@@ -1,4 +1,4 @@
-//! The detector of an organisation with two gateways and a connector beside the storage.
+//! Tests the detector of an organisation with two gateways and a separate connector.
 
 use crate::common::{ACKS_ALL, LAZY, holds, refused};
 use kafka_protocol::ResponseError::{OutOfOrderSequenceNumber, TopicAuthorizationFailed};

@@ -1,4 +1,6 @@
-//! The journal is the truth. What is derived from it can be deleted or damaged, and nothing is lost.
+//! Tests that the journal is the source of truth.
+//!
+//! State that is derived from it can be deleted or damaged without any loss.
 
 use crate::common::{BY_NETWORK, assert_has, settle_with_receipts};
 use std::fs;

@@ -1,4 +1,4 @@
-//! An erasure by a file's name or a record's key misses nothing that was sent while its node was cut off.
+//! Tests that an erasure by a file's name or a record's key misses nothing that was sent while its node was cut off.
 
 use crate::common::{BY_NETWORK, assert_has, assert_lacks, forgets};
 use crate::own_evidence::send_file;

@@ -1,4 +1,6 @@
-//! `evidence.retention` ends what `ledger.retention` keeps: an organisation's own evidence of deleted batches.
+//! Tests `evidence.retention`, which removes an organisation's own evidence of deleted batches.
+//!
+//! `ledger.retention` alone keeps that evidence.
 
 use crate::common::{COMPACTED_AT_ONCE, SHORT_LIVED, assert_has, assert_lacks, holds};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What Kafka's exporters make of Metadata, at owners, partners and members.
+//! Tests how Kafka's metrics exporters interpret our Metadata responses, at owners, partners and members.
 
 use crate::common::{BY_NETWORK, BY_OWNER, holds};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;

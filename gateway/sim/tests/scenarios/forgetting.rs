@@ -1,6 +1,6 @@
-//! Records are compacted away and erased, and ledgers are cut, while partners are away or are killed.
+//! Tests compaction, erasure and the cutting of ledgers while partners are offline or being killed.
 //!
-//! acme has its connector in its node's process, and globex has one beside the storage.
+//! Acme's connector runs in its node's process, and globex has a separate connector.
 
 use crate::common::{BY_NETWORK, COMPACTED_AT_ONCE, SHORT_LIVED, assert_has, assert_lacks};
 use std::fs;

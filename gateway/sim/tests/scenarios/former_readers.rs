@@ -1,4 +1,4 @@
-//! A reader whose access has ended still has duties for what it has received.
+//! Tests that a reader whose access has ended still fulfils its duties for the batches that it has received.
 
 use crate::common::{GAP, assert_lacks, forgets, holds, trade, wait_for_first_flush};
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! The verdict's guards: for each kind of finding, a deliberate fault and a test that the finding appears.
+//! Tests the verdict itself: for each kind of finding, a deliberate fault must produce that finding.
 //!
-//! A fault is a misdeed of a node (`gateway/node/src/misbehave.rs`), or something that happens to a disk or a link.
-//! Each run is short and has two companies. [`fault`] does not compile until a new kind of finding has its test here.
+//! A fault is either a node's misbehaviour (`gateway/node/src/misbehave.rs`), or something that happens to a disk or a
+//! link. Each run is short and has two companies. [`fault`] does not compile until a new kind of finding has its test
+//! here.
 
 use std::fs;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! A network changes while records flow: organisations join and leave, nodes are replaced, keys are renewed.
+//! Tests changes of the network while records flow.
+//!
+//! Organisations join and leave, nodes are replaced, and keys are renewed.
 
 use crate::common::{BY_NETWORK, audits_agree, holds, settle_with_receipts};
 use std::fs;

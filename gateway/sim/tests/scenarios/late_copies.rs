@@ -1,4 +1,6 @@
-//! A batch is ordered once two of three nodes have it. The third node's copy may arrive after the batch was dropped, rewritten or deleted.
+//! Tests copies that reach a node after their batch was dropped, rewritten or deleted.
+//!
+//! A batch is sequenced once two of three nodes have it, so the third node's copy can arrive that late.
 
 use crate::common::{ACKS_ALL, COMPACTED_AT_ONCE, SEALED, SHORT_LIVED, forgets, holds};
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! `load.policy = "cost"` beside `fixed`. Acme has the first and globex the second, and the same node of each has the same fault.
+//! Compares `load.policy = "cost"` with `fixed`.
+//!
+//! Acme uses `cost` and globex uses `fixed`, and the same node of each suffers the same fault.
 
 use std::time::Duration;
 use waybill_sim::{Sending, Sim, scenario};

@@ -1,4 +1,4 @@
-//! Stories of failures, each on a simulated network of its own.
+//! Tests failure scenarios, each on a simulated network of its own.
 
 mod absences;
 mod archive_sources;

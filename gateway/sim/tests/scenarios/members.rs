@@ -1,4 +1,4 @@
-//! Members take part only in their own trade, and the core grows and shrinks.
+//! Tests that members take part only in their own trade, and that the core can grow and shrink.
 
 use crate::common::{BY_NETWORK, BY_OWNER, assert_has, assert_lacks, audits_agree, forgets, holds, refused, trade};
 use kafka_protocol::ResponseError;

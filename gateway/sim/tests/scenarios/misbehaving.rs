@@ -1,5 +1,6 @@
-//! One organisation's node does wrong, on purpose and with its own keys, while acme writes to globex. The others go on, lose
-//! nothing, and say who did what.
+//! Tests a node that misbehaves on purpose, with its own valid keys, while acme writes to globex.
+//!
+//! The other organisations must keep working, lose nothing, and report who did what.
 
 use crate::common::{BY_NETWORK, BY_OWNER, global_leader, holds, refused, settle_with_receipts};
 use kafka_protocol::ResponseError::UnknownTopicOrPartition;

@@ -1,4 +1,6 @@
-//! Whoever reads evidence is told which of it may still be missing, and is not troubled when none is.
+//! Tests the warning that evidence may still be missing.
+//!
+//! A user who reads evidence must be told which of it may be missing, and must get no warning when it is complete.
 
 use crate::common::{assert_has, assert_lacks, holds, trade};
 use crate::deferring::defer_a_delivery;

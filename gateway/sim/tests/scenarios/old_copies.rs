@@ -1,4 +1,6 @@
-//! A node comes back with its old keys and an old copy of its data, and nobody has a statement to show that.
+//! Tests a node that returns with its old keys and an old copy of its data.
+//!
+//! No peer or backup has a signed statement of the node's history that would reveal this.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
-//! Who orders a topic: changes between the network and the owner while clients use it, and what must change nothing.
+//! Tests changes of who sequences a topic.
+//!
+//! The ordering switches between the network and the owner while clients use the topic. Other events must leave the
+//! topic's replicas unchanged.
 
 use crate::common::{BY_NETWORK, BY_OWNER, SEALED, holds, settle_with_receipts};
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! A record that a consumer got has its receipt and reaches the archive, whatever the owner does while the reader is
-//! away. And nothing is signed for without a copy.
+//! Tests that a record which a consumer got always gets its receipt and reaches the archive.
+//!
+//! That must hold whatever the owner does while the reader is offline. Conversely, nothing may be signed for without a
+//! stored copy.
 
 use crate::common::{BY_NETWORK, COMPACTED_AT_ONCE, LAZY, SEALED, assert_has, assert_lacks, forgets, holds, trade};
 use crate::deferring::defer_a_delivery;

@@ -1,4 +1,5 @@
-//! What an organisation has sent or signed for can be exported with its content, whatever its partner does afterwards.
+//! Tests that an organisation can export the content of what it has sent or signed for, whatever its partner does
+//! later.
 
 use crate::common::{BY_NETWORK, BY_OWNER, LAZY, SEALED, SHORT_LIVED, assert_has, assert_lacks, holds, trade};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Payloads are lost, damaged, or put back by hand.
+//! Tests payloads that are lost, damaged, or put back by hand.
 
 use crate::common::{BY_NETWORK, LAZY, SEALED, holds};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Machines lose their power.
+//! Tests that acknowledged records and signed checkpoints survive power cuts.
 
 use std::time::Duration;
 use waybill_sim::scenario;

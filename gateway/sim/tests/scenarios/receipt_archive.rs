@@ -1,4 +1,4 @@
-//! Nothing goes before the receipt archive has it, except what is erased.
+//! Tests that nothing is removed before the receipt archive has it, except by an erasure.
 
 use crate::common::{COMPACTED_AT_ONCE, SEALED, assert_has, assert_lacks, forgets, holds, trade};
 use std::fs;

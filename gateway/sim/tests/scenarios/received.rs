@@ -1,4 +1,4 @@
-//! What an organisation has received is on its other nodes and in its backups, and outlives its sender.
+//! Tests that received batches are on the organisation's other nodes and in its backups, and outlive their sender.
 
 use crate::common::{BY_OWNER, COMPACTED_AT_ONCE, LAZY, SEALED};
 use crate::common::{assert_has, assert_lacks, forgets, holds, is_healthy, trade};

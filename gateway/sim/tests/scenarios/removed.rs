@@ -1,4 +1,4 @@
-//! After a removal, the organisation that is out runs on alone, and either side can erase its own copies.
+//! Tests that a removed organisation keeps running alone, and that either side can then erase its own copies.
 
 use crate::common::{ACKS_ALL, BY_NETWORK, GAP, SEALED, assert_has, assert_lacks, forgets, holds, trade};
 use crate::own_evidence::{content, export, file_receipt, send_file};

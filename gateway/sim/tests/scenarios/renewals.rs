@@ -1,4 +1,4 @@
-//! Certificates are renewed while nodes run.
+//! Tests renewing certificates while nodes run.
 
 use crate::common::assert_has;
 use std::fs;

@@ -1,4 +1,6 @@
-//! A node is lost with its disk. `waybill restore` and the root make its successor from what `waybill backup` has left.
+//! Tests restores after a node is lost with its disk.
+//!
+//! `waybill restore` and the root create its successor from what `waybill backup` has written.
 
 use crate::common::{BY_NETWORK, BY_OWNER, COMPACTED_AT_ONCE, GAP, SEALED, assert_has, assert_lacks, holds, trade};
 use waybill_sim::{Joining, Sim, scenario};

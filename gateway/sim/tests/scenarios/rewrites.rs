@@ -1,4 +1,4 @@
-//! A rewritten batch is on a second node before it is sequenced, and no copy of it outlives its purpose.
+//! Tests that a rewritten batch is on a second node before it is sequenced, and that no copy stays longer than needed.
 
 use crate::common::{BY_NETWORK, COMPACTED_AT_ONCE, SEALED, assert_lacks, forgets, holds};
 use crate::receipt_archive::configure;

@@ -1,6 +1,7 @@
-//! Sealed topics are read by their readers, and no disk has their records. Every sealed value here contains `hush-hush`.
+//! Tests that readers can read sealed topics, and that no disk has their records in the clear.
 //!
-//! acme has two nodes with a connector each. globex has a gateway, and a connector beside the storage.
+//! Every sealed value here contains `hush-hush`, so that disks can be searched for it. Acme has two nodes with a
+//! connector each. Globex has a gateway and a separate connector.
 
 use crate::common::{BY_NETWORK, COMPACTED_AT_ONCE, SEALED, SHORT_LIVED, assert_has, holds, refused};
 use kafka_protocol::ResponseError::ResourceNotFound;

@@ -1,5 +1,7 @@
-//! The fixed seeds. Only seed 12, which is a cheap one, runs by default. `.ci/full` runs the others, and adds those
-//! with the largest networks.
+//! Runs the simulator with fixed seeds.
+//!
+//! Only seed 12, which is cheap, runs by default. `.ci/full` runs the others, and adds the seeds with the largest
+//! networks.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Share groups through failures, holds, revocations and takeovers.
+//! Tests share groups through failures, holds, revocations and takeovers.
 
 use crate::common::{BY_OWNER, GAP, refused};
 use kafka_protocol::ResponseError;

@@ -1,4 +1,4 @@
-//! Organisations with more than one node.
+//! Tests organisations with more than one node.
 
 use crate::common::trade;
 use crate::common::{BY_NETWORK, assert_lacks, holds, refused};

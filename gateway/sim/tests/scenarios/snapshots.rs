@@ -1,4 +1,4 @@
-//! A machine is reset to a snapshot, is cloned, or boots again after it was replaced.
+//! Tests machines that are reset to a snapshot, are cloned, or boot again after they were replaced.
 
 use std::fs;
 use std::io::Read;

@@ -1,4 +1,4 @@
-//! Work that waits is reported with what it waits for, and an absence alone is not.
+//! Tests that stalled work is reported together with what it waits for, and that a mere absence is not reported.
 
 use std::time::Duration;
 

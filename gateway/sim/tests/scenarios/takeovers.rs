@@ -1,4 +1,4 @@
-//! An organisation loses the nodes that ordered its topics, and a successor continues them.
+//! Tests that a successor continues an organisation's topics after the nodes that sequenced them are lost.
 
 use crate::common::{BY_OWNER, GAP, assert_has};
 use serde_json::Value;

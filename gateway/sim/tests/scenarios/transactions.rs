@@ -1,4 +1,6 @@
-//! Kafka's transactions stay atomic when their coordinator is killed, their organisation is away, or it may write no more.
+//! Tests that Kafka's transactions stay atomic under failures.
+//!
+//! Their coordinator is killed, their organisation is offline, or it loses the right to write.
 
 use crate::common::{ACKS_ALL, BY_NETWORK, BY_OWNER, assert_has, assert_lacks, holds, refused};
 use kafka_protocol::ResponseError::{ProducerFenced, TopicAuthorizationFailed, UnknownTopicOrPartition};

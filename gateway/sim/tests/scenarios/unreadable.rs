@@ -1,4 +1,4 @@
-//! A ledger that cannot be read reaches the user as an error, and never as an empty one.
+//! Tests that an unreadable ledger reaches the user as an error, and never looks like an empty ledger.
 
 use crate::common::{assert_has, assert_lacks};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Reads `cases.toml`: calls of hooks, and what is expected of each.
+//! Parses `cases.toml`, which lists calls of a contract's hooks and the result that each call should have.
 
 use crate::cli::CliError;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ const DEFAULT_TIME_MS: u64 = 1_894_017_600_000;
 
 pub type Headers = Vec<(Bytes, Option<Bytes>)>;
 
-/// One call. Each hook takes the arguments that it has.
+/// One test call of a hook. Each hook uses only the fields that correspond to its arguments.
 #[derive(Debug)]
 pub struct Case {
     pub name: String,
@@ -34,11 +34,11 @@ pub struct Case {
     pub expected: Expected,
 }
 
-/// Fields that are `None` are not compared.
+/// The result that a case expects. Fields that are `None` are not compared.
 #[derive(Debug)]
 pub struct Expected {
     pub verdict: String,
-    /// A part of the reason.
+    /// Text that the verdict's reason must contain.
     pub reason: Option<String>,
     /// The names of all events.
     pub events: Option<Vec<String>>,

@@ -1,4 +1,4 @@
-//! `waybill contract`: write, test and install contracts, and decide on the batches that they quarantine.
+//! `waybill contract` creates, tests and installs contracts, and decides on the batches that they quarantine.
 
 mod cases;
 mod project;

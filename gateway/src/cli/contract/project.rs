@@ -1,4 +1,4 @@
-//! A contract's project: creating it from the embedded sources, and building it.
+//! Creates a contract's Cargo project from sources embedded in the binary, and builds it.
 
 use crate::cli::{CliError, Output};
 use serde_json::{Value, json};
@@ -67,7 +67,8 @@ pub fn create(NewArguments { directory, example }: NewArguments, out: &Output) -
     Ok(())
 }
 
-/// The module that `path` names, and its file: `path` itself, or what the project in that directory builds.
+/// Loads a contract's module, and returns it with the path of its file. If `path` is a project's directory, the project
+/// is built first.
 pub fn load(path: &Path) -> Result<(PathBuf, Module), CliError> {
     let file = if path.is_dir() { build(path)? } else { path.to_owned() };
     let bytes = fs::read(&file).map_err(|error| CliError::Unreadable(file.clone(), error))?;
@@ -78,7 +79,8 @@ pub fn load(path: &Path) -> Result<(PathBuf, Module), CliError> {
     Ok((file, module))
 }
 
-/// A project's module is stripped, and most of its functions are inlined, so this takes a second build.
+/// Names the functions that use floating point. This takes a second build, because the release module is stripped and
+/// most of its functions are inlined.
 fn floats_by_name(directory: &Path) -> Option<String> {
     let profile = [("CARGO_PROFILE_RELEASE_STRIP", "debuginfo"), ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0")];
     explain_floats(&fs::read(compile(directory, &profile).ok()?).ok()?)
@@ -92,21 +94,22 @@ fn build(directory: &Path) -> Result<PathBuf, CliError> {
         )));
     }
     let artifact = compile(directory, &[])?;
-    // `install` names a contract after its file.
+    // Name the file after the project's directory, because `install` names a contract after its file.
     let whole_path = directory.canonicalize().map_err(|error| CliError::file(directory, error))?;
     let module = directory.join(format!("{}.wasm", whole_path.file_name().unwrap_or("contract".as_ref()).display()));
     fs::copy(artifact, &module).map_err(|error| CliError::Unwritable(module.clone(), error))?;
     Ok(module)
 }
 
-/// Returns cargo's artifact. The compiler's messages go to standard error.
+/// Builds the project, and returns the path of the `.wasm` file. The compiler's messages go to standard error.
 fn compile(directory: &Path, environment: &[(&str, &str)]) -> Result<PathBuf, CliError> {
     let shown = directory.display();
     let built = Command::new("cargo")
         .args(["rustc", "--quiet", "--lib", "--release", "--target", "wasm32-unknown-unknown"])
         // All projects have the same package name, and would overwrite each other in a shared target directory.
         .args(["--target-dir", "target", "--message-format", "json-render-diagnostics"])
-        // Memory is cleared for every call. With this stack, instead of 1 MiB, it starts as one page.
+        // A contract's memory is cleared for every call. With this small stack, instead of the default 1 MiB, the
+        // memory starts as a single page.
         .args(["--", "-C", "link-arg=-zstack-size=16384"])
         .current_dir(directory)
         .envs(environment.iter().copied())

@@ -1,4 +1,5 @@
-//! The part of `waybill contract` that talks to a node.
+//! The subcommands of `waybill contract` that talk to a node: they install, list and remove contracts, and handle
+//! quarantined batches.
 
 use crate::cli::client::{Preferred, fetch_report, send};
 use crate::cli::payload::offsets;

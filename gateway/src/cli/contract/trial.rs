@@ -1,4 +1,4 @@
-//! `waybill contract test`: runs a contract's cases in the sandbox that nodes use.
+//! `waybill contract test` runs a contract's test cases in the same sandbox that nodes use.
 
 use super::cases::{self, Case, Expected};
 use super::project;
@@ -52,7 +52,7 @@ pub fn run(TestArguments { path, cases }: TestArguments, out: &Output) -> Result
     Ok(())
 }
 
-/// Leaves the transformed record in the case.
+/// Calls the case's hook. A transformation changes the case's record in place.
 fn call(module: &Module, case: &mut Case, state: &mut State) -> Run<Verdict> {
     let Case { partition, time_ms, offset, principal, producer, release, .. } = *case;
     let Case { record_count, size_bytes, max_timestamp_ms, ref sender, .. } = *case;
@@ -67,7 +67,7 @@ fn call(module: &Module, case: &mut Case, state: &mut State) -> Run<Verdict> {
             module.on_deliver(&call, &delivery, state).map(|()| Permission::Allow)
         }
         Hook::Check => module.check().run(&mut case.record),
-        // As at a sender, the result is checked.
+        // A sender checks the record after transforming it, so the test does too.
         Hook::Transform => match module.transform().run(&mut case.record) {
             Run { result: Ok(Permission::Allow), fuel, .. } => {
                 let checked = module.check().run(&mut case.record);

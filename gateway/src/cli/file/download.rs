@@ -1,4 +1,4 @@
-//! Brings the bytes of a file from the node, and checks them.
+//! Downloads a file's bytes from the node, and checks them against the SHA-256 in its manifest.
 
 use super::hash;
 use super::partial::Partial;
@@ -20,19 +20,21 @@ pub(super) struct Download<'a> {
 }
 
 impl Download<'_> {
-    /// Writes to what cannot take bytes back. Only the result says whether they were right.
+    /// Downloads into a stream, such as a pipe. The bytes are written before the hash can be checked, so only the
+    /// result says whether they were correct.
     pub async fn to_stream(&self, remote: &mut Remote, stream: &File) -> Result<(), RemoteError> {
         let matches = self.append(remote, stream, 0, Hasher::untagged()).await?;
         if matches { Ok(()) } else { Err(RemoteError::Refused(MISMATCH.into())) }
     }
 
-    /// Fetches what a file lacks, checks it and syncs it.
+    /// Downloads the rest of a partial file, checks its hash, and syncs it.
     pub async fn complete(&self, remote: &mut Remote, partial: Partial) -> Result<Partial, RemoteError> {
         let file = &partial.file;
         let kept = partial.file.metadata()?.len();
         let completing = async {
             if kept == 0 || !self.append(remote, file, kept, hash(file, kept).await?).await? {
-                // What was kept may not have survived a crash of this machine.
+                // Start from the beginning. Bytes kept from an earlier attempt may have been damaged by a crash of this
+                // machine.
                 file.set_len(0)?;
                 self.to_stream(remote, file).await?;
             }
@@ -46,7 +48,8 @@ impl Download<'_> {
         }
     }
 
-    /// Fetches what follows `position`, and returns whether the whole has the right hash.
+    /// Downloads the bytes after `position`, and returns whether the whole file has the right hash. `hasher` must
+    /// already cover the bytes before `position`.
     async fn append(
         &self,
         remote: &mut Remote,

@@ -1,4 +1,5 @@
-//! Fetches the files below a prefix. Their names are a partner's text, so they reach the disk only through a [`Root`].
+//! Fetches all files below a prefix into a folder. A partner may have chosen their names, so they are written only
+//! through a [`Root`].
 
 use super::download::Download;
 use super::inputs::is_dash;
@@ -27,7 +28,8 @@ struct Folder<'a> {
     prefix: &'a str,
     root: Root,
     progress: &'a Progress,
-    /// The device and inode of each file that is done. Only the file system knows which spellings are one name.
+    /// The device and inode of each finished file. They detect colliding names, because only the file system knows
+    /// which spellings refer to the same file.
     taken: HashSet<(u64, u64)>,
 }
 
@@ -54,7 +56,7 @@ pub(super) async fn fetch(
     if is_dash(output) || output.is_file() {
         return Err(CliError::Usage(format!("{} is a folder: give -o a folder to write into", word(name))));
     }
-    // S3's clients mark folders so.
+    // S3 clients mark a folder with an empty object whose name ends in a slash. Skip those markers.
     rows.retain(|row| row.size > 0 || !row.name.ends_with('/'));
     rows.sort_by_key(|row| (!is_small(row), row.offset));
     let root =
@@ -85,7 +87,7 @@ pub(super) async fn fetch(
 }
 
 impl Folder<'_> {
-    /// False if the file is there already.
+    /// Writes one file, and returns false if the folder already has it with the same content.
     async fn write(
         &mut self,
         remote: &mut Remote,
@@ -143,7 +145,8 @@ impl Folder<'_> {
     }
 }
 
-/// The checked bytes of the first few rows, at least one. None for a file that must be fetched by itself.
+/// Fetches the small files at the start of `rows` in one request, and checks their hashes. Returns at least one
+/// element. `None` stands for a file that must be fetched separately.
 async fn read_ahead(
     remote: &mut Remote,
     topic: &str,

@@ -1,4 +1,4 @@
-//! `waybill file get`.
+//! `waybill file get` fetches a file or a folder from a topic.
 
 use super::download::Download;
 use super::folder;
@@ -80,7 +80,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// The path to which a file goes.
+/// Returns the path to write the file to, given the `-o` argument and the file's name.
 fn target(output: &Path, name: &str) -> Result<PathBuf, CliError> {
     Ok(if output.is_dir() || output.to_string_lossy().ends_with('/') {
         fs::create_dir_all(output).map_err(|error| CliError::file(output, error))?;
@@ -90,14 +90,15 @@ fn target(output: &Path, name: &str) -> Result<PathBuf, CliError> {
                 .ok_or_else(|| CliError::usage("a file on a disk cannot have this name: give -o a file's path"))?,
         )
     } else if output.is_symlink() {
-        // The user has named it, so it is followed.
+        // Follow the link, because the user has named it explicitly.
         fs::canonicalize(output).map_err(|error| CliError::file(output, error))?
     } else {
         output.to_owned()
     })
 }
 
-/// Standard output, a pipe or a device, none of which a rename may replace.
+/// Opens `output` if it is standard output, a pipe or a device. These must be written directly, and not replaced by a
+/// rename.
 fn stream(output: &Path) -> io::Result<Option<File>> {
     if is_dash(output) || is_stdout(output) {
         return Ok(Some(io::stdout().as_fd().try_clone_to_owned()?.into()));

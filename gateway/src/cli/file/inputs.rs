@@ -1,4 +1,5 @@
-//! Which files `send` was given, and their names. A mistake here stops the command before anything is sent.
+//! Lists the files that `waybill file send` was given, and chooses their names in the topic. A mistake found here stops
+//! the command before anything is sent.
 
 use crate::cli::CliError;
 use crate::cli::output::remark;
@@ -14,9 +15,9 @@ use waybill_types::Offset;
 pub(super) struct Input {
     pub name: String,
     pub path: PathBuf,
-    /// `None` for standard input and pipes, which can be read only once.
+    /// The size in bytes. It is `None` for standard input and pipes, which can be read only once.
     pub size: Option<u64>,
-    /// It is sent even if it is unchanged, unless its current version is at this offset or later.
+    /// The file is sent even if it is unchanged, unless its current version is at this offset or later.
     pub resend_before: Offset,
 }
 
@@ -24,7 +25,7 @@ pub(super) fn is_dash(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
-/// In the order of `paths`, with each folder's files in the order of their names.
+/// Lists the files to send in the order of `paths`, with each folder's files sorted by name.
 pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Result<Vec<Input>, CliError> {
     if name.is_some() && paths.len() > 1 {
         return Err(CliError::usage("--name is for one file or folder: use --prefix for several"));
@@ -95,7 +96,7 @@ fn walk(folder: &Path, prefix: &str, inputs: &mut Vec<Input>) -> Result<(), CliE
             }
             found if found.is_dir() => walk(&path, &format!("{name}/"), inputs)?,
             found if found.is_file() => inputs.push(Input { name, path, size: Some(found.len()), resend_before: 0 }),
-            // A link could send a partner what is not in the folder.
+            // Following a link could send a partner a file from outside the folder.
             _ => remark(&plain(&format!("{}: skipped, since it is a link or a special file", path.display()))),
         }
     }

@@ -1,4 +1,5 @@
-//! `waybill file log` and `rewrite`.
+//! `waybill file log` shows what sources and sinks have done with each file, and `waybill file rewrite` makes sinks
+//! write a file again.
 
 use super::names::remark_on_unknown;
 use crate::cli::output::{remark, unwritten, word};
@@ -65,7 +66,7 @@ pub(super) async fn show(
 
 pub(super) async fn rewrite(remote: &mut Remote, arguments: RewriteArguments, out: &Output) -> Result<(), CliError> {
     let RewriteArguments { topic, name, version, sink } = arguments;
-    // Asked once: after a lost answer, a second request would write the file twice.
+    // Do not retry: if only the answer was lost, a second request would write the file twice.
     let sinks = remote.ask(&Rewrite { topic: topic.clone(), name: name.clone(), offset: version, sink }).await?;
     out.fields(json!({ "name": name, "sinks": sinks }));
     say!(out, "Queued {} for {}.", plain(&name), plain(&sinks.join(", ")));

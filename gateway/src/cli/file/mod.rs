@@ -1,4 +1,6 @@
-//! `waybill file`. Bytes are only read, hashed and copied here in large pieces, since this crate is built without optimisation.
+//! `waybill file` sends, fetches, lists and removes files.
+//!
+//! This crate is built without optimisation, so the code here reads, hashes and copies bytes only in large pieces.
 
 mod download;
 mod folder;
@@ -67,19 +69,19 @@ pub(super) fn run(FileArguments { command, node, retry_for }: FileArguments, out
             FileCommand::Rm(arguments) => names::remove(&mut remote, arguments, out).await,
         }
     });
-    // A thread may still wait for standard input.
+    // Do not wait for the runtime's threads, since one may still be blocked on standard input.
     runtime.shutdown_timeout(Duration::ZERO);
     done.map_err(|error| CliError::Escaped(Box::new(error)))
 }
 
-/// A file on this machine has failed.
+/// Reports an error of a local file as a refusal, so that the transfer is not retried.
 impl From<io::Error> for RemoteError {
     fn from(error: io::Error) -> Self {
         RemoteError::Refused(error.to_string())
     }
 }
 
-/// Hashes up to `bytes` from the file's position on, on another thread.
+/// Hashes up to `bytes` bytes from the file's current position, on a blocking thread.
 async fn hash(file: &File, bytes: u64) -> io::Result<Hasher> {
     let mut file = file.try_clone()?.take(bytes);
     waybill_tasks::blocking(move || {

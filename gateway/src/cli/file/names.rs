@@ -1,4 +1,4 @@
-//! `waybill file ls` and `rm`.
+//! `waybill file ls` lists a topic's files, and `waybill file rm` deletes or erases them.
 
 use super::files;
 use super::progress::Progress;

@@ -1,4 +1,5 @@
-//! Decides when each connection of `send` may submit its files, so that they appear in the order in which they were named.
+//! Decides when each connection of `send` may submit its files, so that they appear in the topic in the order in which
+//! they were named.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -6,9 +7,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// The files, or groups of small files, that are under way.
+/// The queue of uploads in progress. An upload is one large file, or a group of small files.
 pub(super) struct Order {
-    /// How long one that makes no progress holds up those after it.
+    /// How long an upload that makes no progress may hold up later ones.
     patience: Duration,
     turns: RefCell<BTreeMap<u64, State>>,
     changed: Notify,
@@ -16,17 +17,18 @@ pub(super) struct Order {
 
 #[derive(Clone, Copy)]
 enum State {
-    /// With the time of its last progress.
+    /// The bytes are being sent. The field is the time of the last progress.
     Sending(Instant),
-    /// It is ready, and waits for an earlier one or for the node.
+    /// The bytes are at the node, and the upload waits for an earlier upload or for the node to accept its submission.
     Staged,
-    /// The node with this id orders it before whatever it gets later. Other nodes may not.
+    /// The upload was submitted at the node with this id. That node sequences it before anything that it gets later,
+    /// but other nodes give no such guarantee.
     Submitted(u64),
-    /// It was stuck, and nobody waits for it until it moves again.
+    /// The upload was stuck, so later uploads do not wait for it until it makes progress again.
     Overtaken,
 }
 
-/// One place in the order. Dropping it lets later ones go on.
+/// One upload's place in the queue. Dropping it lets later uploads proceed.
 pub(super) struct Turn<'a> {
     order: &'a Order,
     number: u64,
@@ -37,7 +39,7 @@ impl Order {
         Order { patience, turns: RefCell::default(), changed: Notify::new() }
     }
 
-    /// The place after all that are under way.
+    /// Takes a place at the end of the queue.
     pub fn join(&self) -> Turn<'_> {
         let number = self.turns.borrow().last_key_value().map_or(0, |(last, _)| last + 1);
         let turn = Turn { order: self, number };
@@ -55,10 +57,12 @@ impl Turn<'_> {
         self.set(State::Submitted(node));
     }
 
-    /// Waits until files may be submitted at this node. Returns whether it has given up on earlier ones.
+    /// Waits until this upload may be submitted at `node`. Returns whether it has overtaken an earlier upload that was
+    /// stuck.
     pub async fn wait(&self, node: u64) -> bool {
         self.set(State::Staged);
-        // Counted from now at the earliest, so that an outage of the node makes nobody look stuck.
+        // Count the patience from now at the earliest, so that an outage of the node does not make earlier uploads look
+        // stuck.
         let began = Instant::now();
         let mut overtakes = false;
         loop {

@@ -1,4 +1,5 @@
-//! A file that is being fetched. It is hidden beside its target, and stays there if the command is killed.
+//! Keeps a partly fetched file in a hidden file beside its target. It stays there if the command is killed, so that the
+//! next run can resume.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, TryLockError};
@@ -10,16 +11,18 @@ use waybill_types::Digest;
 use waybill_types::digest::Hasher;
 
 pub(super) struct Partial {
-    /// Locked, and open for appending.
+    /// The partial content, locked and open for appending.
     pub file: File,
     tag: String,
     place: Place,
-    /// Has the SHA-256 of the version that the bytes are from.
+    /// A second file that holds the SHA-256 of the version being fetched, so that bytes of different versions are never
+    /// mixed.
     label: Place,
 }
 
 impl Partial {
-    /// Keeps what was fetched of this version, and takes the permissions of the file that it will replace.
+    /// Opens the partial file for `target`. It keeps any bytes already fetched of the same version, and takes the
+    /// permissions of the file that it will replace.
     pub fn open(folder: &Root, target: &OsStr, sha256: Digest, replaced: Option<Metadata>) -> io::Result<Self> {
         let stem = Hasher::digest(b"waybill partial file", target.as_encoded_bytes()).to_string();
         let tag = format!("{stem:.32}.part");
@@ -33,7 +36,7 @@ impl Partial {
         let mut earlier = Digest::ZERO;
         let is_same = label.open().and_then(|mut it| it.read_exact(&mut earlier.0)).is_ok() && earlier == sha256;
         let mut ours = label.create()?;
-        // In a shared folder, another user can guess the name.
+        // In a shared folder, another user could guess the name and plant a file or a link there.
         if !found.is_file() || found.nlink() > 1 || found.uid() != ours.metadata()?.uid() {
             return Err(io::Error::other(format!("{TEMPORARY_PREFIX}{tag} is in the way: remove it")));
         }
@@ -51,7 +54,8 @@ impl Partial {
         self.place.rename_over(target).and(self.label.remove())
     }
 
-    /// For a path that the user has chosen, which need not be a valid name.
+    /// Like `rename_to`, but for a path that the user has chosen, which need not pass the checks on partners' file
+    /// names.
     pub fn rename_to_path(self, target: &Path) -> io::Result<()> {
         fs::rename(target.with_file_name(format!("{TEMPORARY_PREFIX}{}", self.tag)), target).and(self.label.remove())
     }

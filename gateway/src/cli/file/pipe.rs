@@ -1,4 +1,4 @@
-//! Input that can be read only once: standard input, a named pipe, or the output of a command.
+//! Opens input that can be read only once: standard input, a named pipe, or the output of a command.
 
 use super::inputs::is_dash;
 use crate::cli::remote::RemoteError;
@@ -28,7 +28,7 @@ pub(super) fn open(path: &Path, command: &[PathBuf]) -> Result<(File, Option<Pro
 }
 
 impl Producer {
-    /// Waits for its end, and fails unless the exit code is 0.
+    /// Waits for the command to exit, and fails unless its exit code is 0.
     pub async fn succeeded(mut self) -> Result<(), RemoteError> {
         loop {
             match self.0.try_wait()? {
@@ -44,7 +44,7 @@ impl Producer {
 
 impl Drop for Producer {
     fn drop(&mut self) {
-        // One that we may not kill ends when it writes to the closed pipe.
+        // If we may not kill the process, it still ends when it next writes to the closed pipe.
         let _ = self.0.kill();
     }
 }

@@ -1,4 +1,4 @@
-//! The progress bar, which only a terminal gets, and the files that have failed.
+//! Shows a progress bar if the output is a terminal, and reports and counts the files that have failed.
 
 use super::files;
 use crate::cli::CliError;
@@ -44,13 +44,14 @@ impl Progress {
         self.bar.suspend(|| remark(&plain(text)));
     }
 
-    /// Reports a file. The others go on.
+    /// Reports that one file has failed. The command continues with the others.
     pub fn fail(&self, name: &str, reason: &str) {
         self.failures.set(self.failures.get() + 1);
         self.bar.suspend(|| complain(&plain(&format!("{name}: {reason}"))));
     }
 
-    /// None if this file has failed, and an error if the others would too.
+    /// Handles the result of one file. A refusal is reported and gives `None`. An unavailable node gives an error,
+    /// because the other files would fail too.
     pub fn outcome<T>(&self, name: &str, outcome: Result<T, RemoteError>) -> Result<Option<T>, CliError> {
         match outcome {
             Ok(done) => return Ok(Some(done)),
@@ -64,7 +65,7 @@ impl Progress {
         self.bar.finish_and_clear();
     }
 
-    /// Fails if any file has.
+    /// Returns an error if any file has failed.
     pub fn finish(&self) -> Result<(), CliError> {
         if self.failures.get() == 0 {
             Ok(())
@@ -75,7 +76,7 @@ impl Progress {
 }
 
 impl Meter<'_> {
-    /// Whether the file has got further than ever.
+    /// Moves the meter to `position`, and returns whether that is further than the file has been before.
     pub fn reach(&mut self, position: u64) -> bool {
         let more = position.saturating_sub(self.position);
         self.position += more;
@@ -83,7 +84,7 @@ impl Meter<'_> {
         more > 0
     }
 
-    /// Says that an earlier attempt has left so much.
+    /// Tells the user that the transfer resumes after the `position` bytes of an earlier attempt.
     pub fn resume(&mut self, name: &str, position: u64) {
         if position > 0 {
             self.progress.remark(&format!("{name}: resuming after {}", indicatif::DecimalBytes(position)));

@@ -1,4 +1,4 @@
-//! `waybill file send`.
+//! `waybill file send` uploads files and folders to a topic, over several connections.
 
 use super::inputs::{self, Input};
 use super::order::Order;
@@ -21,7 +21,7 @@ use waybill_ledger::manifest::{self, Metadata};
 use waybill_protocol::text::plain;
 use waybill_types::Offset;
 
-/// While the files of one are being ordered, the others send.
+/// The number of parallel connections. While one connection's files are being sequenced, the others keep sending.
 const CONNECTIONS: usize = 4;
 
 #[derive(Debug, clap::Args)]
@@ -86,7 +86,7 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
         remark(&format!("Created topic {topic}."));
     }
     if !prepared.differing.is_empty() {
-        // The setting may be the one that protects the files.
+        // Refuse to send, because the missing setting may be the one that protects the files.
         let settings = prepared.differing.join(", ");
         return Err(CliError::Usage(format!(
             "topic {topic} exists without {settings}: change it with `waybill topic alter`, or leave --set out"
@@ -130,7 +130,7 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
     progress.finish()
 }
 
-/// Returns the files that have not failed.
+/// Sends the inputs over all connections, and returns the files that have not failed.
 async fn send_all<'a>(
     remote: &Remote,
     uploader: &Uploader<'_>,
@@ -153,7 +153,7 @@ async fn work<'a>(
         let rooms = inputs
             .iter()
             .take(FILES_AT_ONCE)
-            // Release 0.3 skips every unchanged file of a group.
+            // A node of release 0.3 skips every unchanged file in a group, so a file that must be resent goes alone.
             .take_while(|input| uploader.can_stage || input.resend_before == 0)
             .scan(BYTES_AT_ONCE as u64, |room, input| room.checked_sub(input.size?).map(|rest| *room = rest));
         let small = &inputs[..rooms.count()];

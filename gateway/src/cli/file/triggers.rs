@@ -1,4 +1,4 @@
-//! Trigger files, which tell an importer that its data is complete. `send` sends them after all other files.
+//! Handles trigger files, which tell an importer that its data is complete. `send` sends them after all other files.
 
 use super::inputs::Input;
 use std::cmp::Reverse;
@@ -7,7 +7,7 @@ use waybill_folders::{Patterns, TRIGGER_METADATA, split_extension, stems_of};
 use waybill_ledger::manifest::Metadata;
 use waybill_types::Offset;
 
-/// Removes the triggers from `inputs`. Those of a folder come before those of the folders above it.
+/// Removes the triggers from `inputs`, and returns them with those in deeper folders first.
 pub(super) fn take(inputs: &mut Vec<Input>, patterns: &[Patterns]) -> Vec<Input> {
     let mut triggers: Vec<_> =
         inputs.extract_if(.., |input| patterns.iter().any(|it| it.matches(&input.name))).collect();
@@ -15,14 +15,16 @@ pub(super) fn take(inputs: &mut Vec<Input>, patterns: &[Patterns]) -> Vec<Input>
     triggers
 }
 
-/// Adds what makes a sink wait for the sender's earlier files.
+/// Adds the metadata that marks a file as a trigger, which makes a sink wait for the sender's earlier files.
 pub(super) fn marked(mut metadata: Metadata) -> Metadata {
     metadata.insert(TRIGGER_METADATA.0.into(), TRIGGER_METADATA.1.into());
     metadata
 }
 
-/// Has an unchanged trigger sent again, unless the topic has it after the `data` that it is named after, or else after all in its folder
-/// and below. One without such data is always sent: `end` is where the topic ended when the command began.
+/// Marks each trigger to be sent again, even if unchanged, unless the topic already has it after its data.
+///
+/// A trigger's data is the files in `data` that it is named after or, if there are none, all files in its folder and
+/// below. A trigger without any data is always sent. `end` is the topic's end offset when the command began.
 pub(super) fn renew<'a>(triggers: &mut [Input], data: impl Iterator<Item = (&'a str, Offset)>, end: Offset) {
     let mut newest = HashMap::<&str, Offset>::new();
     for (name, offset) in data {
@@ -37,7 +39,7 @@ pub(super) fn renew<'a>(triggers: &mut [Input], data: impl Iterator<Item = (&'a 
     }
 }
 
-/// The folders on the way to a name, beginning with the empty one.
+/// Returns the folder prefixes of a name, beginning with the empty prefix.
 fn folders(name: &str) -> impl Iterator<Item = &str> {
     std::iter::once("").chain(name.match_indices('/').map(|(slash, _)| &name[..=slash]))
 }

@@ -1,4 +1,5 @@
-//! Brings the bytes of files to the node. The command keeps no state: the node knows how far an upload has got.
+//! Uploads files' bytes to the node. The command keeps no state between runs, because the node knows how far each
+//! upload has got.
 
 use super::hash;
 use super::inputs::Input;
@@ -31,10 +32,11 @@ const CHANGED: &str = "it has changed while it was being sent: send it again";
 pub(super) struct Uploader<'a> {
     pub topic: &'a str,
     pub metadata: Metadata,
-    /// The program and arguments whose output takes the place of standard input, or nothing.
+    /// The program and arguments whose output replaces standard input. It is empty without `--from-command`.
     pub command: &'a [PathBuf],
     pub allows_empty: bool,
-    /// False for a node of release 0.3, which commits files as they come.
+    /// Whether the node can stage files and submit them later. A node of release 0.3 cannot, and commits files as they
+    /// arrive.
     pub can_stage: bool,
     pub progress: &'a Progress,
 }
@@ -69,7 +71,7 @@ impl Uploader<'_> {
         Ok(sent.collect())
     }
 
-    /// Sends a file of any size, and returns that too.
+    /// Sends one file of any size, and returns its size with the outcome.
     pub async fn large(&self, remote: &mut Remote, input: &Input, turn: &Turn<'_>) -> Result<(u64, Sent), RemoteError> {
         let mut meter = self.progress.meter();
         if input.size.is_some() {
@@ -102,7 +104,8 @@ impl Uploader<'_> {
             && (there.size, &there.metadata) == (size, &self.metadata)
             && hash(&file, size).await?.finish() == there.sha256.0
         {
-            // If the meter is at the end, we have sent it and lost the answer.
+            // If the meter is already at the end, an earlier attempt of this run sent the file and lost the answer, so
+            // it does not count as unchanged.
             return Ok((size, Sent { offset: there.offset, is_unchanged: meter.reach(size), is_held: false }));
         }
         file.rewind()?;
@@ -121,7 +124,7 @@ impl Uploader<'_> {
         Ok((size, outcome.map_err(RemoteError::Refused)?))
     }
 
-    /// A pipe is the only input of its command, so it waits for no other.
+    /// Sends the content of a pipe. A pipe is its command's only input, so it does not wait for its turn.
     async fn piped(
         &self,
         remote: &mut Remote,
@@ -165,7 +168,7 @@ impl Uploader<'_> {
 
     async fn await_turn(&self, remote: &mut Remote, turn: &Turn<'_>, node: u64) -> Result<(), RemoteError> {
         let waited = keeping_alive(remote, turn.wait(node)).await.inspect_err(|_| {
-            // The time spent waiting for others was no failure to reach the node.
+            // Time spent waiting for other files must not count as a failure to reach the node.
             remote.note_progress();
             turn.note_progress();
         });
@@ -175,7 +178,8 @@ impl Uploader<'_> {
         Ok(())
     }
 
-    /// Makes the staged files appear. Later files follow as soon as these have their place, without waiting for the ledger.
+    /// Submits the staged files, which makes them appear in the topic. Later files may follow as soon as the node has
+    /// fixed these files' place, without waiting for the ledger.
     async fn submit(
         &self,
         remote: &mut Remote,
@@ -190,7 +194,7 @@ impl Uploader<'_> {
         submitting.await.inspect_err(|_| {
             self.progress
                 .remark("The node has not confirmed a file. If that is sent again, it may appear after later ones.");
-            // Those that are not submitted yet wait for the next attempt.
+            // Later files that have not been submitted yet must wait for this upload's next attempt.
             turn.note_progress();
         })
     }
@@ -200,7 +204,8 @@ impl Uploader<'_> {
     }
 }
 
-/// Sends what follows `position`, and hashes all. Each piece is read while the one before it travels.
+/// Sends the bytes after `position`, and hashes the whole file. Each piece is read while the previous one is being
+/// sent.
 async fn write(
     remote: &mut Remote,
     file: File,
@@ -219,7 +224,7 @@ async fn write(
     let mut reading = start_reading(file, hasher);
     loop {
         let (file, hasher, bytes) = keeping_alive(remote, reading).await?.map_err(io::Error::other)??;
-        // A terminal would wait for more after its end.
+        // Stop after a short read, because a terminal would wait for more input if it were read again after its end.
         let next = (bytes.len() == BYTES_AT_ONCE).then(|| start_reading(file, hasher.clone()));
         position += bytes.len() as u64;
         remote.send(&Append(bytes)).await?;
@@ -261,7 +266,8 @@ fn read(file: &File, bytes_max: u64) -> io::Result<Bytes> {
     file.take(bytes_max).read_to_end(&mut bytes).map(|_| bytes.into())
 }
 
-/// Stands for this state of a file, and does not tell where it is. If two files share one, their SHA-256 fails the upload.
+/// Returns a token that identifies the file's current state without revealing its path. If two files have the same
+/// token, the SHA-256 check fails the upload.
 fn token(file: &File) -> io::Result<String> {
     let found = file.metadata()?;
     let state = format!("{} {} {} {}", found.ino(), found.len(), found.mtime(), found.mtime_nsec());

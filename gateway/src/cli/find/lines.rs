@@ -1,4 +1,4 @@
-//! Records as lines of a table. They are other people's text, so all of it is quoted and escaped.
+//! Formats records as lines of a table. Other people have written the records, so their content is quoted and escaped.
 
 use bytes::Bytes;
 use waybill_admin::operations::search::{Data, Found, Matched};
@@ -16,7 +16,7 @@ pub(in crate::cli) const COLUMNS: Columns<5> = Columns([
 ]);
 const CHARACTERS_SHOWN: usize = 80;
 
-/// A record of a batch.
+/// Formats one record of a batch as a line.
 pub(in crate::cli) fn line(batch: &Matched, record: &Found) -> String {
     let Matched { partition, sender, .. } = batch;
     let key = preview(record.key.as_ref());
@@ -25,7 +25,7 @@ pub(in crate::cli) fn line(batch: &Matched, record: &Found) -> String {
     plain(&COLUMNS.row([partition, &record.offset, &utc(batch.sent_ms), sender, &format!("{key}  {value}{note}")]))
 }
 
-/// Drops what no line shows.
+/// Drops the headers, and the parts of the key and value that a line would not show.
 pub(super) fn shorten(record: &mut Found) {
     record.headers = Vec::new();
     for Data(bytes) in [&mut record.key, &mut record.value].into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! `waybill find`, and the search behind `--key` in other commands.
+//! `waybill find` searches a topic's records. Other commands use the same search for `--key`.
 
 pub(super) mod lines;
 mod scan;
@@ -64,7 +64,7 @@ async fn print_all(scan: &mut Scan, remote: &mut Remote, printer: &mut Printer) 
     Ok(())
 }
 
-/// Writes matches as they are found, so in JSON the verdict comes last.
+/// Prints matches as they are found. In JSON, the field that says whether the search was complete therefore comes last.
 struct Printer {
     out: BufWriter<Stdout>,
     is_json: bool,

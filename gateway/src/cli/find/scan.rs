@@ -1,4 +1,4 @@
-//! Runs a search at a node, a step at a time, within the command's limits.
+//! Runs a search at a node, one step at a time, until it ends or reaches the command's limits.
 
 use crate::cli::CliError;
 use crate::cli::output::remark;
@@ -12,9 +12,9 @@ use waybill_protocol::text::plain;
 use waybill_types::plural::count;
 
 const BYTES_MAX_DEFAULT: u64 = 10_000_000_000;
-/// For `--key` in other commands, which keep the matches in memory.
+/// The limit on matches for `--key` in other commands, which keep all matches in memory.
 const MATCHES_MAX: u64 = 10_000;
-/// Without a terminal there is no bar, and a line instead.
+/// How often a line of progress is printed when there is no terminal for a progress bar.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
@@ -92,8 +92,9 @@ impl ByKeyArguments {
         Ok(is_given)
     }
 
-    /// Searches, and says how far. Fails if there is no match, or if one may be missing and that is not allowed.
-    /// `undone` ends that error, as in "nothing is erased".
+    /// Searches for the key, and reports how far the search went. Fails if there is no match, or if a match may be
+    /// missing and `--allow-incomplete` was not given. `undone` is the consequence to state in that error, such as
+    /// "nothing is erased".
     pub async fn search(
         &self,
         remote: &mut Remote,
@@ -151,7 +152,7 @@ impl Scan {
         })
     }
 
-    /// None at the end, or at a limit.
+    /// Runs the next step. Returns `None` once the search has finished or reached a limit.
     pub async fn next(&mut self, remote: &mut Remote) -> Result<Option<Step>, CliError> {
         let before = self.progress();
         let is_at_limit = before.bytes >= self.bytes_max || before.matches >= self.matches_max;
@@ -179,7 +180,7 @@ impl Scan {
         self.search.after.clone().unwrap_or_default()
     }
 
-    /// Keeps the bar out of what `print` writes.
+    /// Hides the progress bar while `print` runs.
     pub fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
         self.bar.suspend(print)
     }
@@ -190,7 +191,7 @@ impl Scan {
         self.search.after.iter().flat_map(Progress::describe).for_each(|line| remark(&plain(&line)));
     }
 
-    /// What would complete the search. None if it is complete.
+    /// Returns advice on how to complete the search, or `None` if it is complete.
     pub fn remedy(&self, for_more_matches: &str) -> Option<String> {
         let progress = self.progress();
         Some(match progress.is_finished() {

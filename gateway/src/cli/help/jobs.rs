@@ -1,4 +1,4 @@
-//! Which job each top-level command belongs to, and its examples.
+//! Assigns each top-level command to a job in the help, and lists its examples.
 
 /// Something that an operator wants to get done.
 pub(in crate::cli) struct Job {
@@ -23,7 +23,7 @@ pub(super) const FIRST_EXAMPLES: &[&str] = &[
     "waybill receipt export orders -o orders.receipt",
 ];
 
-/// In the order in which the help and the manual list them.
+/// All jobs, in the order in which the help and the manual list them.
 pub(in crate::cli) const JOBS: &[Job] = &[
     Job {
         title: "Start a network",

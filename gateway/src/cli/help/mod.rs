@@ -1,4 +1,7 @@
-//! The help, grouped by job. Commands that the first screen leaves out are not hidden from clap, so completions and man pages have them.
+//! Builds the help, which groups commands by job.
+//!
+//! The first screen leaves some commands out. They are not hidden from clap, so completions and man pages still include
+//! them.
 
 mod jobs;
 
@@ -13,7 +16,7 @@ const FIRST_SCREEN_END: &str = "`waybill commands` lists all the others, and `wa
     Commands find this machine's node by themselves: if it has several, add --dir DIR.\n\
     For programs, add --json. `waybill --version` names the release.";
 
-/// All commands, with their examples and the first screen.
+/// Returns clap's tree of commands, with their examples and the first screen of the help.
 pub(super) fn tree() -> Command {
     let tree = Cli::command().mut_subcommands(|command| match entries().find(|it| it.name == command.get_name()) {
         Some(entry) => command.after_help(examples(entry.examples)).mut_subcommands(|it| with_examples(it, entry)),
@@ -25,7 +28,7 @@ pub(super) fn tree() -> Command {
     tree.help_template(template).after_help(examples(FIRST_EXAMPLES))
 }
 
-/// A subcommand without examples of its own gets those of its parent that use it.
+/// Gives a subcommand that has no examples of its own the parent's examples that call it.
 fn with_examples(subcommand: Command, parent: &Entry) -> Command {
     let call = format!("waybill {} {} ", parent.name, subcommand.get_name());
     let own = Vec::from_iter(parent.examples.iter().copied().filter(|line| format!("{line} ").contains(&call)));
@@ -36,7 +39,7 @@ fn with_examples(subcommand: Command, parent: &Entry) -> Command {
     }
 }
 
-/// `waybill commands`.
+/// Runs `waybill commands`, which lists all commands by job.
 pub(super) fn list(out: &Output) -> Result<(), CliError> {
     let tree = Cli::command();
     let mut all = Vec::new();

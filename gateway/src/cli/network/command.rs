@@ -1,4 +1,4 @@
-//! The subcommands of `waybill network`.
+//! Defines and dispatches the subcommands of `waybill network`.
 
 use super::HideArguments;
 use crate::cli::{CliError, DirArgument, NodeArguments, Output, member_limits, recreate, take_over};

@@ -1,4 +1,4 @@
-//! `payload erase --key`: shows what would go, and erases it when asked again with `--yes`.
+//! `waybill payload erase --key` shows which records would be erased, and erases them if it is repeated with `--yes`.
 
 use crate::cli::find::{ByKeyArguments, Matches, lines};
 use crate::cli::output::complain;
@@ -121,8 +121,10 @@ fn show(batches: &[Matched], out: &Output) -> Result<(), CliError> {
     }
 }
 
-/// A partition can have only so many erasures, so adjacent offsets of one sender share one. With another sender's, our own
-/// batch would go whole too.
+/// Returns the ranges of offsets to erase, each with its partition.
+///
+/// A partition allows only a limited number of erasures, so adjacent offsets of one sender are merged. Different
+/// senders' offsets are never merged, because such a range would also erase our own batch whole.
 fn ranges(batches: &[Matched]) -> Vec<(u32, Offset, Offset)> {
     let mut all = Vec::new();
     for batch in batches {

@@ -1,4 +1,5 @@
-//! `--key`: which offsets go into a receipt, and which records a certificate marks.
+//! Implements `--key` for receipts: it chooses the offsets that go into a receipt, and the records that a certificate
+//! marks.
 
 use super::ExportArguments;
 use crate::cli::CliError;
@@ -27,7 +28,7 @@ pub(super) struct Keyed {
 }
 
 impl Keyed {
-    /// Searches and lists the matches. None without `--key`.
+    /// Searches for the key, and prints the matches. Returns `None` if `--key` was not given.
     pub async fn find(arguments: &ExportArguments, remote: &mut Remote) -> Result<Option<Self>, CliError> {
         let ExportArguments { topic, by_key, with_content, whole_batches, .. } = arguments;
         if !by_key.is_given()? {
@@ -51,7 +52,8 @@ impl Keyed {
         self.batches.iter().flat_map(|batch| batch.records.iter().map(|record| (batch.partition, record.offset)))
     }
 
-    /// Each match or, with content, each batch.
+    /// Returns the ranges of offsets to export: each matching record or, if the receipt includes content, each whole
+    /// batch.
     pub fn listed(&self) -> Listed {
         let ranges = match self.with_content {
             true => self.batches.iter().map(|batch| (batch.partition, batch.first, batch.last)).collect(),
@@ -60,7 +62,7 @@ impl Keyed {
         Listed { ranges, with_content: self.with_content }
     }
 
-    /// Compares how many records a receipt shows with what the search has seen, before it is saved.
+    /// Checks, before a receipt is saved, that it shows as many records as the search saw in its batches.
     pub fn check(&self, shown: u64) -> Result<(), CliError> {
         let seen: u64 = self.batches.iter().map(|batch| batch.records.len() as u64 + batch.others).sum();
         if !self.with_content || shown == seen || shown < seen && self.is_incomplete_allowed {
@@ -74,7 +76,8 @@ impl Keyed {
     }
 }
 
-/// The part of an earlier receipt, such as one of the archive, that is about the batches with a key. Also returns that key's records.
+/// Cuts an existing receipt, such as one from the receipt archive, down to the batches that contain a key. Also returns
+/// the positions of that key's records.
 pub(super) fn part_of(
     path: &Path,
     genesis: &Path,

@@ -1,4 +1,5 @@
-//! `--html`, `receipt certificate` and `receipt checker`.
+//! Writes HTML certificates for `--html` and `waybill receipt certificate`, and the page that checks them for
+//! `waybill receipt checker`.
 
 use super::{by_key, saved};
 use crate::cli::find::KeyArguments;
@@ -43,7 +44,8 @@ pub(in crate::cli) struct CheckerArguments {
     output: PathBuf,
 }
 
-/// Replaces a receipt that was just exported with its certificate. The words are this program's, like those of `verify`.
+/// Replaces a receipt that was just exported with its certificate. This program words the page, as it does the output
+/// of `verify`, and does not take the text from the node.
 pub(super) async fn wrap(
     remote: &mut Remote,
     topic: &str,
@@ -72,7 +74,7 @@ pub(super) fn of_receipt(
         None => (read(file)?, Vec::new()),
     };
     let page = page_of(&receipt, &Agreement::load(&genesis)?, &marks)?;
-    // It may have content, like the file that an export writes.
+    // Only the owner may read the page, because it may contain records, like the file that an export writes.
     let created = File::options().write(true).create(true).truncate(true).mode(0o600).open(output);
     created.and_then(|mut file| file.write_all(page.as_bytes())).map_err(|error| CliError::file(output, error))?;
     saved("certificate", page.len() as u64, output, out)
@@ -84,7 +86,8 @@ pub(super) fn checker(CheckerArguments { output }: &CheckerArguments, out: &Outp
     out.say(format_args!("open {} in a browser, and drop a certificate on it", output.display()))
 }
 
-/// The receipt in a file, or as much of it as shows that it is too large.
+/// Reads the receipt in a file. It stops one byte past the size limit, which is enough to show that a receipt is too
+/// large.
 fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     let file = File::open(path).map_err(|error| CliError::file(path, error))?;
     let arrived = Arrived::read(file).map_err(|error| CliError::CheckFailed(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! `--file`: whether a receipt is that of a file on disk.
+//! Implements `waybill receipt verify --file`, which checks whether a receipt is about a given file on disk.
 
 use super::CliError;
 use std::fs::File;
@@ -10,12 +10,13 @@ use waybill_types::digest::Hasher;
 
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// A file on disk, and what the stories so far say of it. Its name does not count.
+/// A file on disk, and what the receipt's stories have said about it so far. Only its size and hash are compared, and
+/// not its name.
 pub(super) struct Comparison<'a> {
     path: &'a Path,
     size: u64,
     sha256: Digest,
-    /// The size and hash of the last other file.
+    /// The size and hash of the last file in the receipt that does not match.
     other: Option<(u64, Digest)>,
     /// The name of the last file that matches, and the offset of its manifest.
     found: Option<(String, i64)>,
@@ -36,7 +37,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// A sentence if the receipt has the file.
+    /// Returns a sentence that confirms the match, or an error if the receipt does not contain the file.
     pub fn verdict(&self) -> Result<String, VerifyError> {
         let path = self.path.display();
         let size = self.size;

@@ -1,4 +1,5 @@
-//! `receipt export --with-content`, `file receipt` and `file get --own-copy`, which ask a node as a user.
+//! Downloads content from a node for `receipt export --with-content`, `file receipt` and `file get --own-copy`. These
+//! commands log in as a user.
 
 use super::by_key::Keyed;
 use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments, certificate, saved};
@@ -65,7 +66,8 @@ pub(in crate::cli) async fn of_file(
     Ok(())
 }
 
-/// The node has compared the bytes with the file's manifest before any reach `output`.
+/// Fetches our organisation's own copy of a file. The node has compared the bytes with the file's manifest before any
+/// of them reach `output`.
 pub(in crate::cli) async fn own_copy(
     remote: &mut Remote,
     file: &OwnCopy,
@@ -129,7 +131,7 @@ pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Res
     Ok(())
 }
 
-/// Into a file that only this user can read, and that goes if the export fails.
+/// Downloads an export into a temporary file, which only this user can read and which is deleted if the export fails.
 async fn download(
     remote: &mut Remote,
     request: &impl Request,
@@ -171,12 +173,12 @@ fn save(spool: NamedTempFile, output: &Path, what: &str, out: &Output) -> Result
     if is_replaced || out.is_json() {
         return saved(what, bytes, output, out);
     }
-    // A link may lead to standard output.
+    // Report on standard error, because the output may be a link to standard output.
     remark(&format!("{what}: {bytes} bytes in {}", output.display()));
     Ok(())
 }
 
-/// False for a link or a device, such as `/dev/stdout`.
+/// Returns whether a rename may replace `output`. It may not replace a link or a device, such as `/dev/stdout`.
 fn can_be_replaced(output: &Path) -> bool {
     fs::symlink_metadata(output).map_or(true, |found| found.is_file())
 }

@@ -1,4 +1,5 @@
-//! `--command-config`, with the keys of Java's client or of librdkafka. Those that say nothing about logging in are ignored.
+//! Reads the client properties that `--command-config` names, with the keys of Java's client or of librdkafka. Keys
+//! that do not concern connecting or logging in are ignored.
 
 use super::token::{Credentials, TokenSource};
 use super::trust::Identity;
@@ -19,11 +20,11 @@ use waybill_setup::config::ClientListener;
 use waybill_storage::text_file;
 use waybill_transport::Route;
 
-/// The first organisation of `waybill dev`, and a new node.
+/// The Kafka listener of the first organisation in `waybill dev`, which is also a new node's default.
 const DEFAULT_SERVER: &str = "127.0.0.1:9092";
 
 pub(super) struct Config {
-    /// At least one.
+    /// The listeners to try. There is at least one.
     pub servers: Vec<Address>,
     pub tls: Option<TlsConnector>,
     pub login: Option<Login>,
@@ -33,9 +34,10 @@ pub(super) struct Config {
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Purpose {
-    /// What a Kafka client could do too. It goes to the advertised address, as that would.
+    /// Requests that a Kafka client could also make. Like a client's, they go to the advertised address.
     Using,
-    /// Also what a node accepts without a login only from its loopback address.
+    /// Requests that may include operators' commands, which a node accepts without a login only from its loopback
+    /// address.
     Operating,
 }
 
@@ -76,7 +78,8 @@ impl Config {
     }
 }
 
-/// The login that `waybill secure` has left in the node's directory. A password is never sent to a server that an option names.
+/// Returns the file with the login that `waybill secure` has left in the node's directory. It is not used if an option
+/// names a server, so that the password is never sent there.
 fn administrator_file(dir: Option<&Path>) -> Result<Option<PathBuf>, CliError> {
     if dir.is_none() && Endpoints::load(Path::new(DEV_DATA_DIR)).is_ok() {
         return Ok(None);
@@ -84,7 +87,8 @@ fn administrator_file(dir: Option<&Path>) -> Result<Option<PathBuf>, CliError> {
     Ok(find_dir(dir)?.map(|dir| dir.administrator_file()).filter(|file| file.exists()))
 }
 
-/// Finds the node as other commands do. The usual port may be another organisation's.
+/// Chooses a listener by finding the node as other commands do, since the default port may belong to another
+/// organisation's node.
 fn default_server(
     dir: Option<&Path>,
     (uses_tls, uses_sasl): (bool, bool),
@@ -122,7 +126,8 @@ impl Properties {
     fn protocol(&self) -> Result<SecurityProtocol, CliError> {
         let protocol = match self.any(&["security.protocol"]) {
             Some(name) => SecurityProtocol::named(&name.to_ascii_uppercase()),
-            // A mistyped key must not send files in the clear.
+            // If `security.protocol` is missing beside other security settings, it was probably mistyped. That must not
+            // send files in the clear.
             None if self.0.keys().any(|key| key.starts_with("sasl.") || key.starts_with("ssl.")) => None,
             None => Some(SecurityProtocol::Plaintext),
         };
@@ -174,7 +179,7 @@ impl Properties {
             "clientSecret",
         );
         let (id, secret) = id.zip(secret).ok_or_else(|| CliError::usage("set clientId and clientSecret in sasl.jaas.config, or sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret"))?;
-        // Kafka's clients send them as they are, although OAuth wants them encoded.
+        // By default, Kafka's clients send the id and secret unencoded, although OAuth requires them to be encoded.
         let encodes = self.any(&["sasl.oauthbearer.header.urlencode"]) == Some("true");
         let [id, secret] = [id, secret].map(|text| if encodes { http::form_encoded(text) } else { text.to_owned() });
         let text = setting(&["https.ca.pem"], "ssl.truststore.certificates");
@@ -225,7 +230,7 @@ impl Properties {
     }
 }
 
-/// As in Kafka's clients, a protocol before the host means nothing.
+/// Parses `HOST:PORT`. As in Kafka's clients, a protocol before the host is ignored.
 fn address(text: &str) -> Result<Address, CliError> {
     let bare = text.split_once("://").map_or(text, |(_, rest)| rest).trim();
     let parts = bare.rsplit_once(':').filter(|(host, _)| !host.is_empty());

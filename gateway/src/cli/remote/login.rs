@@ -1,5 +1,6 @@
-//! The part of a connection that is Kafka's: TLS, ApiVersions, SASL, and the [handover]. Errors continue a sentence that begins
-//! with the server's address.
+//! Performs the Kafka part of a connection: TLS, ApiVersions, SASL, and the [handover] to HTTP.
+//!
+//! Each error text here continues a sentence that begins with the server's address.
 
 use super::RemoteError::{self, Refused, Unavailable};
 use super::config::{Config, Login};
@@ -18,10 +19,10 @@ use waybill_transport::{Route, Socket, TcpStream, dial};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const RESPONSE_BYTES_MAX: u32 = 64 << 10;
-/// Quotas can name it.
+/// The client id of commands, by which quotas can refer to them.
 const CLIENT_ID: &str = "waybill";
 
-/// Returns a connection on which HTTP follows.
+/// Connects and logs in. The returned connection speaks HTTP from then on.
 pub(super) async fn connect(config: &Config, server: &Address) -> Result<Box<dyn Socket>, RemoteError> {
     let token = match &config.login {
         Some(Login::Token(source)) => {
@@ -72,7 +73,7 @@ async fn greet(config: &Config, server: &Address) -> Result<Box<dyn Socket>, Rem
         })?,
     };
     let _ = stream.set_nodelay(true);
-    // A machine that has started again says only when it is asked that it has lost the connection.
+    // Send keep-alives, because a machine that has rebooted reports the lost connection only when it receives a packet.
     let _ = stream.set_keepalive(TIMEOUT);
     let mut socket: Box<dyn Socket> = match &config.tls {
         None => Box::new(stream),
@@ -84,7 +85,7 @@ async fn greet(config: &Config, server: &Address) -> Result<Box<dyn Socket>, Rem
         }
     };
     let advice = "does not answer as a Kafka listener: check the port. For TLS or a login, give --command-config a file with security.protocol";
-    // With TLS 1.3, only the first read tells that our certificate was refused.
+    // With TLS 1.3, a refusal of our certificate shows only at the first read.
     ask(&mut socket, Api::ApiVersions.key(), 0, &[]).await.map(|_| socket).map_err(|error| explain(&error, advice))
 }
 
@@ -143,7 +144,7 @@ async fn choose(socket: &mut dyn Socket, mechanism: Mechanism) -> Result<(), Rem
     }
 }
 
-/// The server's reply to a message of the mechanism. `None` if the login has failed.
+/// Sends one SASL message, and returns the server's reply, or `None` if the login has failed.
 async fn exchange(socket: &mut dyn Socket, message: &str) -> Result<Option<Bytes>, RemoteError> {
     let body = [&(message.len() as u32).to_be_bytes(), message.as_bytes()].concat();
     let (code, mut rest) = ask(socket, Api::SaslAuthenticate.key(), 0, &body).await.map_err(broken)?;
@@ -156,7 +157,8 @@ fn broken(_: io::Error) -> RemoteError {
     Unavailable("closed the connection during the login".into())
 }
 
-/// The error code with which all these responses begin, and the rest.
+/// Sends one Kafka request. Returns the error code, with which all responses used here begin, and the rest of the
+/// response.
 async fn ask(socket: &mut dyn Socket, key: i16, version: i16, body: &[u8]) -> io::Result<(i16, Bytes)> {
     let mut frame = Vec::new();
     let client_id = string(CLIENT_ID);

@@ -28,7 +28,8 @@ use waybill_transport::http::client;
 
 pub(super) use config::Purpose;
 
-/// An answer may take any time, as under a quota. After this long we check that the node still takes connections.
+/// How often a waiting request checks that the node still accepts connections. There is no timeout, because an answer
+/// may take any time, for example under a quota.
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 
 /// Where a command logs in, and as whom.
@@ -46,22 +47,22 @@ pub(super) struct LoginArguments {
 /// Why a request has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RemoteError {
-    /// Repeating it may help. It may have taken effect.
+    /// Retrying may help. The request may already have taken effect.
     #[error("{0}")]
     Unavailable(String),
-    /// Repeating it will not help.
+    /// Retrying will not help.
     #[error("{0}")]
     Refused(String),
 }
 
-/// One connection at a time, which is made when it is needed.
+/// A client with a user's login. It has at most one connection, which it opens on demand.
 pub(super) struct Remote {
-    /// How long [`Remote::retrying`] goes on without progress.
+    /// How long [`Remote::retrying`] keeps trying without progress.
     pub patience: Duration,
     config: Arc<Config>,
-    /// At least one.
+    /// The listeners to try. There is at least one.
     servers: Arc<[Address]>,
-    /// Which of them is tried first.
+    /// The index of the listener that is tried first.
     server: usize,
     link: Option<Link>,
     failing_since: Option<Instant>,
@@ -79,7 +80,8 @@ impl Drop for Link {
 }
 
 impl LoginArguments {
-    /// Logs in at the first server that answers. Where none is named, `dir` says which node is meant, and `purpose` which of its addresses.
+    /// Logs in at the first server that answers. If no server is named, `dir` selects the node, and `purpose` selects
+    /// one of its addresses.
     pub async fn connect_for(&self, purpose: Purpose, dir: Option<&Path>) -> Result<Remote, CliError> {
         let mut remote = Remote::new(Config::load(self, dir, purpose)?);
         let deadline = tokio::time::Instant::now() + if self.is_given() { Duration::ZERO } else { START_TIMEOUT };
@@ -93,7 +95,7 @@ impl LoginArguments {
         }
     }
 
-    /// Like [`connect_for`](Self::connect_for), but the first request logs in.
+    /// Like [`connect_for`](Self::connect_for), but defers the login until the first request.
     pub fn load(&self, dir: Option<&Path>) -> Result<Remote, CliError> {
         Config::load(self, dir, Purpose::Using).map(Remote::new)
     }
@@ -117,22 +119,22 @@ impl Remote {
         }
     }
 
-    /// The same login, for a further connection.
+    /// Returns a client with the same login, which opens a connection of its own.
     pub fn another(&self) -> Remote {
         Remote { config: self.config.clone(), servers: self.servers.clone(), link: None, failing_since: None, ..*self }
     }
 
-    /// The same login, at another node that ours has named.
+    /// Returns a client with the same login for another node, to which our node has referred us.
     pub fn at(&self, server: Address) -> Remote {
         Remote { servers: [server].into(), server: 0, ..self.another() }
     }
 
-    /// Asks once.
+    /// Sends a request once, without retrying.
     pub async fn ask<Q: Question>(&mut self, question: &Q) -> Result<Q::Answer, RemoteError> {
         from_json(&self.send(question).await?)
     }
 
-    /// Returns a whole response.
+    /// Sends a POST, and returns the whole response body.
     pub async fn send(&mut self, request: &impl Request) -> Result<Bytes, RemoteError> {
         let response = self.open(request).await?;
         self.rest(response).await
@@ -143,7 +145,7 @@ impl Remote {
         Ok(self.watched(response.collect()).await?.to_bytes())
     }
 
-    /// Returns a response that is read with [`Remote::next`].
+    /// Sends a POST, and returns the response body for reading with [`Remote::next`]. An error status is an error.
     pub async fn open(&mut self, request: &impl Request) -> Result<Incoming, RemoteError> {
         self.open_encoded(request.encode()).await
     }
@@ -161,7 +163,7 @@ impl Remote {
         })
     }
 
-    /// Like [`Remote::open`], whatever the status.
+    /// Like [`Remote::open`], but takes any method, and returns the response whatever its status.
     pub async fn request(&mut self, encoded: Encoded) -> Result<(StatusCode, Incoming), RemoteError> {
         let Encoded { method, target, body } = encoded;
         let request =
@@ -189,7 +191,8 @@ impl Remote {
         Ok(frame.and_then(|frame| frame.into_data().ok()))
     }
 
-    /// Repeats work that may be done twice, at one server after the other.
+    /// Retries `work` while the node is unavailable, trying each server in turn, until `patience` runs out. The work
+    /// must be safe to repeat.
     pub async fn retrying<T>(
         &mut self,
         mut work: impl AsyncFnMut(&mut Remote) -> Result<T, RemoteError>,
@@ -214,12 +217,12 @@ impl Remote {
         }
     }
 
-    /// Asks until there is an answer, or our patience ends.
+    /// Repeats a request until it is answered, or `patience` runs out.
     pub async fn insist<Q: Question>(&mut self, question: &Q) -> Result<Q::Answer, RemoteError> {
         self.retrying(async |remote| remote.ask(question).await).await
     }
 
-    /// Renews the patience for the work that is being repeated.
+    /// Records that the work being retried has made progress, which restarts the `patience` period.
     pub fn note_progress(&mut self) {
         self.failing_since = None;
     }

@@ -1,4 +1,4 @@
-//! Where a command gets its token for OAUTHBEARER: from a file, or from the provider with client credentials.
+//! Gets a command's OAUTHBEARER token, either from a file or from the identity provider with client credentials.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use waybill_storage::text_file;
 const REUSE_MAX_S: u64 = 60 * 60;
 
 pub(super) enum TokenSource {
-    /// It is read for each connection, since something else may renew it.
+    /// A file that is read again for each connection, since another program may renew the token.
     File(PathBuf),
     Provider(Box<Credentials>),
 }
@@ -22,7 +22,7 @@ pub(super) struct Credentials {
     pub id: String,
     pub secret: String,
     pub scope: Option<String>,
-    /// The last token, and until when it is used again.
+    /// The last token, and the time until which it may be reused.
     pub last: Mutex<Option<(String, Instant)>>,
 }
 

@@ -1,4 +1,4 @@
-//! Which certificates of listeners a command accepts, and which it shows.
+//! Sets up TLS for a command: which listeners' certificates it trusts, and which client certificate it presents.
 
 use crate::cli::CliError;
 use base64::Engine;
@@ -23,7 +23,8 @@ type Certificates = Vec<CertificateDer<'static>>;
 /// A client's certificate with its issuers, and its key.
 pub(super) type Identity = (Certificates, PrivateKeyDer<'static>);
 
-/// Those of a text in PEM form, or else of a path. `None` means the system's, as librdkafka's `probe` does.
+/// Reads the trusted certificates from PEM text or, failing that, from a path. Returns `None` if the system's
+/// certificates should be used, which librdkafka's path `probe` also asks for.
 pub(super) fn authorities(text: Option<&str>, path: Option<&str>) -> Result<Option<Certificates>, CliError> {
     Ok(match (text, path.filter(|path| *path != "probe")) {
         (Some(text), _) => {
@@ -34,7 +35,7 @@ pub(super) fn authorities(text: Option<&str>, path: Option<&str>) -> Result<Opti
     })
 }
 
-/// Those of a PEM file, or of a folder of them.
+/// Reads the certificates in a PEM file, or in a folder of such files.
 fn from_path(path: &Path) -> Result<Certificates, CliError> {
     match text_file::read(path) {
         Err(_) if path.is_dir() => Ok(rustls_native_certs::load_certs_from_paths(None, Some(path)).certs),
@@ -46,7 +47,8 @@ fn from_path(path: &Path) -> Result<Certificates, CliError> {
     }
 }
 
-/// At least one. PEM in a property has lost its line breaks, which other parsers need.
+/// Parses one or more PEM certificates. PEM text in a property has lost its line breaks, so the usual parsers reject
+/// it.
 pub(super) fn from_pem(text: &str) -> Option<Certificates> {
     let certificates = text.split("-----BEGIN CERTIFICATE-----").skip(1).map(|section| {
         let encoded: String = section.split_once("-----END")?.0.split_whitespace().collect();
@@ -55,7 +57,7 @@ pub(super) fn from_pem(text: &str) -> Option<Certificates> {
     certificates.collect::<Option<Certificates>>().filter(|all| !all.is_empty())
 }
 
-/// The same for a private key that is not encrypted.
+/// Parses an unencrypted private key from PEM text that may have lost its line breaks.
 pub(super) fn key_from_pem(text: &str) -> Option<PrivateKeyDer<'static>> {
     let (label, rest) = text.split_once("PRIVATE KEY-----")?;
     let encoded: String = rest.split_once("-----END")?.0.split_whitespace().collect();
@@ -94,7 +96,8 @@ fn unusable_identity(error: Error) -> CliError {
     CliError::Usage(format!("the client's certificate cannot be used with its key: {error}"))
 }
 
-/// Unlike that of rustls, and like Kafka's clients, it can trust a listener's own certificate, and leave its name unchecked.
+/// Verifies a listener's certificate. Like Kafka's clients, and unlike rustls's own verifier, it can trust that
+/// certificate directly, and can skip the check of its name.
 #[derive(Debug)]
 struct Verifier {
     trusted: Certificates,

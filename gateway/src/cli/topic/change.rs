@@ -1,4 +1,6 @@
-//! `topic create`, `alter` and `delete`. A change is asked for once: repeating one whose answer was lost would fail.
+//! `waybill topic create`, `alter` and `delete` change topics.
+//!
+//! They send each request only once, because repeating a change whose answer was lost would fail.
 
 use super::name_and_value;
 use crate::cli::output::complain;
@@ -95,7 +97,7 @@ pub(super) async fn delete(remote: &mut Remote, arguments: DeleteArguments, out:
         let deleted = remote.ask(&Delete { topic: topic.clone(), is_applied: false }).await?;
         confirm::by_name(&topic, &warning(&topic, &deleted))?;
     }
-    // The answer may have taken longer than the node keeps an idle connection.
+    // Use a new connection, because the user may have taken longer to confirm than the node keeps an idle one open.
     let deleted = remote.another().ask(&Delete { topic: topic.clone(), is_applied: true }).await?;
     out.fields(
         json!({ "topic": topic, "deleted": if matches!(deleted, Deleted::Topic(_)) { "topic" } else { "name" } }),

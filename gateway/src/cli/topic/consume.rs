@@ -1,4 +1,6 @@
-//! `topic consume`. It keeps each partition's next offset itself, so after a broken connection it goes on at any node.
+//! `waybill topic consume` prints a topic's records.
+//!
+//! It tracks each partition's next offset itself, so it can continue at any node after a broken connection.
 
 use super::print::{Encoding, FormatArguments};
 use crate::cli::output::complain;
@@ -18,9 +20,10 @@ use waybill_protocol::text::plain;
 use waybill_types::Offset;
 use waybill_types::plural::count;
 
-/// A topic or a batch that has just been sent takes a moment to arrive. For so long, that is not worth a message.
+/// How long the command waits silently for a topic or batch. One that has just been created or sent takes a moment to
+/// arrive.
 const QUIET_FOR: Duration = Duration::from_secs(5);
-/// Between two fetches that a partition has refused at once.
+/// The pause before the next fetch, after a fetch that returned only errors.
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
@@ -56,7 +59,7 @@ pub(super) struct Arguments {
 #[derive(Clone, Copy, Debug)]
 enum Start {
     At(Position),
-    /// So many offsets before the end.
+    /// This many offsets before the end of the partition.
     Last(Offset),
 }
 
@@ -81,11 +84,13 @@ struct Consumer<'a> {
 struct Cursor {
     /// Where the next fetch begins.
     next: Offset,
-    /// With `--until-end` the end of the log, and otherwise the largest offset.
+    /// The offset at which reading stops: the end of the log with `--until-end`, and otherwise the largest possible
+    /// offset.
     end: Offset,
-    /// Records are passed over until one has reached this. It can lie beyond the end, or within a lazy topic's batch.
+    /// The requested start. Records are skipped until one reaches it, because it can lie beyond the end of the log, or
+    /// inside a lazy topic's batch.
     awaited: Option<Position>,
-    /// Since when its records cannot be read, and whether the user knows.
+    /// The time since which the partition's records cannot be read, and whether the user has been told.
     stalled: Option<(Instant, bool)>,
 }
 
@@ -127,7 +132,7 @@ impl Consumer<'_> {
                 reading.partitions.iter().for_each(|located| self.begin(located, start));
                 return Ok(Some(reading));
             }
-            // All records of a topic that comes later are new.
+            // If the topic is created later, all its records are new, so `latest` means its beginning.
             if position == Position::LATEST && !until_end {
                 start = Start::At(Position::EARLIEST);
             }
@@ -180,13 +185,14 @@ impl Consumer<'_> {
                 break;
             }
             let mut offsets = Vec::from_iter(self.cursors.iter().map(|(index, cursor)| (*index, cursor.next)));
-            // Otherwise a busy partition could fill every response.
+            // Rotate the partitions, or a busy one could fill every response.
             offsets.rotate_left(turn % self.cursors.len());
             let request = Read {
                 topic: reading.topic.clone(),
                 offsets,
                 is_read_committed: *isolation_level == Isolation::ReadCommitted,
-                // Our organisation signs for all that is fetched, whether it is printed or not.
+                // Do not fetch ahead on a lazy topic: our organisation signs for everything fetched, whether or not it
+                // is printed.
                 is_one_batch: reading.is_lazy && (count.is_some() || *until_end),
             };
             let response = remote.retrying(async |remote| remote.send(&request).await).await?;
@@ -221,7 +227,7 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    /// Prints a partition's batches, which are the first of `batches`.
+    /// Prints one partition's batches, which it removes from the front of `batches`.
     fn take(&mut self, index: i32, stretch: Stretch, batches: &mut Bytes) -> Result<(), CliError> {
         let cursor = self.cursors.get_mut(&index).ok_or_else(malformed)?;
         for bytes in stretch.batches {
@@ -261,7 +267,7 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    /// Deals with a partition that has given nothing, or fails.
+    /// Handles a partition's error in a fetch: skips deleted offsets, waits out a transient error, or fails.
     async fn overcome(&mut self, remote: &mut Remote, index: i32, obstacle: Obstacle) -> Result<(), CliError> {
         let start = match obstacle {
             Obstacle::OutOfRange => self.locate(remote, vec![index], Position::EARLIEST).await?,

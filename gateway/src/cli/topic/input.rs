@@ -1,4 +1,4 @@
-//! Standard input, cut into records. A thread reads ahead while a request is under way, within a bound.
+//! Splits standard input into records. A thread reads a bounded amount ahead while a request is in flight.
 
 use bytes::{Bytes, BytesMut};
 use std::io::{self, ErrorKind, Read};
@@ -6,12 +6,12 @@ use tokio::sync::mpsc;
 use waybill_tasks::{block_on, spawn_blocking};
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// About one request's worth.
+/// The number of chunks that are read ahead, which is about enough for one request.
 const CHUNKS_AHEAD: usize = 16;
 
 pub(super) struct Input {
     chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
-    /// None if all of the input is one record.
+    /// The bytes that end a record, or `None` if the whole input is one record.
     delimiter: Option<Bytes>,
     pending: BytesMut,
     /// No delimiter begins before this place in `pending`.
@@ -27,7 +27,7 @@ pub(super) enum InputError {
 }
 
 impl Input {
-    /// Starts to read. A delimiter is not empty.
+    /// Starts reading standard input. The delimiter must not be empty.
     pub fn stdin(delimiter: Option<Bytes>) -> Self {
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         spawn_blocking("standard-input", move || {
@@ -56,7 +56,8 @@ impl Input {
         Ok(self.delimiter.is_none() || self.fill().await?)
     }
 
-    /// The next record, without its delimiter, which the last one may lack. Nothing is lost if the future is dropped.
+    /// Returns the next record without its delimiter, which the last record may lack. This is cancel-safe: no input is
+    /// lost if the future is dropped.
     pub async fn next(&mut self, bytes_max: usize) -> Result<Option<Bytes>, InputError> {
         let within =
             |record: Bytes| if record.len() <= bytes_max { Ok(Some(record)) } else { Err(InputError::TooLarge) };
@@ -90,14 +91,14 @@ impl Input {
         Some(self.pending.split_to(length + delimiter.len()).freeze().slice(..length))
     }
 
-    /// False at the end of the input.
+    /// Appends the next chunk to `pending`, and returns false at the end of the input.
     async fn fill(&mut self) -> io::Result<bool> {
         let chunk = self.chunks.recv().await.transpose()?;
         Ok(chunk.inspect(|chunk| self.pending.extend_from_slice(chunk)).is_some())
     }
 }
 
-/// Where `wanted`, which is not empty, first begins.
+/// Returns the position of the first occurrence of `wanted`, which must not be empty.
 pub(super) fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
     (0..bytes.len()).find(|&at| bytes[at] == wanted[0] && bytes[at..].starts_with(wanted))
 }

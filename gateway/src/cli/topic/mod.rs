@@ -1,4 +1,4 @@
-//! `waybill topic`: the everyday part of Kafka's kafka-topics and console clients.
+//! `waybill topic` covers the everyday uses of Kafka's kafka-topics tool, console producer and console consumer.
 
 mod change;
 mod consume;
@@ -87,7 +87,7 @@ pub(super) fn run(Arguments { command, node }: Arguments, out: &Output) -> Resul
             TopicCommand::Consume(arguments) => consume::run(remote, &arguments, out).await,
         }
     });
-    // A thread may still wait for standard input.
+    // Do not wait for the runtime's threads, since one may still be blocked on standard input.
     runtime.shutdown_timeout(Duration::ZERO);
     done.map_err(|error| CliError::Escaped(Box::new(error)))
 }
@@ -97,7 +97,8 @@ fn name_and_value(text: &str) -> Result<(String, String), &'static str> {
     pair.map(|(name, value)| (name.into(), value.into())).ok_or("write NAME=VALUE")
 }
 
-/// Reads a delimiter or a separator. A shell cannot pass a zero byte, and makes tabs hard to type.
+/// Parses a delimiter or separator with backslash escapes. They are needed because a shell cannot pass a zero byte, and
+/// makes tabs hard to type.
 fn unescaped(text: &str) -> Result<Bytes, &'static str> {
     const ADVICE: &str = r"after a backslash, write n, r, t, 0, a second backslash, or x and two hexadecimal digits";
     let mut rest = text.bytes();

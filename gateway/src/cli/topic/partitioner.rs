@@ -1,6 +1,7 @@
-//! The partition of a key, as Kafka's Java client chooses it. librdkafka does the same only with `partitioner=murmur2_random`.
+//! Chooses a key's partition as Kafka's Java client does. librdkafka agrees with it only with
+//! `partitioner=murmur2_random`.
 
-/// One of `count` partitions.
+/// Returns the key's partition in a topic with `count` partitions.
 pub(super) fn partition_of(key: &[u8], count: usize) -> i32 {
     ((murmur2(key) & 0x7fff_ffff) as usize % count) as i32
 }

@@ -1,4 +1,5 @@
-//! How `topic consume` prints records. They can be a partner's, so a terminal never gets their control characters.
+//! Formats records for `waybill topic consume`. A partner may have written them, so their control characters never
+//! reach a terminal.
 
 use super::unescaped;
 use crate::cli::output::harmless_json;
@@ -35,9 +36,9 @@ enum Field {
 /// How the bytes of a record are written.
 #[derive(Clone, Copy)]
 pub(super) enum Encoding {
-    /// As they are.
+    /// The bytes are written unchanged.
     Raw,
-    /// For a terminal.
+    /// Control characters and invalid UTF-8 are escaped, for a terminal.
     Escaped,
     /// A line for each record, with the fields of `waybill find`. That is safe on a terminal too.
     Json,

@@ -1,5 +1,7 @@
-//! `topic produce`. It is an idempotent producer with one request under way, which it repeats unchanged until the partitions
-//! have answered. They take each batch once, so nothing is lost, repeated or reordered.
+//! `waybill topic produce` sends standard input to a topic as an idempotent producer.
+//!
+//! It has one request in flight, and repeats its batches unchanged until their partitions have answered. A partition
+//! accepts each batch only once, so no record is lost, duplicated or reordered.
 
 use super::input::{Input, InputError, find};
 use super::partitioner::partition_of;
@@ -23,14 +25,14 @@ use waybill_protocol::text::{grouped, plain};
 use waybill_types::Offset;
 use waybill_types::plural::count;
 
-/// A request is sent once it has about this much, or no more input is at hand.
+/// A request is sent once it has about this many bytes, or once no more input is ready.
 const REQUEST_BYTES: usize = 1 << 20;
-/// The most that a batch's header and its seal take of `max.message.bytes`.
+/// The most bytes that a batch's header and its sealing add, which count against `max.message.bytes`.
 const BATCH_OVERHEAD_BYTES: usize = 256;
-/// The most that the lengths and deltas of a record take, and those of each header.
+/// The most bytes that a record's lengths and deltas take. The next constant is the same bound for each header.
 const RECORD_OVERHEAD_BYTES: usize = 36;
 const HEADER_OVERHEAD_BYTES: usize = 10;
-/// A partition that is starting or moving refuses batches for a moment. For so long, that is not worth a message.
+/// How long refused batches are retried silently. A partition that is starting or moving refuses batches for a moment.
 const QUIET_FOR: Duration = Duration::from_secs(3);
 const QUIET_PAUSE: Duration = Duration::from_millis(100);
 
@@ -75,11 +77,11 @@ struct Producer<'a> {
     /// The batches of the next request, by partition.
     gathered: BTreeMap<i32, Gathered>,
     gathered_bytes: usize,
-    /// Chooses the partition of records without a key.
+    /// A counter that chooses the partition for records without a key. It advances with each request.
     turn: usize,
     /// How many records have been taken from the input.
     taken: u64,
-    /// So many from the start of the input are all written.
+    /// The number of records at the start of the input that are all known to be written.
     settled: u64,
     written: BTreeMap<i32, Tally>,
 }
@@ -95,7 +97,7 @@ struct Pending {
     partition: i32,
     records: u64,
     bytes: Bytes,
-    /// Whether an attempt has ended without a verdict.
+    /// Whether an attempt has ended without a definite answer, so that the batch may have been written.
     may_be_written: bool,
 }
 
@@ -114,7 +116,7 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
         remark("Type the records. Ctrl-D ends the input.");
     }
     let mut input = Input::stdin((!arguments.whole).then(|| arguments.delimiter.clone()));
-    // Without a record, no topic is created.
+    // Wait for input first, so that empty input creates no topic.
     if !input.begins().await.map_err(|error| CliError::Input("the input", error))? {
         return report(&arguments.topic, &BTreeMap::new(), out);
     }
@@ -126,7 +128,8 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output
     let mut producer = Producer {
         arguments,
         headers: arguments.header.iter().map(|(name, value)| (name.as_str(), value.clone())).collect(),
-        // Producers' ids are consecutive, so commands with one record each go round the partitions too.
+        // Producer ids are consecutive, so a series of commands with one record each is also spread over the
+        // partitions.
         turn: writing.producer_id as u32 as usize,
         writing,
         gathered: BTreeMap::new(),
@@ -188,7 +191,7 @@ impl Producer<'_> {
         }
     }
 
-    /// The key and the value, or why the input cannot be sent from here on.
+    /// Splits a line into its key and value. The error says why no more of the input can be sent.
     fn parse(&self, next: Result<Option<Bytes>, InputError>) -> Result<Option<(Option<Bytes>, Bytes)>, String> {
         let Arguments { key, key_hex, key_separator, .. } = self.arguments;
         let number = || grouped(self.taken + 1);
@@ -230,7 +233,7 @@ impl Producer<'_> {
         self.taken += 1;
     }
 
-    /// Returns once all that is gathered has been acknowledged.
+    /// Sends the gathered batches, and returns once all of them have been acknowledged.
     async fn send(&mut self, remote: &mut Remote) -> Result<(), CliError> {
         if self.gathered.is_empty() {
             return Ok(());
@@ -260,7 +263,8 @@ impl Producer<'_> {
         Ok(())
     }
 
-    /// Sends the batches once, and keeps those that are not acknowledged. Returns why, if they may be sent again.
+    /// Sends the batches once, and leaves the unacknowledged ones in `pending`. If they can be retried, returns the
+    /// reason why they failed.
     async fn attempt(
         &mut self,
         remote: &mut Remote,
@@ -304,7 +308,8 @@ impl Producer<'_> {
         last.map_or(Ok(transient), Err)
     }
 
-    /// Says what has become of each record of the input. `pending` are the batches of the last request that are not acknowledged.
+    /// Builds an error that says which records of the input were written. `pending` holds the last request's
+    /// unacknowledged batches.
     fn failure(&self, error: RemoteError, pending: &[Pending]) -> CliError {
         let partitions = |may_be_written| {
             let batches = pending.iter().filter(|batch| batch.may_be_written == may_be_written);

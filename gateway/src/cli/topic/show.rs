@@ -1,4 +1,4 @@
-//! `topic list` and `describe`.
+//! `waybill topic list` and `describe` show topics, with their partitions and settings.
 
 use crate::cli::remote::Remote;
 use crate::cli::table::{Table, or_dash};

@@ -1,4 +1,4 @@
-//! Routes, pages, commands, S3 and the schema registry's API.
+//! Tests both names of a topic in routes, pages, commands, S3 and the schema registry's API.
 
 use super::{both, shared};
 use crate::http::ask;

@@ -1,4 +1,4 @@
-//! Kafka's APIs.
+//! Tests both names of a topic in Kafka's APIs.
 
 use super::shared;
 use crate::consumer_groups::{Consumer, describe, join_topic, settle};

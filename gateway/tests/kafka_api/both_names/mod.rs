@@ -1,4 +1,6 @@
-//! Every API, route, page and command takes both names of a partner's topic, and answers under the one that was asked for.
+//! Tests that a partner's topic can be used under both its full name and its plain name.
+//!
+//! Every API, route, page and command must accept both, and answer under the name that was asked for.
 
 mod http;
 mod kafka;

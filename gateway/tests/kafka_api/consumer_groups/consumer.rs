@@ -1,4 +1,4 @@
-//! A member that takes and gives up partitions as soon as it is told to.
+//! Provides a group member that takes and gives up partitions as soon as it is told to.
 
 use crate::requests::*;
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;

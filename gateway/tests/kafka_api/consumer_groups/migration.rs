@@ -1,4 +1,4 @@
-//! A group changes its protocol while it has members.
+//! Tests a group that changes its protocol while it has members.
 
 use super::{Consumer, describe, join_topic, settle};
 use crate::groups::{Member, join_request};

@@ -1,4 +1,4 @@
-//! Groups of the consumer protocol (KIP-848) over the wire.
+//! Tests groups of the consumer protocol (KIP-848) over the wire.
 
 mod consumer;
 mod migration;

@@ -1,4 +1,4 @@
-//! Files on a topic with a contract.
+//! Tests files on a topic with a contract.
 
 use super::*;
 use std::time::Duration;

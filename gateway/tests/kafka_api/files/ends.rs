@@ -1,4 +1,4 @@
-//! How files go: replaced, deleted, abandoned, expired and erased.
+//! Tests the ways in which a file goes away: it is replaced, deleted, abandoned or erased, or it expires.
 
 use super::*;
 use crate::shares::{ACCEPT, Worker, acquired};

@@ -1,4 +1,4 @@
-//! Topics of files below commands and S3: the tests call acme's and globex's nodes directly.
+//! Tests topics of files at the layer below commands and S3, by calling acme's and globex's nodes directly.
 
 mod contracts;
 mod ends;

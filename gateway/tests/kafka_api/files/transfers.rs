@@ -1,4 +1,4 @@
-//! Writing and reading files.
+//! Tests writing and reading files.
 
 use super::*;
 use crate::network::acme;

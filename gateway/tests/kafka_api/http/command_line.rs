@@ -1,4 +1,4 @@
-//! The binary's HTTP client, against sockets that play a node.
+//! Tests the binary's HTTP client against sockets that imitate a node.
 
 use super::read_until;
 use std::io::{ErrorKind, Write};

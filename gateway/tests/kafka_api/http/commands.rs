@@ -1,4 +1,6 @@
-//! What holds for every route of the operators: its command leaves a line, and only a user reaches it from another machine.
+//! Tests the rules that hold for all of the operators' routes.
+//!
+//! Every command leaves a line in the audit log, and only a logged-in user can reach a route from another machine.
 
 use super::ask;
 use crate::audit::{expect_change, lines};

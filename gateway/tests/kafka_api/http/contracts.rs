@@ -1,4 +1,4 @@
-//! Listing, replacing and removing a topic's contract.
+//! Tests listing, replacing and removing a topic's contract.
 
 use super::ask;
 use crate::network::network;

@@ -1,4 +1,4 @@
-//! The HTTP port, `web.listener`, and the command line's HTTP client.
+//! Tests the HTTP port, `web.listener`, and the command line's HTTP client.
 
 mod command_line;
 mod commands;

@@ -1,4 +1,4 @@
-//! The HTTP port: its routes, its refusals, its limits and its stop.
+//! Tests the HTTP port: its routes, its refusals, its limits and its shutdown.
 
 use super::{ask, connect, exchange, is_closed, read_until};
 use crate::network::{acme, network};

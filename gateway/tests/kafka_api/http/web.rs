@@ -1,4 +1,4 @@
-//! `web.listener`, asked over TLS from loopback.
+//! Tests `web.listener` with requests over TLS from loopback.
 
 use super::{Response, connect, exchange, is_closed, read_until};
 use crate::audit;

@@ -1,4 +1,6 @@
-//! The same bound for the S3 endpoint, the schema registry's API and the web page, with requests at their limits.
+//! Tests the memory that requests take at the S3 endpoint, the schema registry's API and the web page.
+//!
+//! The requests are as large as each listener allows, and the bound is the same as for Kafka's requests.
 
 use super::{Node, PATIENCE};
 use crate::http::{self, Page};

@@ -1,4 +1,6 @@
-//! No request costs much more than its size. The network here is a process of its own, so that its memory can be measured.
+//! Tests that no request takes much more memory than its own size.
+//!
+//! The network runs in a separate process here, so that its memory can be measured.
 
 mod listeners;
 

@@ -1,4 +1,4 @@
-//! Each mechanism with right and wrong passwords, raw tokens, re-authentication, and changes of users.
+//! Tests each SASL mechanism with right and wrong passwords, raw tokens, re-authentication, and changes of users.
 
 use super::{Exchange, Hash, MECHANISMS, handshake, log_in, plain_token, token};
 use crate::network::{USERS, globex, network, secured};

@@ -1,4 +1,4 @@
-//! Authentication and TLS over real sockets: who is admitted, who is not, and what unauthenticated clients can do.
+//! Tests authentication and TLS over real sockets: who is admitted, and what unauthenticated clients can do.
 
 mod login;
 mod restart;

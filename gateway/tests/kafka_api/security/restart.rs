@@ -1,4 +1,4 @@
-//! Users, certificates and ports are the same after a restart that names no users.
+//! Tests that users, certificates and ports are unchanged after a restart that names no users.
 
 use super::{MECHANISMS, log_in};
 use crate::requests::code;

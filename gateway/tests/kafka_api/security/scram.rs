@@ -1,4 +1,4 @@
-//! The client's side of SCRAM, for tests alone.
+//! Implements the client's side of SCRAM, for tests only.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,6 @@
-//! Unauthenticated clients send anything but a login to a SASL listener. Other clients must not be affected.
+//! Tests unauthenticated clients that send anything but a login to a SASL listener.
+//!
+//! Other clients must not be affected.
 
 use super::{MECHANISMS, handshake, log_in, plain_token, token};
 use crate::network::{AUTHENTICATION_TIMEOUT, USERS, secured};

@@ -1,4 +1,4 @@
-//! Nobody becomes a super user by setting a password.
+//! Tests that nobody can become a super user by setting a password.
 
 use super::{MECHANISMS, log_in};
 use crate::network::{USERS, network, secured};

@@ -1,4 +1,4 @@
-//! TLS on listeners: versions, host names, CAs, and clients that do not speak TLS.
+//! Tests TLS on listeners: versions, host names, CAs, and clients that do not speak TLS.
 
 use super::log_in;
 use crate::network::{USERS, network, secured};

@@ -1,4 +1,6 @@
-//! Share groups (KIP-932) with the features that they meet. The simulator's `shares` has the failures, holds and takeovers.
+//! Tests share groups (KIP-932) together with the other features that affect them.
+//!
+//! The simulator's `shares` tests failures, holds and takeovers.
 
 mod worker;
 

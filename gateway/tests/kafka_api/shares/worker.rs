@@ -1,4 +1,4 @@
-//! A member of a share group, with its own connection and share session.
+//! Provides a member of a share group, with its own connection and share session.
 
 use crate::requests::*;
 use kafka_protocol::messages::describe_share_group_offsets_request::{

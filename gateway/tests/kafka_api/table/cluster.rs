@@ -1,4 +1,4 @@
-//! ApiVersions, FindCoordinator, InitProducerId, DescribeCluster.
+//! Tests every version of ApiVersions, FindCoordinator, InitProducerId and DescribeCluster.
 
 use super::Clients;
 use crate::network::{acme, network};

@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat, ConsumerGroupDescribe.
+//! Tests every version of ConsumerGroupHeartbeat and ConsumerGroupDescribe.
 
 use super::Clients;
 use super::data::Topic;

@@ -1,4 +1,4 @@
-//! Produce, Fetch, ListOffsets, OffsetForLeaderEpoch, DeleteRecords, DescribeLogDirs.
+//! Tests every version of Produce, Fetch, ListOffsets, OffsetForLeaderEpoch, DeleteRecords and DescribeLogDirs.
 
 use super::Clients;
 use crate::requests::*;

@@ -1,7 +1,7 @@
-//! Every advertised version of every API: what succeeds, and what is refused with which code.
+//! Tests every advertised version of every API: what succeeds, and what is refused with which code.
 //!
-//! `kafka-protocol` decodes each response completely in the requested version, and its content is checked. Fields that
-//! a version lacks come out as that library's defaults.
+//! `kafka-protocol` decodes each response completely in the requested version, and the test checks its content. Fields
+//! that a version lacks come out as that library's defaults.
 
 mod cluster;
 mod consumer_groups;

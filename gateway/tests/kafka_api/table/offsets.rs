@@ -1,4 +1,4 @@
-//! OffsetCommit, OffsetFetch, OffsetDelete.
+//! Tests every version of OffsetCommit, OffsetFetch and OffsetDelete.
 
 use super::Clients;
 use super::data::Topic;

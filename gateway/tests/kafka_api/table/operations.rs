@@ -1,4 +1,4 @@
-//! What operators' tools ask.
+//! Tests every version of the APIs that operators' tools use, such as ElectLeaders and DescribeQuorum.
 
 use super::Clients;
 use super::data::Topic;

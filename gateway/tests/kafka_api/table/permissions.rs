@@ -1,4 +1,4 @@
-//! DescribeAcls, CreateAcls, DeleteAcls, AlterConfigs, IncrementalAlterConfigs.
+//! Tests every version of DescribeAcls, CreateAcls, DeleteAcls, AlterConfigs and IncrementalAlterConfigs.
 
 use super::Clients;
 use crate::network::network;

@@ -1,4 +1,6 @@
-//! SaslHandshake, SaslAuthenticate, DescribeClientQuotas, AlterClientQuotas, DescribeUserScramCredentials,
+//! Tests every version of the APIs for logins, quotas and passwords.
+//!
+//! They are SaslHandshake, SaslAuthenticate, DescribeClientQuotas, AlterClientQuotas, DescribeUserScramCredentials and
 //! AlterUserScramCredentials.
 
 use super::Clients;

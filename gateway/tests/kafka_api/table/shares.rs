@@ -1,4 +1,4 @@
-//! The APIs of share groups.
+//! Tests every version of the APIs of share groups.
 
 use super::Clients;
 use super::data::Topic;

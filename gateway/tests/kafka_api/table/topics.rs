@@ -1,4 +1,5 @@
-//! Metadata, CreateTopics, CreatePartitions, DeleteTopics, moving partitions, DescribeConfigs.
+//! Tests every version of Metadata, CreateTopics, CreatePartitions, DeleteTopics, DescribeConfigs and the reassignment
+//! APIs.
 
 use super::Clients;
 use super::data::Topic;

@@ -1,4 +1,4 @@
-//! The APIs of transactions, and those that describe them.
+//! Tests every version of the APIs that run transactions, and of those that describe them.
 
 use super::Clients;
 use crate::consumer_groups::{Consumer, join_topic};

@@ -1,4 +1,4 @@
-//! Transactions over the wire, in both protocols (KIP-98, KIP-890).
+//! Tests transactions over the wire, in both protocols (KIP-98, KIP-890).
 
 mod producer;
 

@@ -1,4 +1,4 @@
-//! A transactional producer, request by request.
+//! Provides a transactional producer that a test drives one request at a time.
 
 use crate::requests::*;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;

@@ -1,4 +1,4 @@
-//! Why a button had no effect.
+//! The errors of the page's actions.
 
 use crate::request::NotANumber;
 use std::error::Error;
@@ -8,7 +8,7 @@ use waybill_kafka::api::direct::InvalidPosition;
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
 use waybill_types::{DecodeError, OrgId};
 
-/// Its text is for the user.
+/// Why an action failed. The text is shown to the user.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ActionError {
     // The user has typed something wrong.
@@ -24,7 +24,7 @@ pub(crate) enum ActionError {
     DeletionUnconfirmed(String),
     #[error("“{0}” is not a setting: write name=value.")]
     InvalidSetting(String),
-    /// With the setting that may have been meant.
+    /// An unknown setting. The text suggests the setting that may have been meant.
     #[error("{0}")]
     UnknownSetting(String),
     #[error("{0}.")]
@@ -34,7 +34,7 @@ pub(crate) enum ActionError {
     #[error("“{0}” is not an IP address.")]
     InvalidHost(String),
 
-    // The form is not one of this node's.
+    // The form did not come from this node's pages.
     #[error("There is no such action. Reload the page.")]
     UnknownAction,
     #[error("The form's {0} is unknown. Reload the page.")]

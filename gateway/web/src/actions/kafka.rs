@@ -1,4 +1,4 @@
-//! The forms that stand in for Kafka's admin tools: topics, groups, passwords and ACLs.
+//! The forms that replace Kafka's admin tools for topics, groups, passwords and ACLs.
 
 use super::{
     ADD_PARTITIONS, ActionError, CONFIGURE_TOPIC, CREATE_ACL, CREATE_TOPIC, DELETE_ACL, DELETE_GROUP, DELETE_TOPIC,
@@ -35,7 +35,7 @@ pub(super) async fn perform(
         _ => None,
     };
     execute(broker, viewer, change).await?;
-    // `Create` does not imply `Describe`.
+    // The user may be unable to see the new topic, since `Create` does not imply `Describe`.
     let is_hidden = path == CREATE_TOPIC && viewer.topic(form.text("topic").trim()).is_err();
     Ok(Done { next: next.filter(|_| !is_hidden), ..sentence.into() })
 }
@@ -50,7 +50,7 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), ActionError
         CONFIGURE_TOPIC => {
             let name = form.text("setting").trim();
             let value = Some(form.text("value").trim()).filter(|it| !it.is_empty());
-            // Kafka lets an unknown setting be deleted, and the page would report that as a change.
+            // Refuse unknown settings here. Kafka lets one be deleted, and the page would then report a change.
             known_setting(name).map_err(ActionError::UnknownSetting)?;
             let done = format!("{name} of {topic} is now {}.", value.unwrap_or("the default"));
             (AdminChange::ConfigureTopic(topic.into(), vec![(name.into(), value.map(Into::into))]), done)
@@ -120,7 +120,8 @@ fn acl(form: &Fields) -> Result<Acl, ActionError> {
     })
 }
 
-/// People type `alice` for `User:alice`, `lab-*` for a prefix, and nothing for the cluster's name or for any host.
+/// Expands the shorthand that people type: `alice` for `User:alice`, `lab-*` for a prefix, and an empty field for the
+/// cluster's name or for any host.
 fn as_typed(acl: Acl) -> Result<Acl, ActionError> {
     let (name, pattern) = match (acl.name.trim(), acl.name.trim().strip_suffix('*')) {
         _ if acl.resource == ResourceKind::Cluster => (CLUSTER, PatternKind::Literal),

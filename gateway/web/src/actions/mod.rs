@@ -43,11 +43,11 @@ pub(crate) const DELETE_ACL: &str = "/ui/acls/delete";
 
 /// A change that was made.
 pub(crate) struct Done {
-    /// For the user and the node's log.
+    /// The result in words, for the user and the node's log.
     pub sentence: String,
-    /// For the user alone.
+    /// A secret, such as an invitation's code, that is shown to the user and never logged.
     pub secret: Option<String>,
-    /// The page to show, unless it is that of the form.
+    /// The page to show next, or `None` to stay on the form's page.
     pub next: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What super users decide about partners: access, acceptance, holds and invitations.
+//! The forms with which super users decide on partners' access, acceptance, holds and invitations.
 
 use super::{APPROVE, ActionError, Done, HOLD, RELEASE, SHARE, UNSHARE, execute};
 use crate::request::Fields;
@@ -25,7 +25,8 @@ pub(super) async fn change_access(
     let asked = form.text("topics").trim();
     let write = form.text("access") == "write";
     let what = format!("{partner} to {} {asked}", if write { "write" } else { "read" });
-    // The command removes our organisation's name from the front, as people type it. Other forms have the ledger's own text.
+    // The command strips our organisation's name from the front, which suits what people type into the sharing form.
+    // The other forms carry the ledger's exact text, so add a prefix for the command to strip.
     let prefix = format!("{}.", broker.ledgers.org);
     let topics = if asked.starts_with(&prefix) && path != SHARE { prefix + asked } else { asked.to_owned() };
     let until = Some(form.text("until").trim().to_owned()).filter(|until| !until.is_empty());
@@ -56,7 +57,7 @@ pub(super) async fn change_hold(
     path: &str,
 ) -> Result<String, ActionError> {
     let [topic, partner, pause] = ["topic", "partner", "scope"].map(|name| form.text(name).to_owned());
-    // The ledger needs a reason, and one click must be enough.
+    // The ledger requires a reason, but one click must be enough, so supply a default.
     let reason = Some(form.text("reason").trim()).filter(|it| !it.is_empty()).unwrap_or("no reason given").to_owned();
     let command = match path {
         HOLD => HoldCommand::Place { topic, partner, pause, reason },
@@ -81,7 +82,7 @@ pub(super) async fn respond(
     Ok(execute(broker, viewer, command).await? + ".")
 }
 
-/// The invitation has no signature of the node's, so its guest waits for the root's approval.
+/// Issues an invitation. It is not signed with the node's key, so the guest must wait for the root's approval.
 pub(super) async fn invite(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields) -> Result<Done, ActionError> {
     let name = form.text("partner").trim();
     let org = OrgId::new(name).map_err(|error| ActionError::InvalidOrganisation(name.into(), error))?;

@@ -1,4 +1,6 @@
-//! What a certificate keeps of a receipt's stories: one entry for each batch, with no more content than fits on a sheet.
+//! The parts of a receipt's stories that a certificate shows.
+//!
+//! There is one entry for each batch, and its content is cut to fit on a sheet of paper.
 
 use super::Mark;
 use bytes::Bytes;
@@ -7,7 +9,7 @@ use std::ops::RangeInclusive;
 use waybill_ledger::receipt::{Content, Event, Level, Record, Story};
 use waybill_types::{Offset, OrgId, hex};
 
-/// How much is shown. `assets/view.js` has the same numbers.
+/// The limits on how much content is shown. `assets/view.js` has the same numbers.
 struct Room {
     records: usize,
     headers: usize,
@@ -16,16 +18,17 @@ struct Room {
 }
 
 const MARKED: Room = Room { records: 10, headers: 4, characters: 600, lines: 8 };
-/// Also for keys and headers.
+/// The limits for unmarked records, and for the keys and headers of all records.
 const OTHERS: Room = Room { records: 2, headers: 0, characters: 80, lines: 1 };
 
 pub(super) struct Batch {
-    /// Its first story without the records, and with the events and parties of the others.
+    /// The batch's first story, without its records. The events and parties of the batch's other stories are merged
+    /// into it.
     pub story: Story,
     pub rows: Vec<Row>,
-    /// The records that have no row.
+    /// The number of records that did not get a row.
     pub left_out: usize,
-    /// The offsets of the marked records that have one.
+    /// The offsets of the marked records that got a row.
     pub marked: Vec<Offset>,
 }
 
@@ -43,10 +46,10 @@ pub(super) enum Excerpt {
     Null,
     Empty,
     Shown {
-        /// In hexadecimal unless it is text.
+        /// The part that is shown, in hexadecimal unless it is text.
         start: String,
         is_text: bool,
-        /// The size of the whole, if there is more.
+        /// The full size in bytes, if only a part is shown.
         whole_bytes: Option<usize>,
     },
 }
@@ -99,7 +102,7 @@ impl Batch {
         }
     }
 
-    /// Every verified story begins with it.
+    /// Returns the event of the batch's sending, which comes first in every verified story.
     pub fn sent(&self) -> &Event {
         &self.story.events[0]
     }
@@ -108,7 +111,7 @@ impl Batch {
         self.sent().offsets.clone()
     }
 
-    /// Those that have signed for it in any way.
+    /// Returns the organisations that have signed for the batch, or have checked the file that it completes.
     pub fn receivers(&self) -> BTreeSet<&OrgId> {
         self.story.receivers().chain(self.story.checked_by()).collect()
     }

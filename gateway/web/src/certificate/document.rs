@@ -1,4 +1,6 @@
-//! The two pages, a certificate and the separate checker. They have the same script and style, and load nothing.
+//! The HTML documents of a certificate and of the stand-alone checker.
+//!
+//! Both embed the same script and style, and neither loads anything from elsewhere.
 
 use super::batches::Batch;
 use super::{ledger, signed};
@@ -10,7 +12,7 @@ use std::sync::LazyLock;
 
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 const STYLE: &str = include_str!("assets/sheet.css");
-/// Each comes after those that it imports.
+/// The script's modules. Each one comes after the modules that it imports.
 const MODULES: [&str; 10] = [
     include_str!("assets/wire.js"),
     include_str!("assets/entries.js"),
@@ -23,10 +25,10 @@ const MODULES: [&str; 10] = [
     include_str!("assets/view.js"),
     include_str!("assets/main.js"),
 ];
-/// They make lines of 76 characters, as in MIME.
+/// In Base64, this many bytes make a line of 76 characters, as in MIME.
 const BYTES_PER_LINE: usize = 57;
 
-/// The modules as one. They keep their comments, for an opponent's expert.
+/// The modules joined into one script. Their comments are kept, so that an opponent's expert can review the code.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| {
     let lines = MODULES.iter().flat_map(|module| module.lines()).filter(|line| !line.starts_with("import "));
     lines.flat_map(|line| [line.strip_prefix("export ").unwrap_or(line), "\n"]).collect()
@@ -41,7 +43,7 @@ pub fn policy() -> String {
     )
 }
 
-/// The page that reads a certificate as data.
+/// Returns the stand-alone checker, which reads a certificate as data and does not run its script.
 pub fn checker() -> String {
     let body = html! {
         label #choose .drop { "Drop a certificate here, or choose one." input type="file"; }
@@ -88,7 +90,7 @@ pub(super) fn certificate(batches: &[Batch], blocks: [(&str, &[u8]); 2]) -> Stri
     document("Delivery certificate", body)
 }
 
-/// The release that a line names, if it is the line that does.
+/// Returns the release that wrote the page, if `line` is the page's `generator` tag.
 pub(super) fn release_in(line: &str) -> Option<&str> {
     let release = line.strip_prefix("<meta name=\"generator\" content=\"waybill ")?.strip_suffix("\">")?;
     release.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte)).then_some(release)
@@ -143,7 +145,7 @@ fn document(title: &str, body: Markup) -> String {
     page.into_string()
 }
 
-/// In ASCII and short lines, which survive every conversion.
+/// Converts markup to ASCII in short lines, which survive the conversions that mail systems make.
 fn for_mail(markup: &str) -> String {
     let mut ascii = String::with_capacity(markup.len());
     for character in markup.replace("</p>", "</p>\n").replace("</li>", "</li>\n").replace("</tr>", "</tr>\n").chars() {

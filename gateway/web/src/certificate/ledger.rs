@@ -1,4 +1,6 @@
-//! Offsets, times and witnesses. They rest on the ledger, which only the command checks.
+//! The part of a certificate that states offsets, times and witnesses.
+//!
+//! These facts rest on the ledger, so only `waybill receipt verify` checks them. A browser does not.
 
 use super::batches::Batch;
 use super::signed::visible;
@@ -62,7 +64,7 @@ fn sentence(event: &Event) -> String {
     }
 }
 
-/// Rounded up to the second, since it follows "By".
+/// Formats a time, rounded up to the second because it follows the word "By".
 fn time(time_ms: u64) -> String {
     let exact = utc(time_ms.saturating_add(999));
     format!("{} UTC", exact.split('.').next().unwrap_or_default().replace('T', " "))

@@ -1,4 +1,6 @@
-//! The certificate: a receipt inside one HTML page that says what it proves, and the checker that runs in a browser.
+//! Delivery certificates, and the checker that verifies them in a browser.
+//!
+//! A certificate is one HTML page that contains a receipt and says in words what the receipt proves.
 //!
 //! ```text
 //! receipt -> verified stories -> words, for readers without scripts ---.
@@ -7,17 +9,19 @@
 //! ```
 //!
 //! # Invariants
-//! - The page is a function of the receipt, the signed genesis and the marks. So a verifier finds edits by [writing it again](compare).
-//! - The checker parses the same receipt as the command. The context has no second copy of a fact: all but the marks prove themselves.
-//! - The page is ASCII, and depends on no line end, so that mail cannot break it.
+//! - The page depends only on the receipt, the signed genesis and the marks, so a verifier can detect edits by [writing
+//!   it again](compare).
+//! - The checker parses the same receipt as `waybill receipt verify`. The context repeats no fact of the receipt, and
+//!   everything in it except the marks can be verified.
+//! - The page is ASCII and does not depend on the style of line endings, so that sending it by email cannot break it.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
-//! | `batches` | what is kept of the stories |
-//! | `signed` | who and what, which the checker writes again from the verified bytes |
-//! | `ledger` | when and witnessed by whom, which only the command checks |
-//! | `document` | the two pages around them, with script and style |
+//! | `batches` | the parts of the stories that the page shows |
+//! | `signed` | who signed for what, which the checker renders again from the verified bytes |
+//! | `ledger` | the times and the witnesses, which only `waybill receipt verify` checks |
+//! | `document` | the certificate's page and the checker's page, with their script and style |
 
 mod batches;
 mod document;
@@ -32,16 +36,17 @@ use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_ledger::receipt::{self, Page, ReadBatch, VerifyError};
 use waybill_types::{Codec, Offset, OrgId, Signature, codec_struct};
 
-/// The largest receipt that goes into a certificate. Mail takes little more.
+/// The size of the largest receipt that goes into a certificate. Email allows little more.
 pub const RECEIPT_BYTES_MAX: usize = 16 << 20;
 const BATCHES_MAX: usize = 100;
-/// Each record is compared with all of them.
+/// The number of marks is limited because each record is compared with every mark.
 const MARKS_MAX: usize = 256;
 
-/// Records that the certificate is about, as opposed to their neighbours in a batch. Without any mark, it is about all.
+/// A range of records that the certificate is about, as opposed to their neighbours in a batch. A certificate without
+/// marks is about all of its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// Every partition if none.
+    /// The records' partition, or `None` for every partition.
     pub partition: Option<u32>,
     /// The first offset.
     pub first: Offset,
@@ -50,26 +55,26 @@ pub struct Mark {
 }
 codec_struct!(Mark { partition, first, last });
 
-/// Why a receipt makes no certificate.
+/// Why no certificate can be made from a receipt.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
     /// The receipt is invalid.
     #[error("the receipt proves nothing: {0}")]
     Invalid(#[from] VerifyError),
-    /// It is too much for a page.
+    /// The receipt is too large for a page, or there are too many batches or marks.
     #[error(
         "a certificate takes {BATCHES_MAX} batches, {MARKS_MAX} matches and {} MiB at most: choose fewer records, or use a \
          plain receipt",
         RECEIPT_BYTES_MAX >> 20
     )]
     TooLarge,
-    /// It is in text.
+    /// The receipt is in the text format, format 1.
     #[error("a certificate needs a receipt of format 2 or 3: export it again, without `--format 1`")]
     InText,
-    /// A browser could not follow a signature to its root.
+    /// The receipt lacks a root's signature for a key, so a browser could not trace that key to its root.
     #[error("a certificate needs the roots' signatures for all keys, which receipts have from rules 0.3 on")]
     KeysNotCertified,
-    /// The same, for a founder's keys.
+    /// This founder's root has not signed the genesis, so a browser could not trace the founder's keys to it.
     #[error(
         "the root of {0} has not signed this genesis file, so no browser could check its keys. Use a node's own copy or, for \
          `waybill dev`, a new data directory"
@@ -77,17 +82,17 @@ pub enum CertificateError {
     GenesisNotSigned(OrgId),
 }
 
-/// What a verifier can say of a certificate's own words, once its receipt is valid.
+/// A verifier's finding on the text of a certificate whose receipt is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wording {
-    /// They are what the receipt proves.
+    /// The text says exactly what the receipt proves.
     Intact,
-    /// They differ, and the page says that another release has written them.
+    /// The text differs from what this release writes, and the page claims to come from another release.
     OfAnotherRelease,
 }
 
 impl Wording {
-    /// For the end of a verifier's output.
+    /// Returns the sentence with which a verifier ends its output.
     pub fn sentence(self) -> &'static str {
         match self {
             Wording::Intact => "The certificate's page is unchanged: it says what its receipt proves.",
@@ -101,11 +106,11 @@ impl Wording {
 
 /// What a browser needs besides the receipt.
 struct Context {
-    /// Encoded. The receipt has its hash.
+    /// The encoded genesis, whose hash is in the receipt.
     genesis: Bytes,
-    /// The founders' signatures on it, which tie their first keys to their roots.
+    /// The founders' signatures on the genesis, which tie their first keys to their roots.
     signatures: Vec<(OrgId, Signature)>,
-    /// Of each partition's ledger. Every envelope signs its hash.
+    /// The first body of each partition's ledger. The browser needs it because every envelope signs its hash.
     first_bodies: Vec<Bytes>,
     marks: Vec<Mark>,
 }

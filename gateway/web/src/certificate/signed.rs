@@ -1,6 +1,7 @@
-//! Who signed, and for what, in words for a reader who is no engineer.
+//! The part of a certificate that says who signed for what, in words for non-engineers.
 //!
-//! `assets/view.js` writes the same from the bytes that a browser has verified, and says so if the page differs. Change both together.
+//! `assets/view.js` renders the same text from the bytes that a browser has verified, and reports any difference from
+//! the page. Change both together.
 
 use super::batches::{Batch, Excerpt, Row};
 use maud::{Markup, html};
@@ -22,7 +23,7 @@ pub(super) fn part(batches: &[Batch]) -> Markup {
     let mut parties: Vec<&Party> = Vec::new();
     for org in senders.chain(batches.iter().flat_map(Batch::receivers)) {
         if parties.iter().all(|party| party.org != *org) {
-            // Only its oldest root vouches for all of its signatures.
+            // Show the organisation's oldest root, since only that root vouches for all of its signatures.
             let all = batches.iter().flat_map(|batch| &batch.story.parties).filter(|party| party.org == *org);
             parties.extend(all.min_by_key(|party| party.earlier_roots.len()));
         }
@@ -52,7 +53,8 @@ pub(super) fn part(batches: &[Batch]) -> Markup {
     }
 }
 
-/// Another party's text. Characters that are invisible, or reorder the text around them, are shown by their numbers.
+/// Renders text that another party wrote. Characters that are invisible, or that reorder the text around them, are
+/// shown as code points.
 pub(super) fn visible(text: &str) -> Markup {
     let is_hidden = |it: char| {
         is_disruptive(it) && !matches!(it, '\t' | '\n')

@@ -1,4 +1,4 @@
-//! Alerts, with their evidence.
+//! The page that lists alerts with their evidence.
 
 use super::{Page, Unavailable, Visit, holds};
 use crate::actions::EXPECT;
@@ -23,14 +23,14 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     Ok(Page::new("Alerts", body))
 }
 
-/// Newest first.
+/// Returns the alerts that the viewer may see, newest first.
 fn visible(visit: &Visit) -> Vec<Alert> {
     let mut alerts = visit.site.broker.alerts.list();
     alerts.retain(|alert| visit.viewer.sees_alert(alert));
     alerts
 }
 
-/// Those that are not marked as expected.
+/// Returns the visible alerts that are not marked as expected.
 pub(super) fn open(visit: &Visit) -> Vec<Alert> {
     visible(visit).into_iter().filter(|alert| alert.expected.is_none()).collect()
 }

@@ -1,4 +1,4 @@
-//! What each partner has not fetched yet, and what each consumer group has not read yet.
+//! The page that shows what partners have not pulled yet, and what our groups have not read yet.
 
 use super::{Page, Visit};
 use crate::pages::lists::{List, search};
@@ -24,7 +24,8 @@ pub(super) fn page(visit: &Visit) -> Page {
     Page::new("Backlogs", body)
 }
 
-/// Those that pass the filter and that the viewer may see. Whoever is furthest behind in time comes first.
+/// Returns the backlogs that pass the filter and that the viewer may see. The reader that is furthest behind in time
+/// comes first.
 pub(super) fn visible(visit: &Visit, filter: impl Fn(&Backlog) -> bool) -> Vec<Arc<Backlog>> {
     let snapshot = visit.site.broker.lag.snapshot();
     let is_visible = |backlog: &Backlog| {
@@ -32,7 +33,7 @@ pub(super) fn visible(visit: &Visit, filter: impl Fn(&Backlog) -> bool) -> Vec<A
             && visit.viewer.topic_by_id(backlog.topic).is_some()
     };
     let mut found: Vec<_> = snapshot.backlogs.iter().filter(|one| filter(one) && is_visible(one)).cloned().collect();
-    // By the minute, or the rows of readers who keep up would change places at every refresh.
+    // Sort by whole minutes. Otherwise the rows of readers that keep up would swap places at every refresh.
     found.sort_by_key(|backlog| Reverse(backlog.age(visit.now_ms).as_secs() / 60));
     found
 }
@@ -53,7 +54,8 @@ pub(super) fn list(visit: &Visit, id: &str, backlogs: &[Arc<Backlog>], empty: &s
         let trend = match backlog.trend(visit.now_ms) {
             _ if backlog.records == 0 => badge(Tone::Good, "up to date"),
             Trend::Growing => badge(Tone::Warning, "growing"),
-            // Retention moves the position of a partner that reads nothing.
+            // An offline partner counts as stalled even if its backlog is not growing, because retention advances the
+            // position of a partner that reads nothing.
             Trend::Steady if !is_offline => badge(Tone::Neutral, "steady"),
             Trend::Shrinking if !is_offline => badge(Tone::Good, "shrinking"),
             _ => badge(Tone::Warning, "stalled"),

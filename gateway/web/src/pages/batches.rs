@@ -1,4 +1,4 @@
-//! Batches that a topic's contract has quarantined.
+//! Lists the batches that contracts have quarantined, with the forms that release or reject them.
 
 use super::Visit;
 use crate::actions::{REJECT_BATCH, RELEASE_BATCH};
@@ -16,7 +16,7 @@ pub(super) struct Quarantined {
     pub quarantine: Quarantine,
 }
 
-/// Those of one topic, or of all that the viewer may see.
+/// Returns the partitions with quarantined batches that the viewer may see, in one topic or in all.
 pub(super) fn quarantined(visit: &Visit, only: Option<TopicId>) -> Vec<Quarantined> {
     let replicas = visit.ledgers().consensus.replicas().into_iter();
     let asked = replicas.filter(|replica| only.is_none_or(|only| only == replica.ledger.topic));

@@ -1,4 +1,4 @@
-//! A partition's newest batches, and how far each has come at each organisation.
+//! Lists a partition's newest batches, with the state of their delivery to each organisation.
 
 use super::Visit;
 use crate::pages::lists::table;
@@ -43,7 +43,8 @@ pub(super) fn list(visit: &Visit, named: &NamedTopic, ledger: LedgerId) -> Marku
     }
 }
 
-/// The last batches before an offset, oldest first, and the offset before which there are more.
+/// Returns the last batches before an offset, oldest first. If there are older ones, it also returns the offset at
+/// which the next page ends.
 fn newest(
     visit: &Visit,
     ledger: LedgerId,
@@ -69,7 +70,7 @@ fn newest(
     Ok((rows, (first > start).then_some(first)))
 }
 
-/// Each organisation that may read the batch, or of which the ledger says something.
+/// Renders a line for each organisation that may read the batch, or for which the ledger has evidence about it.
 fn receivers(visit: &Visit, named: &NamedTopic, batch: &Row) -> Markup {
     let lines = visit.system.roster().organisations_ever().filter_map(|org| {
         let reads = org.as_str() != batch.sender && named.topic.allows(org, PartnerOperation::Read, visit.now_ms);

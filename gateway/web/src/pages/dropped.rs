@@ -1,4 +1,6 @@
-//! Receipts that are dropped on the page. The script posts the file as it is, and shows the answer. Nothing is stored.
+//! Verifies receipts that a user drops on the page.
+//!
+//! The page's script posts the file unchanged, and shows the answer. Nothing is stored.
 
 use super::receipt::verdict;
 use crate::{Site, response};
@@ -18,7 +20,8 @@ pub(crate) const PATH: &str = "/ui/receipt/verify";
 pub(crate) const BYTES_MAX: usize = 32 << 20;
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// Another site cannot send this type of content without a preflight request, which neither door answers.
+/// Whether a request is the upload of a receipt. Another site cannot send this content type without a CORS preflight
+/// request, which neither the HTTP port nor `web.listener` answers.
 pub(crate) fn is_upload(head: &Parts) -> bool {
     let is_binary = head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "application/octet-stream");
     head.method == Method::POST && head.uri.path() == PATH && is_binary

@@ -1,4 +1,7 @@
-//! What stays the organisation's when a topic does not: the list of such topics, and receipts with what it has sent or signed for.
+//! Gives access to the evidence that the organisation keeps after it loses a topic.
+//!
+//! This covers the list of deleted or unshared topics, and receipts with the content that the organisation has sent or
+//! signed for.
 
 use super::{Visit, files};
 use crate::certificate::Mark;
@@ -17,7 +20,8 @@ use waybill_types::Offset;
 pub(crate) const CONTENT: &str = "/ui/receipt/content";
 const TOPICS_SHOWN: usize = 200;
 
-/// The topics that are deleted or no longer shared. Finding them reads all that there ever were, so it takes a click.
+/// Lists the topics that are deleted or no longer shared. This scans every topic that ever existed, so the list appears
+/// only after a click.
 pub(super) fn former_topics(visit: &Visit) -> Markup {
     if visit.query.text("former").is_empty() {
         return html! { p { a href="/ui/receipt?former=1" { "Topics that are deleted or no longer shared" } } };
@@ -40,7 +44,7 @@ pub(super) fn former_topics(visit: &Visit) -> Markup {
     section("Former topics", body)
 }
 
-/// The ways to a receipt with content, if the viewer may have one of the topic in the query.
+/// Renders the links or the form for a receipt with content, if the viewer may export one from the topic in the query.
 pub(super) fn with_content(visit: &Visit) -> Markup {
     let asked = visit.query.text("topic").trim();
     let topic = visit.viewer.evidence_topic(asked).ok().filter(|topic| visit.viewer.may_read_evidence(topic).is_ok());
@@ -73,7 +77,7 @@ pub(crate) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -
     let partition: u32 = query.number("partition")?;
     let offset: Offset = query.number("offset")?;
     let bytes = export_own_batch(broker, session, (topic, partition, offset)).await.map_err(files::unavailable)?;
-    // Names of topics have only letters, digits and `._-`.
+    // This is safe in a header, since a topic's name has only letters, digits and `._-`.
     let stem = format!("{}-{partition}-{offset}", named.name);
     let mark = Mark { partition: Some(partition), first: offset, last: offset };
     Download { receipt: bytes, stem, mark: Some(mark) }.answer(broker, query).await

@@ -1,4 +1,6 @@
-//! A topic's files. Their names are content, so only a signed-in user with `Read` sees them.
+//! Lists a topic's files on the topic's page.
+//!
+//! Files' names count as content, so only a signed-in user with `Read` sees them.
 
 use super::{Visit, file_log};
 use crate::download::{AS_CERTIFICATE, Download};
@@ -26,7 +28,7 @@ const LIST_WITHIN: Duration = Duration::from_secs(4);
 /// A page of files, or why there is none. It may wait for other nodes, so it is fetched before the page is rendered.
 pub(crate) type Files = Result<(FileTopic, Page), String>;
 
-/// None for a topic of records.
+/// Loads a page of files, or returns `None` if the topic holds records.
 pub(crate) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Option<Files> {
     let named = viewer.topic(query.text("name")).ok().filter(|named| named.topic.has_files())?;
     let listing =
@@ -87,7 +89,7 @@ pub(super) fn tools(visit: &Visit, named: &NamedTopic) -> Markup {
     }
 }
 
-/// The script leaves this form to the browser, which saves the response.
+/// Renders a download button. The script does not intercept this form, so the browser saves the response.
 pub(super) fn download_button(visit: &Visit, topic: &str, offset: &str) -> Markup {
     let fields = [("token", visit.viewer.token()), ("next", visit.here()), ("topic", topic), ("offset", offset)];
     html! {
@@ -116,7 +118,8 @@ pub(crate) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fields) ->
     let exported = Box::pin(export_file(broker, session, (topic, which), None)).await;
     let FileReceipt { receipt: bytes, entry, missing, .. } = exported.map_err(unavailable)?;
     let offset = entry.base_offset;
-    // Unlike a file's name, a topic's has only letters, digits and `._-`.
+    // Name the download after the topic. Unlike a file's name, a topic's has only letters, digits and `._-`, so it is
+    // safe in a header.
     let download = Download { receipt: bytes, stem: format!("{}-{offset}", named.name), mark: None };
     Ok(missing.attach(download.answer(broker, query).await?))
 }

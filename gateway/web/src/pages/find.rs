@@ -1,4 +1,6 @@
-//! A search in all partitions of a topic, for signed-in users with `Read`. Each page is one step of it.
+//! The page that searches all partitions of a topic, for signed-in users with `Read`.
+//!
+//! Each request runs one step of the search, and links to the next.
 
 use super::{Page, Unavailable, Visit, records};
 use crate::Site;
@@ -25,19 +27,19 @@ pub(crate) struct Searched {
     earlier: u64,
     /// The link to the next step.
     onward: String,
-    /// The link that begins again, and agrees to pull.
+    /// The link that restarts the search with permission to pull a lazy topic's batches.
     pulling: String,
 }
 
-/// What a link carries from step to step. It is signed for one session and one search, so somebody else's link can neither
-/// pull nor make a search look complete.
+/// The state that a link carries from one step to the next. It is signed for one session and one search, so a link from
+/// somebody else can neither trigger pulls nor make a search look complete.
 #[derive(Default, Serialize, Deserialize)]
 struct State {
     after: Option<Progress>,
     pull_until_ms: Option<u64>,
 }
 
-/// None until the form says what to look for.
+/// Runs one step of the search, or returns `None` if the form has no criteria yet.
 pub(crate) async fn load(
     Site { broker, browsing, .. }: &Site,
     viewer: &Viewer,
@@ -182,7 +184,8 @@ impl State {
         format!("{}.{}", URL_SAFE_NO_PAD.encode(&json), hex::encode(hmac::sign(key, &json).as_ref()))
     }
 
-    /// None for anything that this session has not signed. The search then begins anew.
+    /// Verifies and decodes a state. It returns `None` for anything that this session has not signed, and the search
+    /// then starts again.
     fn open(signed: &str, key: &hmac::Key) -> Option<Self> {
         let (json, tag) = signed.split_once('.')?;
         let json = URL_SAFE_NO_PAD.decode(json).ok()?;

@@ -1,4 +1,4 @@
-//! Our grants to partners, who decided them, and the forms that share and revoke.
+//! Lists our grants to partners and who decided them, with the forms that share and revoke.
 
 use super::Visit;
 use super::users::{permission, removal};
@@ -12,7 +12,7 @@ use waybill_admin::partners::verb;
 use waybill_broker::access::rules::Rule;
 use waybill_types::access::{Grant, TopicPattern};
 
-/// Those that are in force and pass the filter.
+/// Lists our grants that are in force and pass the filter.
 pub(super) fn list(visit: &Visit, filter: impl Fn(&Grant) -> bool) -> Markup {
     let ledgers = visit.ledgers();
     let mut decisions = visit.site.decisions.lock();
@@ -42,7 +42,7 @@ pub(super) fn list(visit: &Visit, filter: impl Fn(&Grant) -> bool) -> Markup {
     section("Grants to partners", list)
 }
 
-/// The form that shares this topic, or any, if the viewer may.
+/// Renders the form that shares this topic, or any topic with `None`, if the viewer may grant access.
 pub(super) fn sharing(visit: &Visit, topic: Option<&str>) -> Markup {
     let ledgers = visit.ledgers();
     let roster = visit.system.roster();
@@ -90,7 +90,8 @@ fn revocation(visit: &Visit, grant: &Grant) -> Markup {
     if visit.viewer.may_decide_for_partners().is_err() {
         return html! {};
     }
-    // A revocation is for one partner, and that of a prefix would also end the narrower grants in other rows.
+    // Remove these rules as ACLs instead. A revocation applies to a single partner, and revoking a prefix would also
+    // end the narrower grants in other rows.
     if !grant.allow
         || grant.partner.is_none()
         || matches!(grant.topics, TopicPattern::Prefixed(_))

@@ -1,4 +1,4 @@
-//! One group: its members, and its lag in each partition.
+//! The page of one group, which shows its members and its lag in each partition.
 
 use super::groups::{kind, state};
 use super::{Page, Unavailable, Visit, backlogs};

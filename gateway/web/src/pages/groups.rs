@@ -1,4 +1,4 @@
-//! The list of consumer groups and share groups.
+//! The page that lists consumer groups and share groups.
 
 use super::{Page, Visit, backlogs};
 use crate::pages::lists::{List, search};

@@ -1,4 +1,4 @@
-//! Holds on partners. The page also lists the batches that contracts have quarantined.
+//! The page that lists holds on partners, and the batches that contracts have quarantined.
 
 use super::{Page, Visit, batches, topics};
 use crate::actions::{HOLD, RELEASE, REVOKE};
@@ -31,7 +31,7 @@ pub(super) fn count(visit: &Visit) -> usize {
         + batches::quarantined(visit, None).iter().map(|it| it.quarantine.iter().count()).sum::<usize>()
 }
 
-/// The holds that we have placed, and those on us.
+/// Returns the holds that we have placed on partners, and the holds that partners have placed on us.
 fn visible(visit: &Visit) -> Vec<(NamedTopic, Held)> {
     let all = holds::list(visit.ledgers()).into_iter();
     all.filter_map(|held| Some((visit.viewer.topic_by_id(held.topic.id)?, held))).collect()
@@ -120,7 +120,8 @@ fn scope(scope: HoldScope) -> Markup {
     badge(Tone::Warning, &format!("{} held", scope.in_words()))
 }
 
-/// Reads only the partitions that are shown: a topic may have thousands.
+/// Shows up to which offset a partner has each partition. It reads only the partitions that are shown, since a topic
+/// may have thousands.
 fn reach(visit: &Visit, named: &NamedTopic, partner: &OrgId) -> Markup {
     let ledgers: Vec<LedgerId> = named.topic.ledgers().collect();
     let line = |ledger: &&LedgerId| {

@@ -1,6 +1,7 @@
-//! Changes of the network that wait for approval, and this node's invitations.
+//! Lists the changes of the network that await approval, and this node's invitations.
 //!
-//! No button approves: that takes the organisation's root, which a login to the page must not stand for.
+//! There is no button to approve a change. Approval needs the organisation's root, and a login must never stand in for
+//! the root.
 
 use super::Visit;
 use crate::actions::{INVITE, UNINVITE};
@@ -9,7 +10,8 @@ use crate::pages::widgets::{Tone, badge, choice, confirmed, form, panel, section
 use maud::{Markup, html};
 use waybill_admin::status::{Approval, approvals, invitations};
 
-/// Nothing if there are none, or with `only_ours` none that waits for our organisation.
+/// Renders the pending changes, or nothing if there are none. With `only_ours`, only the changes that wait for our
+/// organisation are included.
 pub(super) fn pending(visit: &Visit, only_ours: bool) -> Markup {
     let mut all = approvals(&visit.site.broker);
     all.retain(|approval| approval.needs_us || !only_ours);
@@ -32,7 +34,7 @@ fn card(Approval { organisation, change, words, proposed_by, waits_for, needs_us
     }
 }
 
-/// Nothing if there are none.
+/// Renders this node's invitations, or nothing if there are none.
 pub(super) fn invited(visit: &Visit) -> Markup {
     let mut all = invitations(&visit.site.broker);
     all.sort_by_key(|it| it.state != "open");

@@ -1,4 +1,4 @@
-//! What surrounds a page's content, and the sign-in form.
+//! The frame around every page's content, and the sign-in form.
 
 use super::dropped;
 use super::widgets::{Tone, badge, number, text};
@@ -9,7 +9,8 @@ use crate::sessions::Notice;
 use maud::{DOCTYPE, Markup, html};
 use waybill_types::plural::count;
 
-/// The script refreshes the elements `menu` and `content`, and after a change `notice` too.
+/// Wraps a page in its header and menu. The script refreshes the elements `menu` and `content`, and also `notice` after
+/// a change.
 pub(crate) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Markup {
     let ledgers = visit.ledgers();
     let unwritable: usize = visit.unwritable().iter().map(|(_, stalled)| stalled.partitions.len()).sum();
@@ -18,7 +19,7 @@ pub(crate) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
         header.top {
             a.brand href="/" { img src="/ui/icon.svg" alt="" width="26" height="26"; "Waybill" }
             span.where { strong { (text(&ledgers.org)) } " · node " (ledgers.node.0) }
-            // Each reading of records is a line in the audit log.
+            // Pages that read records have no live updates, since every read adds a line to the audit log.
             @if ![records::PATH, find::PATH].contains(&visit.uri.path()) {
                 button #live type="button" title="Pause or resume live updates" hidden { "Live" }
             }
@@ -123,7 +124,7 @@ pub(crate) fn sign_in(fields: &Fields, refusal: Option<&str>, takes_passwords: b
     document("Sign in", body)
 }
 
-/// Leads the browser on to one of our pages, in a navigation that begins here.
+/// Renders a page that forwards the browser to `next`, so that the navigation starts from our own site.
 pub(crate) fn onward(next: &str) -> Markup {
     let body = html! {
         meta http-equiv="refresh" content={ "0; url=" (next) };

@@ -1,4 +1,6 @@
-//! Tables and cards. A [`List`] of any length is searched, sorted and shown a page at a time.
+//! Renders tables and cards.
+//!
+//! A [`List`] of any length is searched, sorted and shown one page at a time. The query controls it:
 //!
 //! | field of the query | means |
 //! |---|---|
@@ -44,13 +46,14 @@ impl<'a, T> List<'a, T> {
         List { rows_per_page: ROWS_ALONE, ..self }
     }
 
-    /// Something to search and to sort by. In a table, the column with this label sorts by it.
+    /// Adds a text key, by which the list can be searched and sorted. In a table, the column with this label sorts by
+    /// the key.
     pub fn text(mut self, label: &'static str, of: impl Fn(&T) -> String + 'a) -> Self {
         self.keys.push((label, Key::Text(Box::new(of))));
         self
     }
 
-    /// Something to sort by, the largest first. It is computed only when the list is sorted by it.
+    /// Adds a numeric key, which sorts the largest first by default. It is computed only when the list is sorted by it.
     pub fn number(mut self, label: &'static str, of: impl Fn(&T) -> u64 + 'a) -> Self {
         self.keys.push((label, Key::Number(Box::new(of))));
         self
@@ -102,7 +105,7 @@ impl<'a, T> List<'a, T> {
         }
     }
 
-    /// Keeps the items for which each word is part of some text, in any case.
+    /// Keeps the items whose texts contain every search word, ignoring case.
     fn search(&mut self) {
         let typed =
             format!("{} {}", self.visit.query.text("q"), self.visit.query.text(&self.field("q"))).to_lowercase();
@@ -139,7 +142,7 @@ impl<'a, T> List<'a, T> {
         html! { th scope="col" aria-sort=[order] { (self.sort_link(column)) } }
     }
 
-    /// Only the label, if there is nothing to sort.
+    /// Renders a link that sorts by this label, or the bare label if there is nothing to sort.
     fn sort_link(&self, label: &str) -> Markup {
         let Some((_, key)) = self.keys.iter().find(|(known, _)| *known == label && self.items.len() > 1) else {
             return html! { (label) };
@@ -177,7 +180,7 @@ impl<'a, T> List<'a, T> {
     }
 }
 
-/// One search for all the lists that are rendered after it. Without it, each long list has its own.
+/// Renders one search box for all the lists that are rendered after it. Without it, each long list gets its own.
 pub(crate) fn search(visit: &Visit, label: &str) -> Markup {
     visit.has_search.set(true);
     let orders: Vec<_> = visit.query.pairs().filter(|(name, _)| name.ends_with("-sort")).collect();
@@ -185,7 +188,8 @@ pub(crate) fn search(visit: &Visit, label: &str) -> Markup {
 }
 
 pub(crate) fn search_form(action: &str, kept: &[(&str, &str)], (field, typed): (&str, &str), label: &str) -> Markup {
-    // A field hides its form's property of the same name, so a link must not be able to choose one such as `childNodes`.
+    // In the DOM, a field shadows the form's property of the same name. A crafted link must therefore not be able to
+    // add a field such as `childNodes`.
     let is_ours = |name: &str| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
     html! {
         form role="search" action=(action) data-key="search" {
@@ -196,7 +200,7 @@ pub(crate) fn search_form(action: &str, kept: &[(&str, &str)], (field, typed): (
     }
 }
 
-/// For rows that are few, or already one page of many.
+/// Renders a table without searching or paging, for rows that are few or already paged.
 pub(crate) fn table<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = Row<N>>, empty: &str) -> Markup {
     let rows = Vec::from_iter(rows);
     let heads = columns.map(|column| html! { th scope="col" { (column) } });

@@ -1,4 +1,6 @@
-//! The pages, one file each.
+//! Routes a request to the page that renders it.
+//!
+//! Each page, or part of a page, has a submodule of its own.
 
 mod access;
 mod alerts;
@@ -63,7 +65,7 @@ pub(crate) struct Visit<'a> {
     unwritable: OnceCell<Vec<(String, Unwritable)>>,
 }
 
-/// How many things wait for a decision, of those that the viewer may see.
+/// The number of things that are waiting for a decision, counting only those that the viewer may see.
 #[derive(Clone, Copy)]
 pub(crate) struct Waiting {
     pub alerts: usize,

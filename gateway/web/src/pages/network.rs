@@ -1,4 +1,4 @@
-//! Organisations and their nodes.
+//! The page that lists the network's organisations and their nodes.
 
 use super::{Page, Unavailable, Visit, joining};
 use crate::pages::lists::{List, search};
@@ -28,7 +28,8 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     Ok(Page::new("Network", body))
 }
 
-/// Whether each organisation's nodes are reachable, and which of `topics` it has to do with. Those with nodes down come first.
+/// Lists the organisations, with how many of their nodes are reachable and how many of `topics` they read, write or
+/// own. Organisations with nodes down come first.
 pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
     let own = &visit.ledgers().org;
     let roster = visit.system.roster();

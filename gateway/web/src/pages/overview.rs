@@ -1,4 +1,4 @@
-//! The first page: what needs attention, and with whom we exchange what.
+//! The start page, which shows what needs attention and with whom we exchange data.
 
 use super::{Page, Visit, Waiting, alerts, backlogs, joining, network, partners, unwritable};
 use crate::pages::widgets::{Tone, number, section, text};

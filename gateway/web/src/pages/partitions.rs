@@ -1,4 +1,4 @@
-//! A topic's partitions: their size, their throughput, and whether they can be written.
+//! Lists a topic's partitions with their size, their throughput, and whether they can be written.
 
 use super::Visit;
 use crate::pages::lists::List;
@@ -22,7 +22,7 @@ pub(super) fn rate(recent_bytes: u64) -> String {
     if recent_bytes == 0 { "idle".into() } else { size(recent_bytes.div_ceil(RECENT_SECONDS)) + "/s" }
 }
 
-/// Those that cannot be written come first.
+/// Renders the table of partitions. Partitions that cannot be written come first.
 pub(super) fn list(visit: &Visit, named: &NamedTopic) -> Markup {
     let in_sync = visit.site.broker.health.in_sync();
     let state = |ledger| Writability::of(&visit.site.broker, &named.topic, ledger, &in_sync);

@@ -1,4 +1,4 @@
-//! Whose grants we accept, and how much of its budget each partner uses.
+//! Lists the partners whose grants we accept or decline, and how much of its budget each one uses.
 
 use super::Visit;
 use crate::actions::{ACCEPT_PARTNER, DECLINE_PARTNER};
@@ -45,7 +45,7 @@ fn single_topics(visit: &Visit, (name, title): (&str, &str), topics: Vec<[&str; 
     html! { @if !topics.is_empty() { (section(title, list)) } }
 }
 
-/// An empty `topic` means all.
+/// Renders the buttons that accept or decline a topic. An empty `topic` means the whole partner.
 fn buttons(visit: &Visit, partner: &str, topic: &str, state: &str) -> Markup {
     let hidden = [("partner", partner), ("topic", topic)];
     let copies = choice("Our copies", "copies", &[("keep", "keep them"), ("drop", "drop them")]);

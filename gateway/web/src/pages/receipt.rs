@@ -1,4 +1,6 @@
-//! Receipts, verified against the genesis and explained: that of one offset, or one that was dropped on the page.
+//! The page that verifies a receipt against the genesis and explains it.
+//!
+//! The receipt is either exported for one offset, or dropped on the page by the user.
 
 use super::{Page, Visit, evidence};
 use crate::certificate;
@@ -93,11 +95,12 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
         .map(drop)
     };
     exported.map_err(|error| format!("There is no receipt: {error}.").replace(&id.to_string(), &named.name))?;
-    // Names of topics have only letters, digits and `._-`.
+    // This is safe in a header, since a topic's name has only letters, digits and `._-`.
     Ok((format!("{}-{partition}-{offset}", named.name), bytes))
 }
 
-/// The check of `waybill receipt verify`. Nothing of a receipt is shown unless all of it verifies.
+/// Verifies a receipt as `waybill receipt verify` does, and renders the result. Nothing of a receipt is shown unless
+/// all of it verifies.
 pub(crate) fn verdict(ledgers: &Ledgers, bytes: &[u8]) -> Markup {
     verify(ledgers, bytes).unwrap_or_else(|error| match error {
         VerifyError::Content { reason, .. } if reason == TOO_LARGE_FOR_PAGE => {
@@ -140,7 +143,7 @@ fn verify(ledgers: &Ledgers, bytes: &[u8]) -> Result<Markup, VerifyError> {
 
 fn shown_content(story: &Story) -> Markup {
     let too_long = html! { p { "Its content is what was signed, and too long for this page." } };
-    // As text, records take several times their size.
+    // Check the size before rendering, since records take several times their size as text.
     if let Some(Content::Sent(records) | Content::Rewritten(records)) = &story.content
         && records.iter().map(size_bytes).sum::<usize>() > CONTENT_BYTES_SHOWN
     {
@@ -153,7 +156,7 @@ fn shown_content(story: &Story) -> Markup {
     }
 }
 
-/// Each part counts one byte more, since an empty one is shown too.
+/// Estimates a record's size for display. Each part counts one extra byte, since empty parts are shown too.
 fn size_bytes(record: &Record) -> usize {
     let headers = record.headers.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]);
     let parts = headers.chain([record.key.as_ref(), record.value.as_ref()]);

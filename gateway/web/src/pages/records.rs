@@ -1,4 +1,4 @@
-//! A partition's records, for signed-in users with `Read`.
+//! The page that shows a partition's records to signed-in users with `Read`.
 
 use super::{Page, Unavailable, Visit};
 use crate::Site;
@@ -36,7 +36,7 @@ pub(crate) struct Browsed {
 enum Found {
     /// Each record's offset, and its time, key, value and headers.
     Records(Vec<(Offset, [Markup; 4])>),
-    /// So many batches would be pulled. The link agrees to that.
+    /// Showing the records would pull this many batches. Following the link consents to that.
     Unpulled(usize, String),
 }
 
@@ -59,7 +59,8 @@ pub(crate) async fn load(
     let window = Window::plan(&broker.exchange, session, (topic, partition as i32), start).map_err(in_words)?;
     let log = window.log.clone();
     let offsets = window.offsets.clone();
-    // Only this session can agree, and only to these offsets, so neither somebody else's link nor a reload pulls more.
+    // The consent is signed for this session and these offsets, so neither somebody else's link nor a reload can pull
+    // more.
     let key = hmac::Key::new(hmac::HMAC_SHA256, viewer.token().as_bytes());
     let consent = URL_SAFE_NO_PAD.encode(hmac::sign(&key, format!("{topic} {partition} {offsets:?}").as_bytes()));
     if window.unpulled > 0 && bool::from(consent.as_bytes().ct_ne(query.text("pull").as_bytes())) {

@@ -1,4 +1,4 @@
-//! Requests for access, and offers.
+//! Lists requests for access and offers, with the forms that approve or decline a request.
 
 use super::Visit;
 use crate::actions::{APPROVE, DECLINE};
@@ -24,7 +24,7 @@ pub(super) fn open<'a>(visit: &'a Visit) -> Vec<Asked<'a>> {
 
 pub(super) fn incoming(visit: &Visit) -> Markup {
     let mut open = open(visit);
-    // New ones come last, so that no button moves away under the pointer.
+    // New requests come last, so that no button moves away from under the pointer.
     open.sort_by_key(|(.., made)| made.asked_ms);
     let empty = "No partner is waiting for an answer.";
     let list = list(visit, "requests", &open).cards(empty, |asked| (key(asked), card(visit, asked)));

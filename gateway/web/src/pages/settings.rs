@@ -1,4 +1,4 @@
-//! A topic's settings, and the forms that change or delete it.
+//! Shows a topic's settings, and the forms that change or delete the topic.
 
 use super::Visit;
 use crate::actions::{ADD_PARTITIONS, CONFIGURE_TOPIC, DELETE_TOPIC};
@@ -28,7 +28,7 @@ pub(super) fn facts(visit: &Visit, named: &NamedTopic) -> Vec<(&'static str, Mar
     vec![("Sealing", text(sealing)), ("Contract", text(contract)), ("Partners pull", text(pulls))]
 }
 
-/// The topic's own settings, and folded away the defaults that have an effect.
+/// Lists the topic's own settings, followed by a folded list of the defaults that have an effect.
 pub(super) fn list(visit: &Visit, named: &NamedTopic) -> Markup {
     if !visit.viewer.sees_settings(named) {
         return section("Settings", html! { p.empty { "Settings need the permission DescribeConfigs on the topic." } });
@@ -50,7 +50,7 @@ pub(super) fn list(visit: &Visit, named: &NamedTopic) -> Markup {
     section("Settings", body)
 }
 
-/// Those that the viewer may use.
+/// Renders the forms that the viewer has permission to use.
 pub(super) fn forms(visit: &Visit, named: &NamedTopic) -> Markup {
     let may = |operation| visit.viewer.may_change(named, operation);
     let hidden = [("topic", &*named.name)];

@@ -1,4 +1,4 @@
-//! One topic.
+//! The page of one topic, with its partitions, deliveries, partners and settings.
 
 use super::files::{self, Files};
 use super::{

@@ -1,4 +1,4 @@
-//! The list of topics, and the form that creates one.
+//! The page that lists topics, with the form that creates one.
 
 use super::partitions::rate;
 use super::{Page, Visit};
@@ -39,12 +39,12 @@ pub(super) fn page(visit: &Visit) -> Page {
             ];
             (named.name.clone(), cells)
         });
-    // An ACL may allow any one name, so every user gets the form.
+    // Every user gets the form, since an ACL may allow them to create some particular name.
     let may_try = visit.viewer.session().is_ok_and(|session| session.trades());
     Page::new("Topics", html! { div.tools { (search) @if may_try { (creating(visit)) } } (list) })
 }
 
-/// The organisations besides the owner that are granted this now, if there are any.
+/// Renders the organisations besides the owner that are currently granted `operation`, if there are any.
 pub(super) fn partners(visit: &Visit, topic: &Topic, operation: PartnerOperation) -> Option<Markup> {
     let granted = topics::partners(&visit.system, topic, operation, visit.now_ms);
     let allowed: Vec<_> = granted.map(|org| partner(visit, topic, org)).collect();

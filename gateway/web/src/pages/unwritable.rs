@@ -1,4 +1,4 @@
-//! The partitions that cannot be written, of the topics that the viewer may see.
+//! Lists the partitions that cannot be written, in the topics that the viewer may see.
 
 use super::Visit;
 use crate::pages::lists::List;
@@ -6,7 +6,7 @@ use crate::pages::widgets::{text, topic_link};
 use maud::{Markup, html};
 use waybill_node::health::Unwritable;
 
-/// Each comes with the name that its topic has here.
+/// Returns the unwritable partitions, each group with the name by which our clients know its topic.
 pub(super) fn visible(visit: &Visit) -> Vec<(String, Unwritable)> {
     let named = |stalled: Unwritable| Some((visit.viewer.topic_by_id(stalled.topic.id)?.name, stalled));
     visit.site.broker.health.quorums.unwritable().into_iter().filter_map(named).collect()

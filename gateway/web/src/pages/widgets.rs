@@ -1,4 +1,4 @@
-//! Small pieces of markup.
+//! Small pieces of markup that the pages share, such as badges, links, forms and dates.
 
 use super::Visit;
 use crate::request::link;
@@ -34,12 +34,12 @@ pub(crate) fn badge(tone: Tone, label: &str) -> Markup {
     html! { span class={ "badge " (tone.class()) } { (label) } }
 }
 
-/// Other people's text. Besides being escaped, it cannot change the direction of the text around it.
+/// Renders text that other people wrote. It is escaped, and cannot change the direction of the text around it.
 pub(crate) fn text(value: impl Display) -> Markup {
     html! { bdi { (plain(&value.to_string())) } }
 }
 
-/// The same, with its line breaks.
+/// Renders text that other people wrote, as `text` does, but keeps its line breaks.
 pub(crate) fn lines(value: &str) -> Markup {
     html! { pre { (Vec::from_iter(value.lines().map(plain)).join("\n")) } }
 }
@@ -112,19 +112,20 @@ pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], control
     }
 }
 
-/// Enter in a field presses a form's first button. In a form with two opposite choices, this makes it press neither.
+/// Renders a disabled first button. Pressing Enter in a field activates a form's first button, and in a form with two
+/// opposite choices it should activate neither.
 pub(crate) fn no_default_button() -> Markup {
     html! { button disabled hidden {} }
 }
 
-/// `2027-01-31 14:05 UTC`.
+/// Formats a time like `2027-01-31 14:05 UTC`.
 pub(crate) fn date(time_ms: u64) -> Markup {
     let exact = utc(time_ms);
     let minutes = exact.rsplit_once(':').map_or(&*exact, |(minutes, _)| minutes);
     html! { time datetime=(exact) title=(exact) { (minutes.replace('T', " ")) " UTC" } }
 }
 
-/// `3 min ago`.
+/// Formats a time like `3 min ago`.
 pub(crate) fn ago(time_ms: u64, now_ms: u64) -> Markup {
     let exact = utc(time_ms);
     html! { time datetime=(exact) title=(exact) { (span(now_ms.saturating_sub(time_ms))) " ago" } }
@@ -144,7 +145,7 @@ pub(crate) fn span(ms: u64) -> String {
     }
 }
 
-/// `1,234,567`.
+/// Formats a number like `1,234,567`.
 pub(crate) fn number(value: impl TryInto<u64>) -> String {
     grouped(value.try_into().unwrap_or(0))
 }

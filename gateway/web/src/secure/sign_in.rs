@@ -1,4 +1,4 @@
-//! The two ways to a session: a password, and the provider.
+//! Signs users in, with a password or through the identity provider.
 
 use super::{COOKIE_ATTRIBUTES, Door, Posted, SecureDoor};
 use crate::pages::layout;
@@ -24,7 +24,7 @@ use waybill_http::Connection;
 use waybill_ledger::organisation::USER_NAME_BYTES_MAX;
 use waybill_transport::host_of;
 
-/// The browser comes back from another site, and would keep a `Strict` cookie to itself.
+/// The ticket's cookie is `Lax`, because the browser returns from another site and would not send a `Strict` cookie.
 const TICKET_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
 const LOADING: &str = "The node is still loading its users. Try again.";
 const BUSY: &str = "Too many sign-ins are waiting. Try again.";
@@ -36,7 +36,7 @@ struct Attempt<'a> {
     mechanism: Mechanism,
     /// The name that was given. Unless the sign-in has succeeded, it can be any text.
     claimed: Option<&'a str>,
-    /// The user, or the reason.
+    /// The authenticated user, or the reason for the failure.
     outcome: Result<&'a Authenticated, &'a str>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn with_password(
     if !door.is_loaded().await {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, LOADING);
     }
-    // Read first: a password that changes during the check must end the session too.
+    // Read the credentials before the check, so that a password that changes during the check also ends the session.
     let credentials = Credentials::of(broker.ledgers.organisation(), name);
     let check = broker.users.sign_in(host_of(address.ip()), name, form.text("password"));
     let outcome = match door.takes_passwords() {
@@ -82,7 +82,8 @@ pub(crate) async fn with_password(
     door.welcome(&head, user, credentials, response::redirect(form.next()))
 }
 
-/// A link leads here, and not a form: the content security policy would stop a form's redirect to another origin.
+/// Redirects the browser to the provider. The sign-in page uses a link for this, because the content security policy
+/// would block a form's redirect to another origin.
 pub(crate) async fn to_provider(State(door): Door, head: Parts) -> Response {
     let query = query(&head);
     let callback = callback(&head);
@@ -136,7 +137,8 @@ pub(crate) async fn from_provider(
         tokio::time::sleep(FAILURE_DELAY).await;
         return refuse(StatusCode::FORBIDDEN, "The sign-in has failed. Try again; the node's log says why.");
     };
-    // A redirect would still count as the provider's navigation, and go without the session's cookie.
+    // Respond with a page that forwards the browser. A redirect would still count as the provider's navigation, so the
+    // browser would not send the session's cookie.
     let onward = response::html(StatusCode::OK, layout::onward(&next));
     let used = format!("{}=; Max-Age=0; {TICKET_ATTRIBUTES}", door.ticket_cookie());
     let credentials = Credentials::of(broker.ledgers.organisation(), user.user());
@@ -152,7 +154,7 @@ impl SecureDoor {
         let user = claimed.map(|it| &it[..it.floor_char_boundary(USER_NAME_BYTES_MAX)]);
         match outcome {
             Ok(_) => tracing::info!(user, %address, mechanism, "signed in to the web page"),
-            // Not the name: people type their password into that field.
+            // Do not log the name, since people sometimes type their password into that field.
             Err(reason) => tracing::warn!(%address, mechanism, reason, "a sign-in to the web page failed"),
         }
     }
@@ -191,7 +193,8 @@ fn query(head: &Parts) -> Fields {
     Fields::parse(head.uri.query().unwrap_or_default().as_bytes())
 }
 
-/// The door has checked the host, and the provider compares the whole with the addresses that are registered there.
+/// Builds the callback URL from the `Host` header. That is safe because `admit` has checked the host, and the provider
+/// compares the whole URL with the addresses that are registered there.
 fn callback(head: &Parts) -> String {
     waybill_http::host(&head.headers).map(|host| host.url(FROM_PROVIDER)).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Binds a signing key to the journal that holds its votes.
+//! This module binds a signing key to the journal that holds its votes.
 //!
 //! The journal is the only record of how a key has voted. If a node kept its key but lost or replaced its journal, it
 //! could vote again at the same view and sequence, so every wiped node would act like a Byzantine one. To prevent this,
@@ -26,7 +26,7 @@ pub enum BindingError {
     /// The note cannot be read or written.
     #[error("{}: {source}", path.display())]
     Note {
-        /// The note.
+        /// The path of the note, which is next to the key.
         path: PathBuf,
         /// The I/O or parse error.
         source: io::Error,
@@ -39,7 +39,7 @@ pub enum BindingError {
         note.display(), journal.display(), described(found)
     )]
     AnotherJournal {
-        /// The note.
+        /// The path of the note that binds the key.
         note: PathBuf,
         /// The journal's directory.
         journal: PathBuf,

@@ -1,4 +1,6 @@
-//! A certificate and key that can be replaced at run time. Each handshake presents the newest.
+//! This module holds a TLS certificate and key that can be replaced at run time.
+//!
+//! Each handshake presents the newest pair, so renewing a certificate needs no restart.
 
 use parking_lot::RwLock;
 use rustls::SignatureScheme;

@@ -1,4 +1,6 @@
-//! The network's current members: which certificates to accept, which keys verify signatures, and where to dial.
+//! The directory lists the network's current organisations and nodes.
+//!
+//! A node consults it to decide which certificates to accept, which keys verify a peer's signatures, and where to dial.
 
 use super::handshake::{self, Handshake};
 use super::refusal::Refusal;
@@ -44,7 +46,7 @@ pub(super) struct Known {
 struct Listed {
     /// The entry as the network lists it.
     agreed: NodeEntry,
-    /// The same entry, with addresses overridden by `set_addresses`.
+    /// A copy of `agreed`, with any addresses that `set_addresses` has overridden.
     entry: NodeEntry,
 }
 
@@ -112,8 +114,8 @@ impl Directory {
         }
     }
 
-    /// Also accepts expired certificates. Those of `waybill dev` cannot be renewed, because it does not keep its CA
-    /// keys.
+    /// Makes the directory accept expired certificates too. The certificates of `waybill dev` cannot be renewed,
+    /// because that command does not keep its CA keys.
     pub fn accept_expired(&self) {
         self.change(|known| Known { accepts_expired: true, ..known.clone() });
     }
@@ -200,9 +202,9 @@ impl Directory {
         entries.filter(|entry| entry.org == *org && entry.connector_address.is_some()).map(|entry| entry.id).collect()
     }
 
-    /// The node whose connector has the payloads that `node` sent. That is `node` itself, unless it has left or no
-    /// longer has a connector. Then it is the organisation's newest node with a connector, which was given the payloads
-    /// or has copies.
+    /// Returns the node whose connector stores the payloads that `node` sent. This is `node` itself, unless it has left
+    /// or no longer has a connector. In that case it is the organisation's newest node with a connector, which was
+    /// given the payloads or has copies.
     pub fn holder(&self, node: NodeId, org: &OrgId) -> NodeId {
         let known = self.known();
         if known.nodes.get(&node).is_some_and(|listed| listed.entry.connector_address.is_some()) {
@@ -292,7 +294,8 @@ impl Known {
         // There can be several issuers if one organisation lists another's CA as its own. That must not lock out the
         // other's nodes.
         let issued = |(org, authority)| Some((org, issued_by(&certificate, intermediates, authority, usage, now)?));
-        // Trying a thousand authorities is slow, and only one that the certificate names can admit it. See `node_name`.
+        // Trying a thousand CAs is slow, and only the CA of the organisation that the certificate names can admit it,
+        // so try that first. See `node_name` for the form of the name.
         let named = certificate.valid_dns_names().filter_map(|name| OrgId::new(name.split('.').nth(2)?).ok());
         let named = named.collect::<BTreeSet<_>>().into_iter().filter_map(|org| self.authorities.get_key_value(&org));
         let mut issuers: BTreeMap<&OrgId, Validity> = named.filter_map(issued).collect();

@@ -1,4 +1,7 @@
-//! TLS handshakes with peers. Each one checks against the current directory.
+//! This module builds the rustls configurations for TLS handshakes between nodes.
+//!
+//! Each handshake verifies the peer's certificate against the current directory, because members change while the node
+//! runs.
 
 use super::directory::Known;
 use super::refusal::{HandshakeError, Refusal};
@@ -34,7 +37,8 @@ impl<Config> Handshake<Config> {
     }
 }
 
-/// Sessions are never resumed, because that would let in a peer that has since been removed.
+/// Builds the configuration for dialling `node`. Sessions are never resumed, because that would let in a peer that has
+/// since been removed.
 pub(super) fn dial(
     known: Arc<RwLock<Arc<Known>>>,
     identity: &Identity,
@@ -51,7 +55,7 @@ pub(super) fn dial(
     Ok(Handshake { config: Arc::new(config), refusal })
 }
 
-/// The other end of [`dial`].
+/// Builds the configuration for accepting a connection, the other end of [`dial`].
 pub(super) fn accept(
     known: Arc<RwLock<Arc<Known>>>,
     identity: &Identity,

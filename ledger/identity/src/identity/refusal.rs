@@ -1,4 +1,4 @@
-//! Why a handshake fails, as seen from either end.
+//! These errors describe a failed handshake, as seen from either end.
 //!
 //! The side that refuses a certificate knows the exact reason ([`Refusal`]). The refused side has to fix the problem,
 //! but only gets a less specific TLS alert ([`Complaint`]).
@@ -15,10 +15,10 @@ pub enum Refusal {
     /// No CA of this network issued it.
     #[error("its certificate was issued by no organisation of this network")]
     UnknownIssuer,
-    /// It does not name a node of the organisation that issued it.
+    /// The certificate does not name a node of the organisation that issued it.
     #[error("its certificate was issued by {org} but does not name one of its nodes")]
     UnknownNode {
-        /// The issuer.
+        /// The organisation whose CA issued the certificate.
         org: OrgId,
     },
     /// A different node answered than the one we dialled.
@@ -29,10 +29,10 @@ pub enum Refusal {
         /// The node that we dialled.
         dialled: NodeId,
     },
-    /// It has expired.
+    /// The peer's certificate has expired.
     #[error("the certificate of {0} has expired")]
     Expired(Peer),
-    /// It is not valid yet.
+    /// The peer's certificate is not valid yet.
     #[error("the certificate of {0} is not valid yet: is a clock wrong?")]
     NotValidYet(Peer),
     /// The node's signing key was replaced.
@@ -68,7 +68,7 @@ pub enum Complaint {
          in the network, and at which address"
     )]
     AnotherNode,
-    /// It has expired, or is not valid yet.
+    /// Our certificate has expired, or is not valid yet.
     #[error("it has expired, or a clock is wrong; renew it with `waybill org admit`")]
     Expired,
     /// The network has another signing key for the node.
@@ -106,10 +106,10 @@ pub fn complaint(error: &(dyn Error + 'static)) -> Option<Complaint> {
 /// Why there is no link with a peer.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
-    /// We refuse it.
+    /// We refused the peer's certificate.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It refuses us.
+    /// The peer refused our certificate.
     #[error("it refuses our certificate: {0}")]
     RefusedByPeer(Complaint),
     /// The failure had nothing to do with certificates.

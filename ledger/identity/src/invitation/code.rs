@@ -1,9 +1,9 @@
-//! The code of an invitation: one word that survives mail, chat and being read aloud.
+//! An invitation's code is a single word that survives mail, chat and being read aloud.
 //!
 //! ```text
 //! "waybill1" Base32( pin[16] secret[16] address checksum[4] )
 //! ```
-//! The alphabet is Crockford's. Case, white space and punctuation do not count, and `o`, `i` and `l` are read as digits.
+//! The alphabet is Crockford's. Case, white space and punctuation are ignored, and `o`, `i` and `l` are read as digits.
 
 use ring::rand::{SecureRandom, SystemRandom};
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -18,7 +18,7 @@ const VERSION: char = '1';
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 const CHECKSUM_BYTES: usize = 4;
 
-/// Stands for a network and the key of one of its nodes.
+/// A truncated hash of a network's id and one node's signing key, by which a guest recognises the inviter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pin(pub(super) [u8; 16]);
 
@@ -29,7 +29,7 @@ impl Pin {
     }
 }
 
-/// What the inviter gives to the guest. Whoever has it can join, once.
+/// The code that the inviter gives to the guest. Anyone who has it can join, but only once.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("Code({address})")]
 pub struct Code {
@@ -43,10 +43,10 @@ pub struct Code {
 /// Why a text is not a code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodeError {
-    /// It is something else.
+    /// The text does not begin with a code's prefix and version.
     #[error("this is not an invitation: its code begins with {PREFIX}{VERSION}, and `waybill invite` prints it")]
     NoCode,
-    /// A later release has made it.
+    /// The code was made by a later release.
     #[error("this code is from a later release of Waybill: upgrade, and try again")]
     Later,
     /// The checksum does not match.

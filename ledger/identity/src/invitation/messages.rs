@@ -1,4 +1,6 @@
-//! What guest and inviter say to each other.
+//! This module defines the messages that a guest and the inviter's node exchange.
+//!
+//! The first message of each side signs the TLS session, so it cannot be replayed on another connection.
 
 use super::{Code, Invitation, Pin};
 use crate::identity::Identity;
@@ -7,7 +9,7 @@ use rustls::ConnectionCommon;
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, NetworkChange, NetworkId, NodeEntry, PublicKey, Signature, codec_enum, codec_struct};
 
-/// The name under which a guest asks for this talk in its TLS handshake.
+/// The ALPN protocol name with which a guest asks for this exchange in its TLS handshake.
 pub const ALPN: &[u8] = b"waybill-join/1";
 
 /// A secret that only the two ends of one TLS connection share.
@@ -15,12 +17,13 @@ pub const ALPN: &[u8] = b"waybill-join/1";
 pub struct Session([u8; 32]);
 
 impl Session {
-    /// That of a connection whose handshake is complete.
+    /// Exports the secret from a connection. The handshake must be complete.
     pub fn of<Side>(connection: &ConnectionCommon<Side>) -> Result<Self, rustls::Error> {
         connection.export_keying_material([0; 32], b"EXPERIMENTAL waybill-join", None).map(Session)
     }
 
-    /// What the guest answers on its own port, so that the inviter knows that the address leads there.
+    /// Returns the token with which the guest answers on its own port, to prove to the inviter that the guest's address
+    /// is right.
     pub fn token(&self) -> Digest {
         self.signed(b"waybill-join-token-v1")
     }
@@ -39,13 +42,15 @@ pub struct Hello {
     /// The invitation's key.
     pub invitation: PublicKey,
     signature: Signature,
-    /// The signature of the guest's node, once it has keys. The key itself is not shown to an inviter who is not proved yet.
+    /// The signature of the guest's node, once it has keys. The public key is left out, because the inviter is not
+    /// authenticated yet.
     by_node: Option<Signature>,
 }
 codec_struct!(Hello { invitation, signature, by_node });
 
 impl Hello {
-    /// `sign_as_node` gives `None` while the guest has no keys.
+    /// Signs the session with the code's key and the node's key. `sign_as_node` returns `None` while the guest has no
+    /// keys.
     pub fn new(code: &Code, session: &Session, sign_as_node: impl FnOnce(&[u8]) -> Option<Signature>) -> Self {
         let signed = session.signed(BY_GUEST).0;
         Hello { invitation: code.key(), signature: code.sign(&signed), by_node: sign_as_node(&signed) }
@@ -56,7 +61,7 @@ impl Hello {
         self.invitation.verifies(&session.signed(BY_GUEST).0, &self.signature)
     }
 
-    /// Whether it has this node's key.
+    /// Whether the other end of this session holds the private key that belongs to `node`.
     pub fn is_from(&self, node: &PublicKey, session: &Session) -> bool {
         self.by_node.is_some_and(|signature| node.verifies(&session.signed(BY_GUEST).0, &signature))
     }
@@ -69,23 +74,23 @@ pub enum Greeting {
     Intercepted,
     /// The node has not issued this code, or has forgotten it.
     Unknown,
-    /// It knows the code.
+    /// The node knows the code.
     Known(Box<Welcome>),
 }
 codec_enum!(Greeting { 1 => Intercepted, 2 => Unknown, 3 => Known(it) });
 
-/// The inviter proves itself, and says how things stand.
+/// The message that authenticates the inviter's node and tells the guest the state of its application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
-    /// Its network.
+    /// The network that the inviter belongs to.
     pub network: NetworkId,
     key: PublicKey,
     signature: Signature,
-    /// Its time, in milliseconds since 1970.
+    /// The time on the inviter's clock, in milliseconds since 1970.
     pub now_ms: u64,
-    /// What the code is for.
+    /// The invitation that the code belongs to.
     pub invitation: Invitation,
-    /// How things stand.
+    /// The state of the guest's application.
     pub answer: Answer,
 }
 codec_struct!(Welcome { network, key, signature, now_ms, invitation, answer });
@@ -110,35 +115,36 @@ impl Welcome {
     }
 }
 
-/// How things stand for a guest.
+/// The state of a guest's application, as the inviter reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It may apply.
+    /// The guest may apply.
     Open {
         /// The network's genesis file, with all changes so far that the guest may know.
         agreement: String,
     },
-    /// It has applied, and is not in the network yet.
+    /// The guest has applied, but is not in the network yet.
     Waiting {
-        /// The change that would bring it in.
+        /// The change that would admit the guest.
         change: Box<NetworkChange>,
-        /// What that waits for, in words.
+        /// A description, for people, of what the change is waiting for.
         waits_for: String,
     },
-    /// It is in the network.
+    /// The guest is in the network.
     Admitted {
         /// The genesis file, with the guest in it.
         agreement: String,
         /// For a further node of the inviter's organisation: its certificate, DER.
         certificate: Option<Bytes>,
     },
-    /// Its address does not lead to it, for this reason. The code is not used up.
+    /// The inviter cannot reach the guest at its address, for the given reason. The code is not used up.
     Unreachable(String),
-    /// It cannot apply now, for this reason, and should ask again.
+    /// The guest cannot apply now, for the given reason, and should ask again.
     Later(String),
-    /// It cannot join, for this reason.
+    /// The guest cannot join, for the given reason.
     Refused(String),
-    /// A member that is hidden from it has its node's number. It may apply with another.
+    /// The guest's node number is already used by a member that is hidden from the guest. It may apply with another
+    /// number.
     NumberTaken,
 }
 codec_enum!(Answer {
@@ -151,23 +157,24 @@ codec_enum!(Answer {
     7 => NumberTaken,
 });
 
-/// The guest's second message. With `listens`, it answers on its address with the session's [token](Session::token).
+/// The guest's second message. If `listens` is set, the guest answers on its address with the session's
+/// [token](Session::token).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Application {
     /// A new organisation.
     Organisation {
-        /// The change that brings it in, signed by its root.
+        /// The change that adds the organisation, signed by its root.
         change: NetworkChange,
-        /// Whether the inviter is to try its address.
+        /// Whether the inviter should check that the guest answers on its address.
         listens: bool,
     },
     /// A further node of the inviter's organisation.
     Node {
-        /// Its number, key and address.
+        /// The new node's number, signing key and address.
         node: NodeEntry,
-        /// The key for the root to certify.
+        /// The node's public TLS key, for the root to certify.
         tls_key: Bytes,
-        /// Whether the inviter is to try its address.
+        /// Whether the inviter should check that the guest answers on its address.
         listens: bool,
     },
 }

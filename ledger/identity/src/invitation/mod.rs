@@ -1,4 +1,4 @@
-//! Invitations: how an organisation, or a further node of one, joins with a single code.
+//! An invitation lets an organisation, or a further node of the inviter, join with a single code.
 //!
 //! ```text
 //! guest                                                     the inviter's node
@@ -7,11 +7,11 @@
 //!   Application   the guest's keys and address             ->
 //!           <-  Answer    waiting, admitted or refused
 //! ```
-//! The [`Code`] pins the network and the node's key. Both sides sign a value that only the two ends of one TLS session share
-//! (RFC 8446, section 7.5), so whoever sits between them gets no further than the `Hello`, which tells nothing. The node never has
-//! the code's secret.
+//! The [`Code`] pins the network and the key of the inviter's node. Both sides sign a value that only the two ends of
+//! one TLS session share (RFC 8446, section 7.5), so a man in the middle gets no further than the `Hello`, which
+//! reveals nothing. The inviter's node never learns the code's secret.
 //!
-//! A guest repeats the talk until it is admitted, and may be interrupted anywhere.
+//! The guest repeats this exchange until it is admitted, so an interruption at any point does no harm.
 
 mod code;
 mod messages;
@@ -30,27 +30,28 @@ use waybill_types::{Codec, Digest, OrgId, PublicKey, codec_struct};
 /// The longest time for which a code can be used.
 pub const VALID_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// What the inviter's node knows of a code.
+/// The part of an invitation that the inviter's node keeps. It does not include the code's secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invitation {
-    /// Verifies that a guest has the code.
+    /// The public key that is derived from the code's secret. It verifies that a guest has the code.
     pub key: PublicKey,
-    /// Who is invited. The inviter's own name invites a further node.
+    /// The organisation that is invited. If this is the inviter itself, the invitation is for a further node.
     pub org: OrgId,
     /// The role that a new organisation gets.
     pub role: Role,
-    /// From when on the code cannot be used, in milliseconds since 1970.
+    /// When the code expires, in milliseconds since 1970.
     pub expires_ms: u64,
 }
 codec_struct!(Invitation { key, org, role, expires_ms });
 
 impl Invitation {
-    /// What the node's key signs to issue it. So it takes the node's keys to invite, and not just an account on its machine.
+    /// Returns the digest that the node's key signs to issue the invitation. Inviting therefore requires the node's
+    /// keys, and not just an account on its machine.
     pub fn signed(&self) -> Digest {
         Hasher::digest(b"waybill-invitation-v1", &self.to_bytes())
     }
 
-    /// The words by which both sides see that the code was not replaced on its way.
+    /// Returns the words that inviter and guest compare to check that the code was not replaced in transit.
     pub fn words(&self, pin: &Pin) -> Words {
         Words::of(b"invitation", &(pin.0, self.clone()).to_bytes())
     }

@@ -1,10 +1,11 @@
-//! Six words that two people compare by telephone.
+//! This module turns a hash into six words that two people can compare by telephone.
 
 use ring::pbkdf2;
 use std::num::NonZeroU32;
 
 const COUNT: usize = 6;
-/// The words have 48 bits. Each attempt to find other keys with the same words costs this many HMACs, which adds 14.
+/// The number of PBKDF2 rounds. The words encode only 48 bits, so each attempt to find other keys with the same words
+/// is made to cost this many HMACs, which adds 14 bits of work.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(8192).expect("not zero");
 
 /// One word for each value of a byte. Both sides need the same list, so it never changes.
@@ -32,7 +33,7 @@ const LIST: &str = "\
 pub struct Words(String);
 
 impl Words {
-    /// Takes some milliseconds.
+    /// Derives the words for `content`. This takes a few milliseconds, because the hash is deliberately slow.
     pub(crate) fn of(kind: &[u8], content: &[u8]) -> Self {
         let mut bytes = [0; COUNT];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, &[b"waybill-words-v1 ", kind].concat(), content, &mut bytes);
@@ -40,7 +41,7 @@ impl Words {
         Words(bytes.map(|byte| list[usize::from(byte)]).join(" "))
     }
 
-    /// Whether somebody has typed these words, in any case and with anything between them.
+    /// Whether `typed` consists of these words, ignoring case and the characters between words.
     pub fn are(&self, typed: &str) -> bool {
         let typed = typed.to_lowercase();
         typed.split(|letter: char| !letter.is_alphabetic()).filter(|word| !word.is_empty()).eq(self.0.split(' '))

@@ -1,4 +1,6 @@
-//! The operator's command that prints the secret of encrypted keys.
+//! This module runs the operator's key command, which prints the secret that encrypts key files.
+//!
+//! The command runs without a shell and with a timeout, and the process caches the secret.
 
 use parking_lot::Mutex;
 use rustix::fs::{OFlags, fcntl_setfl};
@@ -16,23 +18,25 @@ pub const TIMEOUT_MS_DEFAULT: u64 = 60_000;
 /// The largest `key.timeout.ms`: a day, for a command that waits for a person.
 pub const TIMEOUT_MS_MAX: u64 = 86_400_000;
 
-/// 32 hexadecimal digits are 128 bits.
+/// The allowed length of a secret. The minimum, as hexadecimal digits, gives 128 bits.
 const SECRET_CHARACTERS: RangeInclusive<usize> = 32..=4096;
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
-/// How much of its standard error is quoted.
+/// How much of the command's standard error is quoted in an error message.
 const QUOTED_CHARACTERS_MAX: usize = 400;
-/// The shortest tokens of the usual secret stores.
+/// The length of the shortest tokens that the usual secret stores issue. Quoted output hides words that could be such a
+/// token.
 const TOKEN_CHARACTERS_MIN: usize = 20;
 const POLL: Duration = Duration::from_millis(5);
-/// A failure answers for the files that are read right after it, so that each does not wait for a command that hangs.
+/// How long a failure is cached, so that files read right after it do not each wait for a command that hangs.
 const FAILURE_STANDS: Duration = Duration::from_secs(2);
 const SHELL_OPERATORS: [&str; 7] = ["|", "||", "&&", ";", "<", ">", "&"];
 
-/// A program with its arguments. It runs when its secret is first needed, which the process then keeps.
+/// A program, with its arguments, that prints the secret. It runs when the secret is first needed, and the process then
+/// caches the secret.
 #[derive(derive_more::Debug)]
 #[debug("KeyCommand")]
 pub struct KeyCommand {
-    /// Or why there are none that may run.
+    /// The program and its arguments, or the reason why the command must not run.
     words: Result<Vec<String>, String>,
     timeout: Duration,
     last: Mutex<Option<Outcome>>,
@@ -41,11 +45,11 @@ pub struct KeyCommand {
 struct Outcome {
     secret: Result<Secret, String>,
     at: Instant,
-    /// Whether two runs have printed it.
+    /// Whether two runs have printed the same secret.
     is_confirmed: bool,
 }
 
-/// What a command has printed.
+/// The secret that a key command printed.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("Secret")]
 pub(super) struct Secret(Vec<u8>);
@@ -63,12 +67,12 @@ impl KeyCommand {
         Ok(KeyCommand { words: Ok(words), timeout: Duration::from_millis(timeout_ms), last: Mutex::default() })
     }
 
-    /// One that does not run, and gives this reason whenever its secret is needed.
+    /// Creates a command that never runs, and fails with `reason` whenever its secret is needed.
     pub fn refused(reason: String) -> Self {
         KeyCommand { words: Err(reason), timeout: Duration::ZERO, last: Mutex::default() }
     }
 
-    /// `None` if the variable is unset or empty.
+    /// Reads the command from an environment variable. Returns `None` if the variable is unset or empty.
     pub(super) fn from_variable(name: &str) -> Option<Self> {
         let line = env::var_os(name).filter(|line| !line.as_encoded_bytes().trim_ascii().is_empty())?;
         let timeout_ms = env::var("WAYBILL_KEY_TIMEOUT_MS").map_or(Ok(TIMEOUT_MS_DEFAULT), |text| {
@@ -84,7 +88,7 @@ impl KeyCommand {
         self.confirmed_secret().map(drop)
     }
 
-    /// Whether its last run has failed. That may pass, as when a KMS is down.
+    /// Whether the command's last run failed. The failure may be temporary, as when a KMS is down.
     pub fn has_failed(&self) -> bool {
         self.words.is_ok() && self.last.lock().as_ref().is_some_and(|last| last.secret.is_err())
     }
@@ -100,7 +104,8 @@ impl KeyCommand {
         last.get_or_insert_with(run).secret.clone()
     }
 
-    /// The secret, once a second run has printed it too. Keys under one that is made up each time would be lost.
+    /// Returns the secret, once a second run has printed the same one. If the command generated a new secret each time,
+    /// the keys encrypted with it would be lost.
     pub(super) fn confirmed_secret(&self) -> Result<Secret, String> {
         let secret = self.secret()?;
         if let Some(last) = self.last.lock().as_mut().filter(|last| !last.is_confirmed) {
@@ -117,13 +122,14 @@ impl KeyCommand {
     fn run(&self) -> Result<Secret, String> {
         let words = self.words.as_ref().map_err(String::clone)?;
         let (program, arguments) = words.split_first().ok_or("the key command names no program")?;
-        // Its arguments may have a token.
+        // Errors name only the program, because its arguments may contain a token.
         let failed = |what: String| format!("the key command `{program}` {what}");
-        // A core dump would put the opened keys on a disk.
+        // A core dump would write the decrypted keys to disk.
         set_dumpable_behavior(DumpableBehavior::NotDumpable)
             .map_err(|error| failed(format!("was not run, since core dumps cannot be switched off: {error}")))?;
         let mut command = Command::new(program);
-        // The same line must work in a service and in any operator's shell. systemd expects notifications only from the node.
+        // Run in `/`, so that the same command line works in a service and in any operator's shell. Remove
+        // `NOTIFY_SOCKET`, because systemd expects notifications only from the node.
         command.args(arguments).current_dir("/").env_remove("NOTIFY_SOCKET");
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = child.map_err(|error| {
@@ -152,9 +158,10 @@ impl KeyCommand {
 }
 
 impl Secret {
-    /// The strict form keeps an error message, or the `null` of a missing field, from becoming the secret.
+    /// Parses a command's output. The format is strict, so that an error message, or the `null` of a missing field,
+    /// cannot become the secret.
     pub fn printed(output: &[u8]) -> Result<Self, String> {
-        // It may print a file that an editor has saved.
+        // The command may print a file that an editor saved, so decode the output like a text file.
         let text = waybill_storage::text_file::decode(output).unwrap_or_default();
         let line = text.as_bytes().trim_ascii();
         let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte);
@@ -175,7 +182,8 @@ impl Secret {
     }
 }
 
-/// `None` if it takes too long or prints too much. It does not wait for the pipes to close, since a command may leave an agent running.
+/// Waits for the child to exit, and collects its output. Returns `None` if it takes too long or prints too much. This
+/// does not wait for the pipes to close, since a command may leave an agent running.
 fn wait(
     child: &mut Child,
     timeout: Duration,
@@ -196,7 +204,7 @@ fn wait(
     }
 }
 
-/// Takes what a pipe has now.
+/// Reads the bytes that are available in a pipe, without blocking.
 fn drain(pipe: &mut (impl Read + AsFd), into: &mut Vec<u8>) -> io::Result<()> {
     fcntl_setfl(&*pipe, OFlags::NONBLOCK)?;
     match pipe.take(OUTPUT_BYTES_MAX as u64 + 1).read_to_end(into) {
@@ -205,7 +213,8 @@ fn drain(pipe: &mut (impl Read + AsFd), into: &mut Vec<u8>) -> io::Result<()> {
     }
 }
 
-/// The end of its standard error on one line, without what it has printed and whatever else could be a secret.
+/// Formats the end of the command's standard error as one line. Words that repeat its standard output, or could be a
+/// secret, are hidden.
 fn quote(errors: &[u8], output: &[u8]) -> String {
     let errors = String::from_utf8_lossy(errors);
     let output = String::from_utf8_lossy(output);

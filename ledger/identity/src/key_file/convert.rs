@@ -1,4 +1,6 @@
-//! Encrypts existing keys, decrypts them, or changes their secret, without ever losing one.
+//! This module encrypts existing key files, decrypts them, or changes their secret.
+//!
+//! A file is replaced only after its new form has been read back and checked, so a conversion never loses a key.
 
 use super::command::{KeyCommand, Secret};
 use super::{envelope, open, read_limited, stored};
@@ -9,19 +11,20 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fc
 use std::path::{Path, PathBuf};
 use waybill_storage::files::{self, Readers};
 
-/// A file that has been opened, and can be put into its new form. Prepare all of them before [`apply`](Self::apply) changes any.
+/// A key file that has been read and is ready to be rewritten in its new form. Prepare every file before calling
+/// [`apply`](Self::apply) on any.
 pub struct Conversion {
     path: PathBuf,
     file: File,
     plain: Vec<u8>,
     was_plain: bool,
-    /// `None` to decrypt.
+    /// The secret to encrypt the file with, or `None` to decrypt it.
     secret: Option<Secret>,
 }
 
 impl Conversion {
-    /// Opens a file with the command `from`, to encrypt it for `to`, or to decrypt it. `None` if it has that form already, so an
-    /// interrupted run can be repeated.
+    /// Opens a file with the command `from`, in order to encrypt it for `to`, or to decrypt it if `to` is `None`.
+    /// Returns `None` if the file already has that form, so that an interrupted run can be repeated.
     pub fn prepare(path: &Path, from: Option<&KeyCommand>, to: Option<&KeyCommand>) -> io::Result<Option<Self>> {
         let secret = to.map(KeyCommand::confirmed_secret).transpose().map_err(io::Error::other)?;
         let found = stored(path)?;
@@ -29,7 +32,7 @@ impl Conversion {
         if secret.as_ref().map_or(was_plain, |secret| envelope::open(&found, secret).is_ok()) {
             return Ok(None);
         }
-        // Replacing a link would leave the plain key where it leads.
+        // Replacing a symbolic link would leave the plain key at the link's target.
         if path.is_symlink() {
             return Err(io::Error::other("it is a symbolic link: convert the file that it leads to first"));
         }
@@ -42,7 +45,8 @@ impl Conversion {
         Ok(Some(Conversion { path: path.to_owned(), file, plain, was_plain, secret }))
     }
 
-    /// Replaces the file, once its new form has been synced, read back and found to give the same key. Its owner stays.
+    /// Replaces the file, once its new form has been synced, read back and found to give the same key. The file keeps
+    /// its owner.
     pub fn apply(self) -> io::Result<()> {
         let Conversion { path, file, plain, was_plain, secret } = self;
         let closed = secret.as_ref().map(|secret| envelope::close(&plain, secret)).transpose();
@@ -52,7 +56,7 @@ impl Conversion {
             if (new.metadata()?.uid(), new.metadata()?.gid()) != (before.uid(), before.gid()) {
                 fchown(new, Some(before.uid()), Some(before.gid()))?;
             }
-            // A group may be how the node's user reads it.
+            // Keep the group's permissions, because the node's user may read the file through its group.
             new.set_permissions(Permissions::from_mode(before.mode() & if closed.is_some() { 0o666 } else { 0o660 }))?;
             let found = stored(new_path)?;
             let key = secret.as_ref().map_or_else(|| Ok(found.clone()), |secret| envelope::open(&found, secret));
@@ -63,13 +67,14 @@ impl Conversion {
             }
         })?;
         if was_plain && file.metadata()?.nlink() == 0 {
-            // Only an attempt: the file may be read-only, and flash or a copy-on-write file system keeps the old blocks anyway.
+            // Try to overwrite the plain key. This is best effort: the file may be read-only, and flash or a
+            // copy-on-write file system keeps the old blocks anyway.
             let _ = file.write_all_at(&vec![0; plain.len()], 0).and_then(|()| file.sync_data());
         }
         Ok(())
     }
 
-    /// The file.
+    /// The path of the key file that is being converted.
     pub fn path(&self) -> &Path {
         &self.path
     }

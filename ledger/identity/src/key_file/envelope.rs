@@ -1,12 +1,14 @@
-//! The form of an encrypted key. It is text, so that it survives whatever carries secrets to a machine:
+//! This module defines the format of an encrypted key file.
+//!
+//! The format is text, so that it survives any tool that delivers secrets to a machine:
 //!
 //! ```text
 //! -----BEGIN WAYBILL ENCRYPTED KEY-----
 //! Base64 of: version (1) | salt (32) | check (8) | the plain file under AES-256-GCM | tag (16)
 //! -----END WAYBILL ENCRYPTED KEY-----
 //! ```
-//! HKDF-SHA256 derives the AES key and the check from salt and secret. Each key encrypts once, so the nonce is zero. The check tells a wrong
-//! secret from a damaged file.
+//! HKDF-SHA256 derives the AES key and the check from the salt and the secret. Each AES key encrypts only once, so the
+//! nonce can be zero. The check distinguishes a wrong secret from a damaged file.
 
 use super::command::Secret;
 use base64::Engine;
@@ -19,7 +21,7 @@ use waybill_storage::text_file;
 const BEGIN: &str = "-----BEGIN WAYBILL ENCRYPTED KEY-----";
 const END: &str = "-----END WAYBILL ENCRYPTED KEY-----";
 const VERSION: u8 = 1;
-/// 64 characters of Base64.
+/// The number of bytes per line, which makes 64 characters of Base64.
 const LINE_BYTES: usize = 48;
 const DAMAGED: &str = "it is encrypted, and damaged: restore the file from its backup";
 

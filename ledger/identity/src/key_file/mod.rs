@@ -1,14 +1,16 @@
-//! Files with private keys and secrets, plain or encrypted. All of them are read and written here.
+//! This module reads and writes every file that holds a private key or secret, plain or encrypted.
 //!
-//! An encrypted file keeps its name, and needs nothing but a secret that an operator's [`KeyCommand`] prints. The command is never
-//! taken from a directory of keys or a backup: whoever could write there could then run programs where the root is.
+//! An encrypted file keeps its name, and opening it needs only the secret that the operator's [`KeyCommand`] prints.
+//! The command is never read from a directory of keys or from a backup, because anyone who can write there could then
+//! run programs on the machine that holds the root.
 //!
-//! A process has one command for a node's keys, from [`VARIABLE`] or its [configuration](configure), and may have another for the root.
+//! A process has one command for a node's keys, from [`VARIABLE`] or its [configuration](configure), and may have
+//! another for the root.
 //!
 //! # Invariants
-//! - With a command, every new key is encrypted.
-//! - Beside encrypted keys, no key is written in the clear or under another secret.
-//! - Errors have no key or secret in them, and do not name the file: the caller does.
+//! - If a command is set, every new key is encrypted.
+//! - Next to encrypted keys, no key is written in the clear or under another secret.
+//! - Errors never contain a key or secret. They do not name the file either: the caller adds that.
 
 mod command;
 mod convert;
@@ -25,12 +27,12 @@ use std::sync::{Arc, LazyLock};
 use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
 
-/// Has the command, and overrides `key.command`.
+/// The environment variable that holds the key command. It overrides `key.command`.
 pub const VARIABLE: &str = "WAYBILL_KEY_COMMAND";
-/// Has the command for the root's keys, if that is another one.
+/// The environment variable that holds a separate key command for the root's keys.
 pub const ROOT_VARIABLE: &str = "WAYBILL_ROOT_KEY_COMMAND";
 
-/// Far above any key store with its chain of certificates.
+/// The size limit of a key file, far above any key store with its chain of certificates.
 const BYTES_MAX: u64 = 16 << 20;
 const ROOT_KEYS: [&str; 2] = ["root.pk8", "ca.key.der"];
 const NODE_KEYS: [&str; 4] = ["signing.pk8", "tls.key.der", "sealing.key", "s3.key"];
@@ -40,7 +42,7 @@ static OF_NODE: LazyLock<Mutex<Option<Arc<KeyCommand>>>> =
 static OF_ROOT: LazyLock<Option<Arc<KeyCommand>>> =
     LazyLock::new(|| KeyCommand::from_variable(ROOT_VARIABLE).map(Arc::new));
 
-/// Sets this process's command. If it has that one already, it keeps the secret.
+/// Sets this process's key command. If the same command is already set, its cached secret is kept.
 pub fn configure(command: KeyCommand) {
     let mut current = OF_NODE.lock();
     if !current.as_ref().is_some_and(|current| current.is_same(&command)) {
@@ -53,12 +55,12 @@ pub fn command() -> Option<Arc<KeyCommand>> {
     OF_NODE.lock().clone()
 }
 
-/// This process's command for a file.
+/// Returns the key command for a file: the root's command for a root's key, if there is one, and otherwise the node's.
 pub fn command_for(path: &Path) -> Option<Arc<KeyCommand>> {
     OF_ROOT.clone().filter(|_| is_of_root(path)).or_else(command)
 }
 
-/// Reads a file, and decrypts it if it is encrypted. The first time, that runs the command.
+/// Reads a file, and decrypts it if it is encrypted. The first decryption runs the key command.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     open(stored(path)?, command_for(path).as_deref()).map_err(|error| match is_of_root(path) && OF_ROOT.is_none() {
         true => io::Error::other(format!("{error}. A root with a secret of its own needs {ROOT_VARIABLE}")),
@@ -66,7 +68,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     })
 }
 
-/// The same for a key in text form, however an editor saved it.
+/// Reads a key in text form, decrypting it if necessary, in whichever encoding an editor saved it.
 pub fn read_text(path: &Path) -> io::Result<String> {
     text_file::decode(&read(path)?)
 }
@@ -86,11 +88,13 @@ pub fn is_of_root(path: &Path) -> bool {
     ROOT_KEYS.iter().any(|name| path.ends_with(name))
 }
 
-/// The keys of a node or a root in a directory, and those in its subdirectories, where a node has earlier and later ones.
+/// Lists the key files of a node or a root in `dir` and in its subdirectories, where a node keeps its previous and
+/// future keys.
 pub fn keys_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut keys = Vec::new();
     for entry in entries(dir)? {
-        // What cannot be listed, such as `lost+found`, has no keys that this process could load.
+        // Skip a directory that cannot be listed, such as `lost+found`: this process could not load keys from it
+        // anyway.
         keys.extend(if entry.is_dir() { entries(&entry).unwrap_or_default() } else { vec![entry] });
     }
     keys.retain(|path| is_key(path));
@@ -102,7 +106,8 @@ fn is_key(path: &Path) -> bool {
     is_of_root(path) || NODE_KEYS.contains(&name) || name.starts_with("sealing-") && name.ends_with(".key")
 }
 
-/// Without hidden ones: Kubernetes mounts each file a second time below `..data`.
+/// Lists a directory in sorted order. Hidden entries are skipped, because Kubernetes mounts each file a second time
+/// below `..data`.
 fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
     let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
@@ -149,7 +154,8 @@ fn write_with(path: &Path, key: &[u8], command: Option<&KeyCommand>) -> io::Resu
     files::replace(path, &closed, Readers::Owner)
 }
 
-/// An encrypted key of the same holder in this directory, or in the one above if this is for a node's next keys.
+/// Finds an encrypted key with the same holder (root or node) as `path`. It looks in the same directory, and at the
+/// signing key in the parent directory, in case `path` is one of a node's next keys.
 fn encrypted_neighbour(path: &Path) -> Option<PathBuf> {
     let dir = std::path::absolute(path).ok()?.parent()?.to_owned();
     let above = dir.parent().map(|above| above.join(NODE_KEYS[0]));

@@ -1,4 +1,7 @@
-//! The proposals that one node knows.
+//! The docket holds the proposals that one node knows of.
+//!
+//! It verifies every proposal and addition before storing it, and limits the size of proposals and their number per
+//! organisation.
 
 use super::{LIFETIME_MS, Proposal, Standing, declined, words};
 use crate::invitation::Words;
@@ -11,23 +14,24 @@ use waybill_types::{Codec, Digest, NetworkChange, NetworkId, OrgId, Signature};
 /// How many proposals an organisation of the core may have at a time. Declined ones count until they lapse.
 const PER_CORE_MAX: usize = 256;
 const PER_MEMBER_MAX: usize = 16;
-/// Of all members together.
+/// How many proposals all members together may have at a time.
 const OF_MEMBERS_MAX: usize = 256;
 const BYTES_MAX: usize = 64 << 10;
 const CERTIFICATE_BYTES_MAX: usize = 4 << 10;
 /// How far a sponsor's clock may be ahead.
 const AHEAD_MS_MAX: u64 = 60 * 60 * 1000;
 
-/// Why a proposal is not taken.
+/// Why a proposal is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MergeError {
     /// The change does not fit the network as we know it.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// Its sponsor may not propose it.
+    /// The proposal is not acceptable, for the given reason. For example, its sponsor may not propose it, or it has
+    /// lapsed.
     #[error("{0}")]
     Invalid(&'static str),
-    /// The sponsor has too many.
+    /// The sponsor's organisation, or all members together, have reached the limit on proposals.
     #[error("too many changes that {0} has proposed wait for approval, or were declined in the last 30 days")]
     TooMany(OrgId),
 }
@@ -35,13 +39,13 @@ pub enum MergeError {
 /// A proposal, and what is derived from it.
 #[derive(Clone, Debug)]
 pub struct Filed {
-    /// Its [id](Proposal::id).
+    /// The proposal's [id](Proposal::id).
     pub id: Digest,
-    /// The proposal.
+    /// The proposal, with the valid additions from every copy merged so far.
     pub proposal: Proposal,
-    /// Its [words].
+    /// The [words] that an approver compares to check the change.
     pub words: Words,
-    /// What had become of it at the last merge or review.
+    /// The proposal's status as of the last merge or review.
     pub standing: Standing,
 }
 
@@ -52,7 +56,7 @@ impl Filed {
     }
 }
 
-/// Verified proposals, within bounds.
+/// A bounded set of verified proposals.
 #[derive(Clone, Debug)]
 pub struct Docket {
     network: NetworkId,
@@ -67,17 +71,18 @@ impl Docket {
         docket
     }
 
-    /// All of them.
+    /// Iterates over all proposals, in the order of their ids.
     pub fn all(&self) -> impl Iterator<Item = &Filed> {
         self.filed.values()
     }
 
-    /// One of them.
+    /// Looks up a proposal by its id.
     pub fn find(&self, id: &Digest) -> Option<&Filed> {
         self.filed.get(id)
     }
 
-    /// Takes a proposal, or what is new in this copy of it. Additions that do not verify are left out. Returns whether anything was new.
+    /// Adds a proposal, or merges the new additions from this copy of it. Additions that do not verify are left out.
+    /// Returns whether anything was new.
     pub fn merge(&mut self, roster: &Roster, now_ms: u64, copy: Proposal) -> Result<bool, MergeError> {
         let id = copy.id(roster);
         let before = self.find(&id).map(|filed| filed.proposal.clone());
@@ -85,7 +90,7 @@ impl Docket {
             self.check_new(roster, now_ms, &id, &copy)?;
             self.file(roster, Proposal { certificate: None, declines: BTreeMap::new(), ..copy.clone() });
         }
-        // Two organisations may propose the same at once, and a signature counts for both proposals.
+        // Two organisations may propose the same change at once. A signature then counts for both proposals.
         let is_twin = |filed: &&mut Filed| is_same_change(&filed.proposal.change, &copy.change);
         let mut twins: Vec<_> = self.filed.values_mut().filter(is_twin).collect();
         let alive = twins.iter().filter(|twin| !matches!(twin.standing, Standing::Declined(_)));
@@ -104,7 +109,8 @@ impl Docket {
         Ok(before.as_ref() != self.find(&id).map(|filed| &filed.proposal))
     }
 
-    /// Follows a change of the roster, and drops what has lapsed or is past. A certificate is kept for its node to fetch.
+    /// Updates each proposal's status after a change of the roster, and drops proposals that have lapsed or are past. A
+    /// proposal that has admitted a node is kept until it lapses, so that the node can fetch its certificate.
     pub fn review(&mut self, roster: &Roster, now_ms: u64) {
         self.filed.retain(|_, Filed { proposal, standing, .. }| {
             let fits = check(roster, &proposal.change).is_ok() && roster.member(proposal.sponsor).is_some();
@@ -135,7 +141,9 @@ impl Docket {
         }
         let part = &proposal.change.part;
         let is_own = sponsor.org == *proposal.subject();
-        // Otherwise anybody could ask an operator to sign a stranger's node into their own organisation.
+        // A proposal about another organisation must keep or remove all of that organisation's nodes, or carry its
+        // root's signature. Otherwise anybody could ask an operator to sign a stranger's node into their own
+        // organisation.
         let keeps_nodes = part.nodes.is_empty() || roster.part(proposal.subject()) == Some(part);
         let is_vouched_for = keeps_nodes || proposal.is_signed_by(proposal.subject());
         if !is_own && (!is_vouched_for || proposal.admission.is_some()) {
@@ -165,7 +173,7 @@ fn check(roster: &Roster, change: &NetworkChange) -> Result<(), ChangeError> {
     }
 }
 
-/// Adds the consents that verify, of the core and of the change's own organisation.
+/// Adds the consents that verify and come from the core or from the organisation that the change is about.
 fn add_consents(roster: &Roster, change: &mut NetworkChange, consents: &[(OrgId, Signature)]) {
     for consent @ (org, _) in consents {
         let Err(at) = change.consents.binary_search_by(|(signer, _)| signer.cmp(org)) else { continue };

@@ -1,8 +1,8 @@
-//! Changes of the network that wait for signatures.
+//! A proposal is a change of the network that is waiting for signatures.
 //!
-//! They are on no ledger. A node, the *sponsor*, signs a proposal, and nodes pass it on and add to it: roots' signatures, and nodes'
-//! refusals. Each addition proves itself, so it does not matter who passes it on, and copies [merge](Docket::merge) in any order.
-//! Only the complete change goes to the system ledger.
+//! Proposals are not stored on any ledger. A node, the *sponsor*, signs a proposal, and nodes pass it on and add roots'
+//! signatures and nodes' refusals to it. Each addition is signed, so it does not matter who passes it on, and copies
+//! [merge](Docket::merge) in any order. Only the fully signed change goes to the system ledger.
 
 mod docket;
 #[cfg(test)]
@@ -25,55 +25,55 @@ pub const LIFETIME_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 /// A change with the signatures that it has so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// The change.
+    /// The proposed change, with the roots' signatures collected so far.
     pub change: NetworkChange,
-    /// The node that has proposed it.
+    /// The node that proposed the change.
     pub sponsor: NodeId,
-    /// When it did, in milliseconds since 1970.
+    /// When the change was proposed, in milliseconds since 1970.
     pub made_ms: u64,
     /// A node in the change that needs a certificate from its organisation's root.
     pub admission: Option<Admission>,
-    /// That certificate, DER, with the root's signature over [`Admission::signed`].
+    /// The certificate (DER) for the node in `admission`, with the root's signature over [`Admission::signed`].
     pub certificate: Option<(Bytes, Signature)>,
-    /// The sponsor's, over [`Proposal::id`].
+    /// The sponsor's signature over [`Proposal::id`].
     signature: Signature,
-    /// The organisations that refuse, each with the node that says so.
+    /// The organisations that have declined, each with the node that signed the refusal and its signature.
     declines: BTreeMap<OrgId, (NodeId, Signature)>,
 }
 codec_struct!(Proposal { change, sponsor, made_ms, admission, certificate, signature, declines });
 
-/// A further node that joins by invitation, away from the root.
+/// A request to certify a further node that joins by invitation, on a machine that does not have the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admission {
-    /// Its number.
+    /// The number of the node that joins.
     pub node: NodeId,
-    /// The key to certify.
+    /// The node's public TLS key, for the root to certify.
     pub tls_key: Bytes,
 }
 codec_struct!(Admission { node, tls_key });
 
 impl Admission {
-    /// What the root signs to vouch for a certificate on its way to the node.
+    /// Returns the digest that the root signs to authenticate a certificate while other nodes relay it to the new node.
     pub fn signed(&self, certificate: &Bytes) -> Digest {
         Hasher::digest(b"waybill-admission-v1", &(self.clone(), certificate.clone()).to_bytes())
     }
 }
 
-/// What has become of a proposal.
+/// The status of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It needs more signatures. Those who have declined are not listed.
+    /// The proposal needs more signatures. Organisations that have declined are not listed.
     Open(MissingSignatures),
-    /// It has all that it needs.
+    /// The proposal has all the signatures that it needs.
     Signed,
-    /// It cannot pass, because these have declined or withdrawn it.
+    /// The proposal cannot pass, because these organisations have declined or withdrawn it.
     Declined(Vec<OrgId>),
-    /// It is in force, or another change has come first.
+    /// The change is in force, or another change has superseded it.
     Past,
 }
 
 impl Proposal {
-    /// `sign` signs with the sponsor's key.
+    /// Creates a proposal. `sign` must sign with the sponsor's key.
     pub fn new(
         roster: &Roster,
         (sponsor, made_ms): (NodeId, u64),
@@ -87,13 +87,13 @@ impl Proposal {
         Proposal { signature: sign(&unsigned.id(roster).0), ..unsigned }
     }
 
-    /// Names it, whatever is added later.
+    /// Returns the proposal's id, which does not change as signatures, refusals or a certificate are added.
     pub fn id(&self, roster: &Roster) -> Digest {
         let made = ((self.sponsor, self.made_ms), self.admission.clone());
         Hasher::digest(b"waybill-proposal-v1", &(roster.to_sign(&self.change), made).to_bytes())
     }
 
-    /// The organisation that it is about.
+    /// The organisation that the change is about.
     pub fn subject(&self) -> &OrgId {
         &self.change.part.org.id
     }
@@ -108,7 +108,7 @@ impl Proposal {
         self.declines.insert(org, (node, sign(&declined(&self.id(roster)).0)));
     }
 
-    /// Assumes that the change fits the roster, and that its signatures are valid.
+    /// Computes the proposal's status. This assumes that the change fits the roster, and that its signatures are valid.
     fn standing(&self, roster: &Roster) -> Standing {
         let mut missing = roster.missing_signatures(&self.change);
         missing.of.retain(|org| !self.declines.contains_key(org));
@@ -129,7 +129,8 @@ fn declined(id: &Digest) -> Digest {
     Hasher::digest(b"waybill-decline-v1", &id.0)
 }
 
-/// The words by which an approver sees that a change has the keys and addresses of those who ask for it.
+/// Returns the words that an approver compares with the applicant's, to check that the change contains the applicant's
+/// keys and addresses.
 pub fn words(network: NetworkId, change: &NetworkChange) -> Words {
     Words::of(b"change", &(network.0, (change.part.clone(), change.role)).to_bytes())
 }

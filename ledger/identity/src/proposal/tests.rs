@@ -1,4 +1,6 @@
-//! Four organisations in the core, whose nodes are 1 to 4, and newcomers that acme sponsors.
+//! These tests merge, decline and limit proposals.
+//!
+//! The core has four organisations, with nodes 1 to 4, and acme sponsors the newcomers.
 
 use super::*;
 use waybill_ledger::receipt::fixture::{START_MS, member, org, root, rooted, sign, sign_as_root};

@@ -1,11 +1,11 @@
-//! A hook's arguments, under the numbers by which a contract asks for them.
+//! This module maps a hook's arguments to the field numbers by which a contract asks for them.
 
 use super::limits;
 use crate::hook::Subject;
 use crate::{Call, Fault, HEADERS_MAX, Record};
 use bytes::Bytes;
 
-// Fields of `number`.
+// The field numbers for the host function `number`.
 const PARTITION: u32 = 0;
 const TIME_MS: u32 = 1;
 const OFFSET: u32 = 2;
@@ -16,7 +16,8 @@ const RELEASE: u32 = 6;
 const LAST: u32 = 7;
 const HEADER_COUNT: u32 = 8;
 
-// Fields of `bytes` and `set`. They count up from the topic, or in a record from its key.
+// The field numbers for the host functions `bytes` and `set`. They count up from the topic, or, in a record, from its
+// key.
 const KEY: u32 = 6;
 const FIRST_HEADER: u32 = 8;
 
@@ -25,7 +26,7 @@ pub struct Fields {
     numbers: Vec<(u32, i64)>,
     /// Either topic, owner, org, sender, principal and producer; or key, value, and each header's name and value.
     strings: Vec<Option<Bytes>>,
-    /// The field of `strings[0]`.
+    /// The field number of `strings[0]`.
     first: u32,
     /// How many more bytes `set` may write.
     room_bytes: usize,
@@ -85,7 +86,7 @@ impl Fields {
         index.and_then(|index| self.strings.get_mut(index as usize)).ok_or(Fault::UnknownField(field))
     }
 
-    /// Changes a part of the record. Naming the header after the last adds it.
+    /// Changes a part of the record. Setting the name of the header after the last one adds a header.
     pub fn set(&mut self, field: u32, content: Option<Bytes>) -> Result<(), Fault> {
         let written = content.as_deref().unwrap_or_default();
         self.room_bytes = self.room_bytes.checked_sub(written.len()).ok_or(Fault::Limit("output"))?;

@@ -1,4 +1,6 @@
-//! The functions that a contract can import. Each is paid for before it does its work.
+//! This module implements the host functions that a contract can import.
+//!
+//! Each function charges its fuel before it does its work.
 
 use super::fields::Fields;
 use super::limits::{self, Limiter};
@@ -21,7 +23,8 @@ pub struct Host {
     pub limiter: Limiter,
     pub fields: Fields,
     pub state: State,
-    /// The entries that writes have replaced, oldest first. Fuel bounds it.
+    /// The state entries that writes have replaced, oldest first, for rolling back after a fault. Fuel bounds the
+    /// length.
     pub undo: Vec<(Bytes, Bytes)>,
     pub verdict: Verdict,
     pub events: Vec<Event>,
@@ -156,7 +159,7 @@ pub fn reason(bytes: &[u8]) -> String {
     text(bytes, REASON_BYTES_MAX)
 }
 
-/// One line of at most `bytes_max`: these texts end up in logs and terminals.
+/// Converts bytes to a single line of at most `bytes_max` bytes, because these texts end up in logs and terminals.
 fn text(bytes: &[u8], bytes_max: usize) -> String {
     // Three more bytes complete a character that starts before the limit.
     let head = &bytes[..bytes.len().min(bytes_max + 3)];

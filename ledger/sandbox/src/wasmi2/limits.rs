@@ -1,4 +1,6 @@
-//! The limits and prices of a running contract. An instruction costs about one unit of fuel.
+//! This module sets the limits and fuel prices of a running contract.
+//!
+//! An instruction costs about one unit of fuel.
 
 use wasmi::ResourceLimiter;
 use wasmi_core::{LimiterError, MemoryError, TableError};
@@ -9,23 +11,23 @@ pub const FUEL_PER_RECORD: u64 = 25_000;
 pub const FUEL_PER_HEADER: u64 = 5_000;
 pub const FUEL_PER_RECORD_BYTE: u64 = 500;
 pub const FUEL_PER_HOST_CALL: u64 = 100;
-/// Bytes that a host function copies for one unit.
+/// The number of bytes that a host function copies for one unit of fuel.
 pub const HOST_BYTES_PER_FUEL: usize = 4;
 
 pub const CALL_DEPTH: usize = 256;
 pub const STACK_BYTES: usize = 256 << 10;
 pub const MEMORY_BYTES: usize = 1 << 20;
 pub const TABLE_ELEMENTS: usize = 1024;
-/// Memory and output that each byte of a record adds to their limits.
+/// How much each byte of a record raises the limits on memory and on output, in bytes.
 pub const BYTES_PER_RECORD_BYTE: usize = 4;
-/// What `transform` may write for an empty record.
+/// How many bytes `transform` may write for an empty record.
 pub const OUTPUT_BYTES: usize = 64 << 10;
 
 pub const EVENTS: usize = 4;
 pub const EVENT_NAME_BYTES: usize = 64;
 pub const EVENT_DATA_BYTES: usize = 256;
 
-/// Traps growth beyond the limits.
+/// Makes a contract trap when its memory or table would grow beyond the limits.
 #[derive(Default)]
 pub struct Limiter {
     largest_record_bytes: usize,
@@ -71,7 +73,7 @@ fn within(desired: usize, limit: usize) -> Result<bool, LimiterError> {
     if desired <= limit { Ok(true) } else { Err(LimiterError::ResourceLimiterDeniedAllocation) }
 }
 
-/// Other replicas may have enough memory, so any result from this one could fork the ledger.
+/// Panics. Other replicas may have enough memory, so returning any result here could fork the ledger.
 pub fn out_of_memory() -> ! {
     panic!("the machine has no memory left to run a contract")
 }

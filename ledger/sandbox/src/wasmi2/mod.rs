@@ -1,4 +1,6 @@
-//! The runtime `wasmi-2.0.6`. Everything in here decides outcomes on ledgers, and is frozen.
+//! This module implements the runtime `wasmi-2.0.6`.
+//!
+//! It is frozen, because everything in it decides outcomes on ledgers.
 
 mod fields;
 mod host;
@@ -42,7 +44,7 @@ impl Code {
         }
         let first = *hooks.first().ok_or(LoadError::NoHook)?;
         let code = Code { module, imports, hooks };
-        // wasmi's own message contains identifiers that differ between processes.
+        // Use a fixed message, because wasmi's own contains identifiers that differ between processes.
         let misfit = "an import has the wrong type, or a segment does not fit its memory or table";
         code.instantiate(first).map_err(|_| invalid(misfit))?;
         Ok(code)
@@ -68,11 +70,12 @@ impl Code {
     }
 }
 
-/// The feature set is not here: `screen` has applied it, and is stricter than wasmi's default.
+/// Configures the engine. WebAssembly features are not restricted here, because `screen` has already checked them, more
+/// strictly than wasmi's default.
 fn config() -> Config {
     let mut config = Config::default();
     config
-        // Lazy compilation charges the first call, so a restarted replica would count differently.
+        // Lazy compilation charges fuel to the first call, so a restarted replica would count fuel differently.
         .compilation_mode(CompilationMode::Eager)
         .consume_fuel(true)
         .ignore_custom_sections(true)

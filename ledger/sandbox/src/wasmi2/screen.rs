@@ -1,11 +1,14 @@
-//! Validates a module before wasmi sees it, and bounds the work that fuel does not meter: compiling and instantiating.
+//! This module validates a contract before wasmi sees it.
+//!
+//! It also bounds the work that fuel does not meter, namely compiling and instantiating.
 
 use super::{invalid, limits};
 use crate::LoadError;
 use wasmparser::{BinaryReaderError, ElementItems, FuncValidator, FunctionBody, Parser, Payload};
 use wasmparser::{ValidPayload, Validator, ValidatorResources, WasmFeatures};
 
-/// What rustc emits for integer code. Floats, SIMD, threads, tail calls and multiple results are absent.
+/// The WebAssembly features that rustc emits for integer code. Floats, SIMD, threads, tail calls and multiple results
+/// are excluded.
 const FEATURES: WasmFeatures = WasmFeatures::MUTABLE_GLOBAL
     .union(WasmFeatures::SIGN_EXTENSION)
     .union(WasmFeatures::BULK_MEMORY)
@@ -65,7 +68,8 @@ fn section(payload: &Payload) -> Result<(), LoadError> {
     }
 }
 
-/// Translating one instruction can walk all operands, and a few bytes can declare thousands of locals.
+/// Validates a function, and limits its locals, operands and nesting. Translating one instruction can walk all
+/// operands, and a few bytes can declare thousands of locals.
 fn function(mut validator: FuncValidator<ValidatorResources>, body: &FunctionBody) -> Result<(), LoadError> {
     let mut reader = body.get_binary_reader();
     validator.read_locals(&mut reader)?;

@@ -1,19 +1,21 @@
-//! Which leaves of the system ledger concern a member. All nodes of the core must agree on that, so it is part of the rules.
+//! This module decides which leaves of the system ledger concern a member.
 //!
-//! A member's *topics* are those that it owns or was ever granted. It *knows* itself, whoever is or was in the core, and all that are
-//! or were parties of its topics.
+//! All nodes of the core must agree on that, so it is part of the rules.
+//!
+//! A member's *topics* are those that it owns or was ever granted. It *knows* itself, every organisation that is or was
+//! in the core, and every organisation that is or was a party of its topics.
 //!
 //! | leaves | concern |
 //! |---|---|
-//! | the end of an epoch; votes to hide members | all |
-//! | an organisation's nodes, role, sealing keys and cards | those that know it |
-//! | a topic's creation, settings, moves, contracts and deletion, and consents to its ordering | its parties |
+//! | the end of an epoch; votes to hide members | all members |
+//! | an organisation's nodes, role, sealing keys and cards | the members that know that organisation |
+//! | a topic's creation, settings, moves, contracts and deletion, and consents to its ordering | the topic's parties |
 //! | grants and responses | the two organisations, and the parties of a matching topic that know both |
 //! | holds | the two organisations, and the topic's writers, which must enforce them |
 //! | offers, requests and limits | the two organisations |
 //! | rejected entries | their author |
 //!
-//! A grant makes earlier leaves concern a member, so a list grows at any place. It never loses a leaf.
+//! A grant can make earlier leaves concern a member, so a list can grow at any position. It never loses a leaf.
 
 use crate::epochs::Term;
 use crate::state_machine::{SystemState, Topic, conditions, parse_binding, patterns_matching};
@@ -24,32 +26,32 @@ use waybill_types::conditions::Runtime;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Digest, Height, Leaf, LedgerEntry, OrgId, Outcome, Rules, TopicId};
 
-/// A setting that clients do not see: the contracts that a topic had while it was private, each as `name@sha256`, with commas between.
-/// Readers check its old batches with them.
+/// A topic setting, hidden from clients, that lists the contracts that the topic had while it was private. Each is
+/// written as `name@sha256`, separated by commas. Readers use them to check the topic's old batches.
 pub const EARLIER_CONTRACTS: &str = "waybill.contracts.earlier";
 
 /// The index of a leaf.
 type Index = u64;
 
-/// An index of the system ledger's leaves, by whom they concern.
+/// An index of the system ledger's leaves, by the organisations that they concern.
 #[derive(Debug, Default)]
 pub(in crate::global) struct Audience {
-    /// The last block that it has taken in.
+    /// The height of the last block that has been indexed.
     pub height: Height,
-    /// Its own, so that replaying copies nothing.
+    /// A private copy of the system state. It is not shared, so replaying a leaf never has to clone it.
     state: Option<SystemState>,
     hashes: Vec<Digest>,
     public: Vec<Index>,
     /// Since which leaf each organisation has been in the core.
     core: BTreeMap<OrgId, Index>,
     describing: BTreeMap<OrgId, Vec<Index>>,
-    /// Those that an organisation has submitted, or that are addressed to it.
+    /// For each organisation, the leaves that it submitted or that are addressed to it.
     own: BTreeMap<OrgId, Vec<Index>>,
     topics: BTreeMap<TopicId, OfTopic>,
     topics_of: BTreeMap<OrgId, Vec<(Index, TopicId)>>,
-    /// By owner, with the partner that each names.
+    /// The leaves that change grants, by owner and topic pattern, with the partner that each names.
     grants: BTreeMap<OrgId, BTreeMap<TopicPattern, Vec<Naming<OrgId>>>>,
-    /// By owner and receiver, with the topic that each names.
+    /// The leaves that respond to grants, by owner and responding partner, with the topic that each names.
     responses: BTreeMap<OrgId, BTreeMap<OrgId, Vec<Naming<String>>>>,
     contracts: BTreeMap<OrgId, BTreeMap<(String, Digest), Index>>,
 }
@@ -61,10 +63,10 @@ type Naming<T> = (Index, Option<T>);
 struct OfTopic {
     owner: OrgId,
     name: String,
-    /// Each since a leaf.
+    /// Each party, with the leaf that made it a party.
     parties: BTreeMap<OrgId, Index>,
     writers: BTreeMap<OrgId, Index>,
-    /// Each leaf, and the one that has made it concern the topic.
+    /// Each leaf that concerns the topic, with the leaf from which on it does so.
     leaves: BTreeMap<Index, Index>,
     holds: Vec<Index>,
 }
@@ -102,12 +104,12 @@ impl Audience {
         leaves.range(..tree_size).filter_map(|index| Some((*index, *self.hashes.get(*index as usize)?))).collect()
     }
 
-    /// The hash of a leaf that it has taken in.
+    /// Returns the hash of a leaf that has been indexed.
     pub fn hash_of(&self, index: Index) -> Option<Digest> {
         self.hashes.get(index as usize).copied()
     }
 
-    /// Takes in the leaves of the next block.
+    /// Indexes the leaves of the next block.
     pub fn add_block(&mut self, leaves: &[Leaf]) {
         self.height += 1;
         let mut state = self.state.take();
@@ -120,7 +122,7 @@ impl Audience {
         self.state = state;
     }
 
-    /// `state` is that after the leaf.
+    /// Indexes one leaf. `state` is the state after that leaf.
     fn add_leaf(&mut self, state: &SystemState, index: Index, leaf: &Leaf) {
         for org in state.roster().core() {
             if !self.core.contains_key(org) {
@@ -135,7 +137,8 @@ impl Audience {
         for topic in state.renewed_topics() {
             self.add_parties(state, index, topic);
         }
-        // A node may have submitted the join of a guest that it has nothing to do with since.
+        // A change of the network does not count as its author's own leaf, because a node may have submitted the join
+        // of a guest with which it has no further dealings.
         if let (SystemChange::ChangeNetwork(change), true) = (change, is_recorded) {
             return self.describing.entry(change.part.org.id.clone()).or_default().push(index);
         }
@@ -161,7 +164,8 @@ impl Audience {
             SystemChange::CreateTopic(create) => topic = Some(create.id),
             SystemChange::PublishTopic(publish) => {
                 topic = Some(publish.topic.id);
-                // Until the decision, nothing says which contracts a private topic had.
+                // Before the network decides to hide members, nothing records which contracts a private topic had, so
+                // include all of the owner's contracts.
                 if let (Some(known), false) = (self.topics.get_mut(&publish.topic.id), state.hides_members()) {
                     let installed = self.contracts.get(author).into_iter().flat_map(BTreeMap::values);
                     known.leaves.extend(installed.map(|installed| (*installed, index)));
@@ -176,7 +180,8 @@ impl Audience {
                 let grants = self.grants.entry(author.clone()).or_default();
                 for grant in change.removed.iter().chain(&change.added) {
                     grants.entry(grant.topics.clone()).or_default().push((index, grant.partner.clone()));
-                    // A denial may name a competitor's topic, and matters only with a topic that the member has.
+                    // Do not address a denial to the partner. It may name a competitor's topic, and matters only for
+                    // topics that the member already has.
                     addressees.extend(grant.partner.iter().filter(|_| grant.allow));
                 }
             }
@@ -203,7 +208,8 @@ impl Audience {
         if let Some(topic) = topic.and_then(|id| self.topics.get_mut(&id)) {
             topic.leaves.insert(index, index);
         }
-        // Removing a grant that never was may name anybody.
+        // Address the leaf only to organisations that its author can see. An entry that removes a grant which never
+        // existed could name anybody.
         for addressee in addressees.into_iter().filter(|org| state.shows_organisation(author, org)) {
             self.own.entry(addressee.clone()).or_default().push(index);
         }

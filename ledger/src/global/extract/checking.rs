@@ -1,4 +1,4 @@
-//! A member verifies what a node of the core has listed.
+//! This module lets a member verify the list of leaves that a node of the core has sent.
 
 use super::keeping::{Extract, Leaves, Replayed};
 use super::{Completeness, Listing, ListingWanted, digest_of};
@@ -15,16 +15,16 @@ use waybill_types::{
     Signature, Takeover,
 };
 
-/// Why a list is not taken.
+/// Why a list is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum ExtractError {
-    /// Another answer was faster.
+    /// Another answer changed the extract after this one was requested.
     #[error("the extract has changed since the question")]
     Overtaken,
-    /// Its sender is behind us.
+    /// The node that sent the list is behind us.
     #[error("it is not newer than what this node has")]
     Outdated,
-    /// Its sender is at fault.
+    /// The named part of the answer does not verify, which is the fault of the node that sent it.
     #[error("{0} is not proved")]
     Unproved(&'static str),
     /// The replicas have certified two histories.
@@ -41,13 +41,13 @@ pub enum ExtractError {
 /// A list whose leaves and checkpoint are proved. It counts once the core has signed that it is complete.
 #[derive(Debug)]
 pub struct CheckedListing {
-    /// The extract that it follows.
+    /// The extract that this list updates.
     pub(super) before: Arc<Extract>,
     pub(super) member: OrgId,
     pub(super) certificate: Certificate,
     pub(super) digest: Digest,
     pub(super) leaves: Arc<Leaves>,
-    /// `None` if the leaves are the same as before.
+    /// The result of replaying the leaves, or `None` if they are the same as before.
     pub(super) replayed: Option<Replayed>,
     /// The takeover that has left our last checkpoint out.
     pub(super) takeover: Option<Takeover>,
@@ -63,7 +63,7 @@ impl CheckedListing {
         self.certificate.checkpoint.tree_size
     }
 
-    /// The system ledger's state by this list.
+    /// The system ledger's state according to this list.
     pub fn state(&self) -> &Arc<SystemState> {
         &self.state
     }
@@ -73,19 +73,19 @@ impl CheckedListing {
         self.takeover.as_ref()
     }
 
-    /// Our leaves that this takeover has left out.
+    /// The leaves of our extract that the takeover has left out.
     pub fn left_out(&self) -> impl Iterator<Item = &Leaf> {
         self.before.leaves_not_in(&self.leaves).map(|proved| &proved.signed.leaf)
     }
 
-    /// The entries among them that the member has submitted, and that were recorded.
+    /// The recorded entries that the member itself submitted and that the takeover has left out.
     pub fn own_left_out(&self) -> impl Iterator<Item = &LedgerEntry> {
         let author = |leaf: &Leaf| self.before.state.as_ref()?.org_of(leaf.origin?.0.origin);
         let own = self.left_out().filter(move |leaf| author(leaf) == Some(&self.member));
         own.filter(|leaf| leaf.outcome == Outcome::Recorded).map(|leaf| &leaf.entry)
     }
 
-    /// Counts a node's signature, if it is of the core and has signed this list.
+    /// Counts a node's signature, if the node belongs to the core and has signed this list.
     pub fn add_signature(&mut self, node: NodeId, signature: Signature) {
         let signer = self.state.node(node).filter(|signer| self.state.roster().is_core(&signer.org));
         if signer.is_some_and(|signer| signer.key.verifies(&self.statement.preimage(), &signature)) {
@@ -93,7 +93,7 @@ impl CheckedListing {
         }
     }
 
-    /// Whether more organisations have signed than may lie.
+    /// Whether at least f + 1 organisations have signed, so that at least one signer is honest.
     pub fn is_attested(&self) -> bool {
         let signers: BTreeSet<_> = self.signatures.keys().filter_map(|node| self.state.org_of(*node)).collect();
         signers.len() >= self.signers_needed
@@ -101,7 +101,7 @@ impl CheckedListing {
 }
 
 impl GlobalLedger {
-    /// The question for the core.
+    /// Builds the request to the core for an up-to-date list.
     pub fn listing_wanted(&self) -> ListingWanted {
         question_after(&self.extract())
     }
@@ -161,7 +161,7 @@ impl GlobalLedger {
             return Err(ExtractError::Unproved("a leaf"));
         }
 
-        // What a node leaves out of a later list stays ours.
+        // Keep the leaves that we already have, even if a later list omits them. Only a takeover removes leaves.
         let leaves = match takeover {
             Some(_) => listed,
             None if fetched.is_empty() => before.leaves.clone(),
@@ -172,7 +172,7 @@ impl GlobalLedger {
             _ => Some(self.replay_extract(member, &leaves, Some(&*before).filter(|_| takeover.is_none()))),
         };
         if let Some(Replayed { keyring, .. }) = &replayed {
-            // Receipts carry the signature, which a leaf's hash does not cover.
+            // Check the authors' signatures too. Receipts carry them, and a leaf's hash does not cover them.
             let is_signed = |proved: &Proved| {
                 let keys = proved.signed.leaf.origin.iter().flat_map(|(header, _)| keyring.keys_of(header.origin));
                 let keys: Vec<_> = keys.cloned().collect();
@@ -217,7 +217,8 @@ impl GlobalLedger {
         }
 
         let ours = self.terms_of(LedgerId::SYSTEM).map(|terms| terms.current().membership.clone());
-        // A root must not reach back behind an epoch that other organisations have ordered.
+        // Accept a takeover only if the lost epoch included every organisation that now sequences the ledger. A root
+        // must not undo an epoch that other organisations have sequenced.
         let is_by_same_orderers = |takeover: &&Takeover| {
             let lost = terms.of(takeover.epoch.saturating_sub(1)).map(|term| &term.membership.members);
             let mut now = ours.iter().flat_map(|ours| &ours.members);
@@ -239,7 +240,8 @@ fn question_after(extract: &Extract) -> ListingWanted {
     ListingWanted { known: extract.digest, last: extract.certificate().cloned() }
 }
 
-/// The leaves of a list, from those that we have and those that were fetched, and whether all are there.
+/// Assembles a list's leaves from those that we have and those that were fetched. Also returns whether all of them were
+/// found.
 fn listed_leaves(
     before: &Extract,
     listing: &Listing,

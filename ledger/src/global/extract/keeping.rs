@@ -1,4 +1,7 @@
-//! Stores a member's extract, and derives from it what other nodes derive from the system ledger's blocks.
+//! This module stores a member's extract.
+//!
+//! From the extract it derives the state, keys, topics and epochs that other nodes derive from the system ledger's
+//! blocks.
 
 use super::{CheckedListing, ExtractError};
 use crate::epochs::Term;
@@ -22,11 +25,12 @@ use waybill_types::{
 /// Leaves of the system ledger, by their indices.
 pub(super) type Leaves = BTreeMap<u64, Arc<Proved>>;
 
-/// What a member has of the system ledger. It is empty at all other nodes.
+/// The part of the system ledger that a hidden member has. It is empty on all other nodes.
 #[derive(Debug)]
 pub(in crate::global) struct Extract {
     pub(super) leaves: Arc<Leaves>,
-    /// That of the last list. Zero after a start, so that the first list shows what a damaged archive has lost.
+    /// The digest of the last list. It is zero after a restart, so that the core sends a full list, which reveals any
+    /// leaves that a damaged archive has lost.
     pub(super) digest: Digest,
     /// The state after its leaves, once it is attested.
     pub(super) state: Option<Arc<SystemState>>,
@@ -34,21 +38,22 @@ pub(in crate::global) struct Extract {
     last: Option<(u64, Attestation)>,
 }
 
-/// The core's signed word that a list was complete.
+/// The core's signatures on the statement that a list was complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Attestation {
     member: OrgId,
     certificate: Certificate,
     list: Digest,
     signatures: BTreeMap<NodeId, Signature>,
-    /// Whether it has brought leaves. Otherwise a later one for the same list says more, and replaces it.
+    /// Whether this list brought new leaves. If not, a later attestation of the same list covers more of the ledger,
+    /// and replaces this one.
     has_news: bool,
     /// Our leaves that a takeover has left out. They prove what the lost replicas had certified.
     left_out: Vec<Proved>,
 }
 codec_struct!(Attestation { member, certificate, list, signatures, has_news, left_out });
 
-/// What replaying leaves gives.
+/// The state, keys and topics that result from replaying an extract's leaves.
 #[derive(Debug)]
 pub(super) struct Replayed {
     pub state: Arc<SystemState>,
@@ -63,12 +68,13 @@ impl Default for Extract {
 }
 
 impl Extract {
-    /// Its state, unless the member has entered the core, and the ledger's blocks up to this height have caught up with it.
+    /// Returns the extract's state if it is still the one to use. That ends once the member has joined the core and its
+    /// copy of the ledger, which has the height `blocks`, has caught up with the extract.
     pub fn state_beside(&self, blocks: Height) -> Option<&Arc<SystemState>> {
         self.state.as_ref().filter(|_| self.height() > blocks || !self.is_of_core())
     }
 
-    /// The block up to which it is complete.
+    /// The height up to which the extract is complete.
     pub fn height(&self) -> Height {
         self.certificate().map_or(0, |certificate| certificate.checkpoint.height)
     }
@@ -78,7 +84,7 @@ impl Extract {
         self.leaves.get(&index).map(Arc::as_ref)
     }
 
-    /// Its leaves, in order.
+    /// Iterates over the extract's leaves, in the order of their indices.
     pub fn leaves(&self) -> impl DoubleEndedIterator<Item = &Leaf> {
         self.leaves.values().map(|proved| &proved.signed.leaf)
     }
@@ -102,7 +108,7 @@ impl Extract {
 }
 
 impl GlobalLedger {
-    /// Makes an attested list our extract. It is durable when this returns, if it has brought anything.
+    /// Makes an attested list our extract. If the list brought new leaves, the extract is durable when this returns.
     pub fn adopt(&self, checked: &CheckedListing) -> Result<(), ExtractError> {
         let CheckedListing { before, leaves, replayed, .. } = checked;
         let _one_at_a_time = self.writer.lock();
@@ -149,7 +155,8 @@ impl GlobalLedger {
         Ok(self.flush()?)
     }
 
-    /// All that is stored of the extract, for a backup. `None` if this node goes by the ledger's blocks.
+    /// Exports everything that is stored of the extract, for a backup. Returns `None` if this node uses the ledger's
+    /// blocks instead.
     pub fn export_extract(&self) -> Result<Option<Bytes>, StoreError> {
         let _one_at_a_time = self.writer.lock();
         let Some(extract) = self.extract_in_use() else { return Ok(None) };
@@ -158,8 +165,8 @@ impl GlobalLedger {
         Ok(Some((Vec::from_iter(extract.leaves.values().cloned()), attestations).to_bytes()))
     }
 
-    /// Puts what [`export_extract`](Self::export_extract) has returned into an archive that is not in use, unless that has a later
-    /// extract.
+    /// Writes the output of [`export_extract`](Self::export_extract) into an archive that is not in use, unless the
+    /// archive's own extract is at least as recent.
     pub fn import_extract(archive: &Archive, exported: &Bytes) -> Result<(), StoreError> {
         let corrupt = |error: DecodeError| StoreError::Corrupt { what: "the backup's extract".into(), error };
         let (leaves, attestations) = <(Vec<Proved>, Vec<(u64, Attestation)>)>::from_bytes(exported).map_err(corrupt)?;
@@ -184,12 +191,13 @@ impl GlobalLedger {
         Ok(Stage::new(archive).at_or_before::<Attestation>(&Key::Attestation(u64::MAX))?.is_some())
     }
 
-    /// Whether this node goes by an extract, and not by the ledger's blocks.
+    /// Whether this node uses an extract instead of the system ledger's blocks.
     pub fn has_extract(&self) -> bool {
         self.memory.read().extracted().is_some()
     }
 
-    /// The checkpoint up to which the core has signed that our extract is complete. `None` if this node goes by the ledger's blocks.
+    /// Returns the checkpoint up to which the core has signed that our extract is complete, or `None` if this node uses
+    /// the ledger's blocks instead.
     pub fn extract_certificate(&self) -> Option<Certificate> {
         self.extract_in_use()?.certificate().cloned()
     }
@@ -226,7 +234,8 @@ impl GlobalLedger {
         self.show_extract(extract, &replayed)
     }
 
-    /// Goes on from `before` if no leaf has been added within it.
+    /// Replays an extract's leaves. It resumes from the state of `before` if all the new leaves come after that
+    /// extract's last leaf.
     pub(super) fn replay_extract(&self, member: &OrgId, leaves: &Leaves, before: Option<&Extract>) -> Replayed {
         let resumed = before.filter(|before| !before.is_of_core()).and_then(|before| {
             let (last, _) = before.leaves.last_key_value()?;
@@ -295,7 +304,8 @@ impl GlobalLedger {
         Ok(())
     }
 
-    /// Removes the topics and epochs that only the leaves which a takeover has left out had.
+    /// Removes the topics that existed only in leaves that a takeover has left out. It also removes the system ledger's
+    /// epochs, which `show_extract` then restores from the remaining leaves.
     fn forget_left_out(&self, before: &Extract, after: &SystemState) {
         let mut memory = self.memory.write();
         let topics =

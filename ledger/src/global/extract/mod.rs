@@ -1,10 +1,13 @@
-//! A hidden member has no copy of the system ledger. It has an *extract*: the leaves that concern it, each with its proof.
+//! A hidden member keeps an *extract* of the system ledger instead of a copy.
+//!
+//! The extract consists of the leaves that concern the member, each with its proof. It is updated as follows:
 //!
 //! ```text
 //! a node of the core lists those leaves, up to a checkpoint -> the member fetches those that it lacks, and checks their proofs
 //!     -> it checks that the checkpoint extends its last -> f + 1 organisations of the core sign that the list is complete
 //! ```
-//! A proof cannot show that a revocation was left out. The signatures can, later, so the member keeps them.
+//! Inclusion proofs cannot reveal that a leaf, such as a revocation, was left out. The signatures can prove that later,
+//! so the member keeps them.
 //!
 //! | module | job |
 //! |---|---|
@@ -29,12 +32,12 @@ use crate::witness::Extension;
 use waybill_types::digest::Hasher;
 use waybill_types::{Certificate, Codec, Digest, NetworkId, OrgId, codec_struct};
 
-/// A member's question.
+/// A member's request for the list of leaves that concern it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListingWanted {
-    /// The [digest](Listing::digest) of the last list that it has.
+    /// The [digest](Listing::digest) of the last list that the member has.
     pub known: Digest,
-    /// Its last checkpoint.
+    /// The certificate of the member's last checkpoint, if it has one.
     pub last: Option<Certificate>,
 }
 codec_struct!(ListingWanted { known, last });
@@ -44,16 +47,16 @@ codec_struct!(ListingWanted { known, last });
 pub struct Listing {
     /// The checkpoint up to which they are listed.
     pub certificate: Certificate,
-    /// The proof that it extends the member's last, if it does.
+    /// The proof that this checkpoint extends the member's last checkpoint, if it does.
     extension: Option<Extension>,
-    /// Names the list.
+    /// A hash that identifies the list.
     pub digest: Digest,
-    /// Their indices and hashes, ascending. Left out if the member has this list.
+    /// The leaves' indices and hashes, in ascending order. `None` if the member already has this list.
     leaves: Option<Vec<(u64, Digest)>>,
 }
 codec_struct!(Listing { certificate, extension, digest, leaves });
 
-/// What a node of the core signs: that a list has all that concerns a member in a tree.
+/// A statement, signed by a node of the core, that a list contains every leaf of a tree that concerns a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Completeness {
     network: NetworkId,

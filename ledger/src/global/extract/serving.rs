@@ -1,4 +1,4 @@
-//! What a node of the core tells a hidden member of the system ledger.
+//! This module lets a node of the core list and prove the leaves that concern a hidden member.
 
 use super::{Audience, Completeness, Listing, ListingWanted, digest_of};
 use crate::evidence::{LedgerSource, SourceError};
@@ -33,7 +33,8 @@ impl GlobalLedger {
         Ok(Some(Listing { certificate, extension, digest, leaves: (digest != wanted.known).then_some(leaves) }))
     }
 
-    /// Whether we have another list for a member than it has, and are not behind it. Cheaper than the list itself.
+    /// Whether our list for a member differs from the one that it has, and we are not behind it. This is cheaper than
+    /// building the listing.
     pub fn has_news_for(&self, member: &OrgId, wanted: &ListingWanted) -> Result<bool, StoreError> {
         let Some((audience, certificate)) = self.audience()? else { return Ok(false) };
         let ours = &certificate.checkpoint;
@@ -43,7 +44,8 @@ impl GlobalLedger {
             && digest_of(&audience.leaves_for(member, ours.tree_size)) != wanted.known)
     }
 
-    /// What this node can sign about a member's list for an earlier tree. `None` while our copy is shorter.
+    /// Returns the statement that this node can sign about a member's list in the tree of this size, or `None` while
+    /// our copy is shorter.
     pub fn completeness_for(&self, member: &OrgId, tree_size: u64) -> Result<Option<Completeness>, StoreError> {
         let is_reached = |(_, newest): &(_, Certificate)| (1..=newest.checkpoint.tree_size).contains(&tree_size);
         let Some((audience, _)) = self.audience()?.filter(is_reached) else { return Ok(None) };
@@ -59,8 +61,9 @@ impl GlobalLedger {
         }))
     }
 
-    /// Proves the first of these leaves, up to one that does not concern the member. Each is encoded by itself, so that an outdated
-    /// program can read the one that says so.
+    /// Proves the first of these leaves, stopping at one that does not concern the member or when the answer is full.
+    /// Each proof is encoded separately, so that an outdated release can still decode the leaf that tells it that it is
+    /// outdated.
     pub fn prove_for(&self, member: &OrgId, indices: &[u64]) -> Result<Vec<Bytes>, SourceError> {
         let shown = self.indices_for(member)?;
         let mut proofs = Vec::new();
@@ -107,7 +110,8 @@ impl GlobalLedger {
         Ok(audience.leaves_for(member, newest.checkpoint.tree_size).into_iter().map(|(index, _)| index).collect())
     }
 
-    /// The index, brought up to our newest checkpoint. Only a network that hides its members pays for one, at the first question.
+    /// Returns the index, updated to our newest checkpoint. It is built at the first request, so only a network that
+    /// hides its members pays for it.
     fn audience(&self) -> Result<Option<(MutexGuard<'_, Audience>, Certificate)>, StoreError> {
         if self.extract_in_use().is_some() {
             return Ok(None);

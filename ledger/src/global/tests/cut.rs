@@ -1,4 +1,4 @@
-//! Cut ledgers: what is removed, what can still be proved, and how other nodes continue from a cut.
+//! These tests check what a cut removes, what can still be proved, and how other nodes continue from a cut.
 
 use super::feed::feed;
 use super::parties::{headers, tell, tells_of_batches, told};

@@ -1,4 +1,6 @@
-//! Ledgers whose replicas change: later blocks are verified against the replicas that the ledger's own blocks name.
+//! These tests cover ledgers whose replicas change.
+//!
+//! Later blocks must be verified against the replicas that the ledger's own blocks name.
 
 use super::*;
 use crate::global::keys::Key;

@@ -1,4 +1,4 @@
-//! Nodes that are ahead of Raft, and private topics.
+//! These tests cover nodes whose copy of the global ledger is ahead of Raft, and private topics.
 
 use super::cut::{ALL, cut, install, proved};
 use super::parties::{tell, tells_of_batches};

@@ -1,4 +1,6 @@
-//! A partition that acme orders alone: what others refuse of it, its countersignatures, and its forks.
+//! These tests cover a partition that acme sequences alone.
+//!
+//! They check which of its blocks other nodes refuse, its countersignatures, and its forks.
 
 use super::cut::{ALL, cut};
 use super::*;

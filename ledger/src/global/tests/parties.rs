@@ -1,4 +1,4 @@
-//! Parties-only ledgers: what other nodes see, and what the parties keep for themselves.
+//! These tests check what other nodes see of a parties-only ledger, and what the parties keep for themselves.
 
 use super::feed::feed;
 use super::*;

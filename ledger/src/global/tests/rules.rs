@@ -1,4 +1,4 @@
-//! The network switches to newer rules.
+//! These tests check how the global ledger behaves when the network switches to newer rules.
 
 use super::*;
 use waybill_types::{Reconfiguration, Rules};

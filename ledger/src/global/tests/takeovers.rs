@@ -1,4 +1,6 @@
-//! Acme's node 11 takes a partition over from its node 1: in commands, snapshots, cuts and receipts, and on a learner.
+//! In these tests, acme's node 11 takes over a partition from its node 1.
+//!
+//! They follow the takeover through commands, snapshots, cuts and receipts, and on a learner.
 
 use super::*;
 use crate::partition::{VerifyError, verify_range};

@@ -1,4 +1,4 @@
-//! Receipts say how a batch's transaction has ended.
+//! These tests check that receipts say how a batch's transaction ended.
 
 use super::cut::{ALL, cut, install, proved};
 use super::*;

@@ -1,4 +1,4 @@
-//! The transaction coordinator's decisions, in both protocols.
+//! These tests cover the transaction coordinator's decisions in both versions of the transaction protocol.
 
 use super::*;
 use TxnError::{Fenced, Full, InvalidState, Prepared, UnknownProducer};

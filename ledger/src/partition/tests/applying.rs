@@ -1,4 +1,4 @@
-//! Applying bodies, including unusual ones, and certificates.
+//! Tests how a partition applies bodies, including unusual ones, and certificates.
 
 use super::super::{ApplyError, CertifiedError, Partition};
 use super::fixture::*;

@@ -1,4 +1,5 @@
-//! A topic's WebAssembly contract: its verdicts, quarantines and faults, and that every replica gets the same result.
+//! Tests a topic's WebAssembly contract: its verdicts, quarantines and faults, and that every replica gets the same
+//! result.
 
 use super::fixture::*;
 use super::txns::{certify, upgraded};

@@ -1,4 +1,5 @@
-//! A ledger whose replicas change: the block that ends an epoch, its certificate, and the invariants across it.
+//! Tests a ledger whose replicas change: the block that ends an epoch, its certificate, and the invariants that hold
+//! across it.
 
 use super::super::{CertifiedError, OpenError, Partition, Tip, VerifyError, verify_range};
 use super::fixture::*;

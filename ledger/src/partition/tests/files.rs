@@ -1,4 +1,4 @@
-//! Uploads and drops on a topic of files.
+//! Tests how files are uploaded and dropped on a topic of files.
 
 use super::super::{Partition, Reader};
 use super::fixture::*;

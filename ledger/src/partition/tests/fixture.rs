@@ -1,4 +1,4 @@
-//! A small network, and bodies as PBFT would decide them.
+//! Provides the partition tests with a small network, and with bodies as PBFT would decide them.
 
 use super::super::{Applied, Partition, Reader};
 use bytes::Bytes;

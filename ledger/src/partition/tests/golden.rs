@@ -1,4 +1,4 @@
-//! Fixed inputs lead to fixed hashes. A change here is a change of protocol.
+//! Checks that fixed inputs lead to fixed hashes. If a hash here changes, the protocol has changed.
 
 use super::fixture::*;
 use waybill_types::entry::{Config, Producer, Refuse};

@@ -1,4 +1,5 @@
-//! Continuing from a snapshot gives the same results as the full history, and only certified state is accepted.
+//! Checks that continuing from a snapshot gives the same results as the full history, and that only certified state is
+//! accepted.
 
 use super::super::SnapshotError;
 use super::fixture::*;

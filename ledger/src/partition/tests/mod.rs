@@ -1,4 +1,4 @@
-//! The stories of one partition: blocks and their outcomes, what is read back, flushes and recovery, verification.
+//! These tests exercise one partition: blocks and their outcomes, reads, flushes, recovery and verification.
 
 mod applying;
 mod custom;

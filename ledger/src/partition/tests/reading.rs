@@ -1,4 +1,4 @@
-//! What readers see: batches by offset and time, leaves and their proofs, deliveries.
+//! Tests what readers see: batches by offset and by time, leaves with their proofs, and deliveries.
 
 use super::super::{BatchEntry, BlockRow, Reader};
 use super::fixture::*;

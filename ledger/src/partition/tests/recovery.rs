@@ -1,4 +1,5 @@
-//! Flushes, restarts, and a database that was lost or is old: the same chain comes out.
+//! Checks that a partition arrives at the same chain after flushes and restarts, even if its archive was lost or is out
+//! of date.
 
 use super::super::{OpenError, Partition, Reader, applied_heights, forget};
 use super::fixture::*;

@@ -1,4 +1,4 @@
-//! A ledger that switches to newer rules.
+//! Tests how a ledger switches to newer rules, and that it stops at rules which this build does not know.
 
 use super::super::{ApplyError, Partition};
 use super::fixture::*;

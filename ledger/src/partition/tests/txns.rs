@@ -1,4 +1,4 @@
-//! Transactions as readers see them, in memory and in the archive.
+//! Tests how readers see Kafka transactions, both in memory and in the archive.
 
 use super::fixture::*;
 use super::rules::votes;

@@ -1,4 +1,4 @@
-//! Blocks that other nodes executed are only accepted with a quorum's certificate.
+//! Checks that blocks which other nodes executed are accepted only with a quorum's certificate.
 
 use super::super::{Tip, VerifyError, verify_range};
 use super::fixture::*;

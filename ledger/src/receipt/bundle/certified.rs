@@ -1,4 +1,4 @@
-//! Leaves of one ledger with the certificate and the signatures that prove them.
+//! This module holds a bundle's leaves of one ledger, with the certificate and signatures that prove them.
 
 use crate::evidence::path::{self, shared_path};
 use crate::evidence::{NOT_IN_ENVELOPE, NOT_IN_TREE, signer};
@@ -28,7 +28,7 @@ pub(crate) struct Certified {
     pub state_root: Digest,
     pub signatures: Vec<(u8, Signature)>,
     pub extracts: Vec<Extract>,
-    /// From the leaves of all extracts to `tree_root`.
+    /// The shared Merkle path from the leaves of all extracts to `tree_root`.
     pub path: Vec<Digest>,
 }
 codec_struct!(Certified { epoch, height, head, time_ms, tree_size, tree_root, state_root, signatures, extracts, path });
@@ -87,7 +87,7 @@ impl Certified {
         Ok((certificate, leaves))
     }
 
-    /// Of a proof that has been verified, the part for these leaves.
+    /// Reduces a verified proof to the part that proves the leaves in `kept`.
     pub(super) fn narrow(&self, cluster: ClusterId, kept: &BTreeSet<u64>) -> Option<Self> {
         let mut hashes = Vec::new();
         let mut extracts = Vec::new();
@@ -152,7 +152,7 @@ impl Extract {
         Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch }
     }
 
-    /// With only those of its entries that are these leaves.
+    /// Returns a copy that has only the entries whose leaves are in `kept`.
     fn narrow(&self, kept: &BTreeSet<u64>) -> Option<Self> {
         let mut entries = self.entries.clone();
         entries.retain(|entry| kept.contains(&(self.first_leaf + u64::from(entry.place))));
@@ -167,7 +167,7 @@ impl Extract {
         Some(EnvelopeHeader { cluster, origin, incarnation, number, count, root })
     }
 
-    /// Of its entries, by their places.
+    /// Returns the hash of each entry, with its index in the envelope.
     fn hashes(&self) -> Vec<(u64, Digest)> {
         self.entries.iter().map(|it| (it.place.into(), hash(&it.entry))).collect()
     }

@@ -1,4 +1,4 @@
-//! Writes format 3: a bundle in which each section is followed by its batches.
+//! This module writes receipts of format 3: bundles in which each section is followed by its batches.
 
 use super::export::{Cursor, Writer};
 use super::frames::CONTENT_TITLE;
@@ -12,18 +12,18 @@ use waybill_types::{Codec, Offset, TopicId};
 /// Which content goes into a receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// The selected records. It is an error if their batches have others.
+    /// Exactly the selected records. It is an error if their batches contain other records too.
     Exact,
-    /// Also the other records of their batches.
+    /// The selected records, and the other records of their batches.
     WholeBatches,
-    /// A manifest, without the evidence that says nothing of the whole file.
+    /// A file's manifest. Evidence that says nothing about the file as a whole is left out.
     File,
 }
 
 /// Where an export gets batches, and where it puts the receipt.
 pub trait ContentIo {
-    /// The batches that begin at these offsets: the first, and as many more as fit into memory. `None` stands for one that has
-    /// gone or must not be shown.
+    /// Reads the batches that begin at these offsets: at least the first, and as many more as fit into memory. `None`
+    /// stands for a batch that is gone or must not be shown.
     fn open(&mut self, partition: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError>;
 
     /// Takes the receipt's next bytes.
@@ -39,11 +39,12 @@ pub struct Exported {
     pub without_content: u64,
     /// How many signatures for whole files it has.
     pub checks: u64,
-    /// Whether some of it [lacks a countersignature](Story::lacks_countersignature).
+    /// Whether any part of the receipt [lacks a countersignature](Story::lacks_countersignature).
     pub lacks_countersignature: bool,
 }
 
-/// Streams a format 3 receipt of the topic with this id, verifying each piece first. The selection's name is only for errors.
+/// Streams a format 3 receipt of the topic with this id, verifying each piece first. The topic name in the selection is
+/// used only in error messages.
 pub fn export_content(
     global: &GlobalLedger,
     (topic, selection): (TopicId, &Selection),
@@ -137,7 +138,8 @@ impl Exported {
 /// Batches by their first offsets.
 type Openings = BTreeMap<Offset, Option<Opening>>;
 
-/// The batches are read first. Which `Rewrite` is their evidence depends on the payloads that this node has.
+/// Builds the next section and returns it with its batches. The batches are read first, because the payloads that this
+/// node has decide which `Rewrite` is their evidence.
 fn next_section(
     global: &GlobalLedger,
     cursor: &mut Cursor<'_>,

@@ -1,4 +1,6 @@
-//! Writes a bundle from the global ledger.
+//! This module exports a bundle from the global ledger, section by section.
+//!
+//! Each section is verified before it is written.
 
 use super::certified::Extract;
 use super::frames::{FRAME_BYTES_MAX, FrameWriter, TITLE};
@@ -20,15 +22,16 @@ use waybill_types::{Codec, Epoch, LedgerId, Offset, OrgId};
 pub struct Selection {
     /// The topic's name.
     pub topic: String,
-    /// One partition; all if none.
+    /// One partition, or `None` for all partitions.
     pub partition: Option<u32>,
     /// The offsets in each partition. Those without evidence here are omitted: markers, and batches that are cut off or
     /// not certified yet.
     pub offsets: RangeInclusive<Offset>,
-    /// The only organisation whose deliveries it shows; all if none.
+    /// The only organisation whose deliveries are shown, or `None` to show all.
     pub receiver: Option<OrgId>,
-    /// Narrows it further to these ranges, each of one partition, in any order. None is omitted: it is an error if an end of
-    /// one has no evidence here. With content they must be whole batches, since only `offsets` is widened or checked for that.
+    /// Narrows the selection further to these ranges, each in one partition, in any order. No range is silently
+    /// omitted: it is an error if either of its ends has no evidence here. With content, the ranges must be whole
+    /// batches, since only `offsets` is widened to or checked for whole batches.
     pub only: Option<Vec<(u32, RangeInclusive<Offset>)>>,
 }
 
@@ -87,7 +90,8 @@ impl Writer {
         let mut carried = carried_for(global, cursors.iter().map(|cursor| cursor.view.ledger()));
         let needs_signers = carried.keyring().has_members() || global.system().has_cards();
         if needs_signers || cursors.iter().any(|cursor| cursor.is_of_file) {
-            // The head comes first, and must certify whoever has signed anything after it.
+            // Collect the signers in a first pass. The head is written first, and must certify the key of everyone who
+            // signed anything in the sections.
             cursors.iter().try_for_each(|cursor| cursor.clone().add_signers(&mut carried))?;
         } else {
             carried.add_all();
@@ -102,7 +106,8 @@ impl Writer {
     }
 
     pub fn section(&mut self, mut section: Section) -> Result<Vec<Story>, ExportError> {
-        // A witness may have signed since.
+        // Drop the countersignatures of witnesses that signed after the head was written, because the head does not
+        // certify their keys.
         section.countersignatures.retain(|each| self.carried.has(&each.org));
         let stories = self.verifier.section(&section)?;
         self.frames.push(&section.to_bytes());
@@ -110,7 +115,7 @@ impl Writer {
         Ok(stories)
     }
 
-    /// The last bytes, or why there was no section.
+    /// Returns the file's last bytes or, if no section was written, the error that says why.
     pub fn finish(self, selection: &Selection, cursors: &[Cursor<'_>]) -> Result<Vec<u8>, ExportError> {
         let (first, last) = selection.offsets.clone().into_inner();
         match (self.is_empty, cursors.iter().any(|cursor| (0..cursor.view.cut_before()).contains(&first))) {
@@ -122,7 +127,7 @@ impl Writer {
     }
 }
 
-/// Begins with the replicas that the system ledger and these ledgers have had.
+/// Starts collecting a receipt's signers, with all past and present replicas of the system ledger and of these ledgers.
 pub(super) fn carried_for(global: &GlobalLedger, ledgers: impl IntoIterator<Item = LedgerId>) -> Carried {
     let system = global.view(LedgerId::SYSTEM);
     let mut carried = Carried::new(system.keyring(), system.rules());
@@ -132,7 +137,7 @@ pub(super) fn carried_for(global: &GlobalLedger, ledgers: impl IntoIterator<Item
     carried
 }
 
-/// The proof of the topic that this leaf of the system ledger has created.
+/// Builds the head, which proves the topic that this leaf of the system ledger created.
 pub(super) fn head(global: &GlobalLedger, leaf_index: u64, carried: &mut Carried) -> Result<Head, ExportError> {
     let system = global.view(LedgerId::SYSTEM);
     let created = prove_leaf(&system, leaf_index)?;
@@ -152,22 +157,23 @@ fn add_signers(proved: &Certified, carried: &mut Carried) {
 pub(super) struct Cursor<'a> {
     pub view: LedgerView<'a>,
     receiver: Option<&'a OrgId>,
-    /// Leaves out what says nothing of the file's content, and drops, which can name a thousand other files.
+    /// Whether this is a file's receipt. If so, it omits evidence that says nothing about the file's content, and
+    /// drops, which can name a thousand other files.
     pub is_of_file: bool,
     pub next: Offset,
     pub last: Offset,
-    /// Between `next` and `last`, only these count.
+    /// The ranges to export. Offsets between `next` and `last` that are outside them are skipped.
     ranges: Vec<RangeInclusive<Offset>>,
     /// The size of the ledger's tree when the export began.
     tree_size: u64,
     /// The newest leaf in the sections so far. Later checkpoints must cover it too, so that epochs never go back.
     newest_leaf: u64,
-    /// That of the last section.
+    /// The epoch of the last section's checkpoint.
     epoch: Epoch,
 }
 
 impl<'a> Cursor<'a> {
-    /// One for each selected partition.
+    /// Creates a cursor for each selected partition.
     pub fn all(
         global: &'a GlobalLedger,
         known: &KnownTopic,
@@ -182,7 +188,8 @@ impl<'a> Cursor<'a> {
         if known.topic.is_at_home() {
             return Err(ExportError::AtHome(topic.clone()));
         }
-        // A later range must not get lost behind one that is not certified yet.
+        // Check every range first. The export stops at a batch that is not certified yet, which would silently drop the
+        // later ranges.
         for (partition, range) in only.iter().flatten() {
             let ledger = LedgerId::new(known.topic.id, *partition);
             let view = global.view(ledger);
@@ -206,7 +213,7 @@ impl<'a> Cursor<'a> {
         Ok(ledgers.map(|ledger| Cursor::new(global, ledger, selection)).collect())
     }
 
-    /// Fixes the end now, or the export of a busy partition would never finish.
+    /// Creates a cursor whose end is fixed now. Otherwise the export of a busy partition would never finish.
     fn new(global: &'a GlobalLedger, ledger: LedgerId, selection: &'a Selection) -> Self {
         let Selection { offsets, receiver, .. } = selection;
         let (end, tree_size) = global.head(ledger).map_or((0, 0), |tip| (tip.next_offset, tip.tree.size()));
@@ -234,7 +241,8 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// When its next batch was sent, in milliseconds since 1970. The largest number if there is none.
+    /// Returns when the cursor's next batch was sent, in milliseconds since 1970, or `u64::MAX` if there is no next
+    /// batch.
     fn first_sent_ms(&self) -> Result<u64, ExportError> {
         Ok(self.next_spans(1)?.first().map_or(u64::MAX, |span| span.batch.time_ms))
     }
@@ -267,7 +275,7 @@ impl<'a> Cursor<'a> {
         Ok(Vec::new())
     }
 
-    /// Moves past as many of these spans as make one section.
+    /// Builds a section from as many of these spans as fit, and moves the cursor past them.
     pub fn advance(&mut self, mut spans: Vec<Span>) -> Result<Option<Section>, ExportError> {
         while let Some(mut section) = self.section(&spans)? {
             let unproved = self.include_batches(&mut section, &spans)?;
@@ -310,7 +318,8 @@ impl<'a> Cursor<'a> {
         Ok(unproved)
     }
 
-    /// A receipt for one receiver names another member as a witness only if it would have none otherwise.
+    /// Removes the countersignatures of other members from a receipt for one receiver, so that it does not name them.
+    /// They stay only if no countersignature would be left.
     fn without_other_readers(&self, all: Vec<Countersignature>, spans: &[Span]) -> Vec<Countersignature> {
         let Some(receiver) = self.receiver else { return all };
         let system = self.view.system();

@@ -1,5 +1,7 @@
-//! The proof of a [`Fork`] as a file, which verifies offline like a receipt: a [`Head`] that proves the topic, then the steps to the
-//! epoch's replicas and their two certificates.
+//! This module writes and verifies the proof of a [`Fork`], as a file that verifies offline like a receipt.
+//!
+//! The file has a [`Head`] that proves the topic, then the steps that lead to the epoch's replicas, and their two
+//! conflicting certificates.
 
 use super::export::{carried_for, head, steps};
 use super::frames::{FrameReader, FrameWriter, decode, read_up_to};
@@ -23,13 +25,13 @@ struct Proof {
 }
 codec_struct!(Proof { steps, fork });
 
-/// What a file of a fork proves. Only verification creates one.
+/// The facts that a fork's file proves. Only verification creates this type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProvedFork {
     /// The topic's name.
     pub topic: String,
-    /// Who has signed both.
+    /// The organisations that sequence the partition, whose replicas signed both checkpoints.
     pub orderers: Orderers,
     /// The checkpoints that conflict, the lower one first.
     pub checkpoints: [Checkpoint; 2],
@@ -48,7 +50,8 @@ pub fn export_fork(global: &GlobalLedger, fork: &Fork) -> Result<Vec<u8>, Export
     Ok(file)
 }
 
-/// Verifies the file. Only `genesis` is trusted; `changes` are those that the verifier knows besides.
+/// Verifies the file. Only `genesis` is trusted. `changes` are any further changes of the network that the verifier
+/// knows of.
 pub fn verify_fork(
     mut input: impl Read,
     genesis: &Genesis,

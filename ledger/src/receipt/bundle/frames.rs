@@ -1,4 +1,6 @@
-//! A bundle's framing: a title, then frames of length, body and checksum. An empty body ends the file.
+//! This module reads and writes a bundle's frames.
+//!
+//! A file is a title followed by frames, each with a length, a body and a checksum. An empty body ends the file.
 
 use crate::receipt::{ParseError, VerifyError};
 use bytes::Bytes;
@@ -8,9 +10,9 @@ use waybill_types::{Codec, DecodeError};
 
 pub(crate) const TITLE: &[u8] = b"waybill-receipt@v2\n";
 pub(crate) const CONTENT_TITLE: &[u8] = b"waybill-receipt@v3\n";
-/// The largest body that holds a batch.
+/// The size limit of a frame's body that holds a batch.
 pub(super) const CONTENT_BYTES_MAX: usize = 128 << 20;
-/// The largest other body. It bounds a verifier's memory.
+/// The size limit of any other frame's body. It bounds a verifier's memory.
 pub(super) const FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// Each checksum also covers the previous one, so that a missing frame is detected. It guards against damage, not
@@ -46,7 +48,7 @@ impl FrameWriter {
         self.checksum.encode(&mut self.pending);
     }
 
-    /// The bytes since the last call.
+    /// Takes the bytes that were written since the last call.
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.pending)
     }
@@ -69,7 +71,7 @@ impl<R: Read> FrameReader<R> {
         FrameReader { input, checksum: Checksum::default() }
     }
 
-    /// The next body; none at the end of the file.
+    /// Reads the next frame's body, or returns `None` at the end of the file.
     pub fn read(&mut self) -> Result<Option<Bytes>, VerifyError> {
         self.read_at_most(FRAME_BYTES_MAX)
     }

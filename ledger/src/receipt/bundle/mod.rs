@@ -1,8 +1,11 @@
-//! Receipt format 2 (a *bundle*): a [`Head`] that proves the topic, then [`Section`]s with the evidence for a few
-//! hundred batches each. Writer and verifier hold one section at a time, so memory use does not depend on the bundle's
-//! size. Format 3 adds the batches themselves.
+//! This module implements the binary receipt formats 2 and 3, called *bundles*.
 //!
-//! Whatever a verifier can derive is left out: the ledger's identity, the roots of envelopes, levels and organisations.
+//! A bundle has a [`Head`] that proves the topic, followed by [`Section`]s with the evidence for a few hundred batches
+//! each. Format 3 adds the batches themselves. Writer and verifier hold one section at a time, so memory use does not
+//! depend on the bundle's size.
+//!
+//! Anything that a verifier can derive is left out: the ledger's identity, the roots of envelopes, levels and
+//! organisations.
 
 mod certified;
 mod content;
@@ -35,13 +38,13 @@ use waybill_types::{Codec, DecodeError, NetworkChange, NetworkId, Offset, codec_
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub network: NetworkId,
-    /// The votes that ended the system ledger's epochs before that of `created`.
+    /// The votes that ended the system ledger's epochs, up to the epoch of `created`.
     pub steps: Vec<Certified>,
     /// The entry that created the topic, or last added partitions to it.
     pub created: Certified,
     /// The changes by which roots have certified keys since the genesis.
     pub changes: Vec<NetworkChange>,
-    /// What the parties say of themselves, in the order of their names.
+    /// The parties' cards, which state their legal names and addresses, sorted by organisation.
     pub cards: Vec<SignedCard>,
 }
 
@@ -68,9 +71,10 @@ pub(super) struct Section {
     pub evidence: Certified,
     /// Sorted by partition and offset across the whole file, so that no offset is counted twice.
     pub claims: Vec<Claim>,
-    /// On the checkpoint of `evidence`.
+    /// The countersignatures on the checkpoint of `evidence`.
     pub countersignatures: Vec<Countersignature>,
-    /// For each leaf of `evidence` with a root of batches, in order.
+    /// The paths from batches to the signed root, for each leaf of `evidence` that signs a Merkle root of batches, in
+    /// order.
     pub inclusions: Vec<Inclusion>,
 }
 

@@ -1,5 +1,7 @@
-//! Makes a receipt for some batches from one for many. That needs no node: every path that is left can be computed from
-//! what goes.
+//! This module reduces a receipt for many batches to a receipt for some of them.
+//!
+//! That needs no node, because the Merkle paths of the remaining leaves can be computed from the leaves that are
+//! removed.
 
 use super::frames::{CONTENT_BYTES_MAX, CONTENT_TITLE, FrameReader, FrameWriter, TITLE, decode, read_up_to};
 use super::verify::{Verifier, show_content, stories_with};
@@ -102,7 +104,8 @@ struct PartWriter {
     output: FrameWriter,
     /// The sections that end in the batch that is being read.
     undecided: Vec<PendingSection>,
-    /// The votes of sections that are left out, which their partition's next section needs.
+    /// The epoch-ending votes of omitted sections. They move to the next section that is kept of the same partition,
+    /// which needs them.
     steps: Vec<(u32, Certified)>,
 }
 
@@ -125,7 +128,7 @@ impl PartWriter {
     }
 }
 
-/// A section has a claim for each of its `stories`.
+/// Reduces a section to the stories in `kept`. `stories` are all of the section's stories, one for each claim.
 fn narrow_section(mut section: Section, cluster: ClusterId, stories: &[Story], kept: &[Story]) -> Option<Section> {
     section.claims.retain(|claim| kept.iter().any(|story| story.offset == claim.first));
     let leaves = section.claims.iter().flat_map(|claim| claim.leaves.iter().copied()).collect();

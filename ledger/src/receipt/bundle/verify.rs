@@ -1,4 +1,4 @@
-//! Verifies a receipt of any format and yields its [`Story`] values.
+//! This module verifies a receipt of any format, and yields its [`Story`] values.
 
 use super::frames::{CONTENT_BYTES_MAX, CONTENT_TITLE, FrameReader, TITLE, decode, read_up_to};
 use super::{Certified, Claim, Head, Section};
@@ -22,7 +22,8 @@ pub fn stories<R: Read>(input: R, genesis: &Genesis) -> Result<Stories<R>, Verif
     stories_with(input, genesis, &[])
 }
 
-/// Like [`stories`], for a verifier that knows these changes of the network. Each counts only by its roots' signatures.
+/// Like [`stories`], for a verifier that also knows these changes of the network. A change is trusted only as far as
+/// its roots' signatures prove it.
 pub fn stories_with<R: Read>(
     mut input: R,
     genesis: &Genesis,
@@ -153,7 +154,7 @@ impl Verifier {
         Ok(Verifier { created, partition: None, reached: None })
     }
 
-    /// That of the previous section's ledger.
+    /// The cluster id of the previous section's ledger.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.partition.as_ref().map(|trusted| trusted.cluster)
     }

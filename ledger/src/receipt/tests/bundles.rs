@@ -1,4 +1,4 @@
-//! Bundles from the global ledger, and the levels and times that they show.
+//! These tests export bundles from the global ledger, and check the levels and times that they show.
 
 use super::*;
 use crate::audit;

@@ -1,4 +1,4 @@
-//! Receipts with content, and those of files.
+//! These tests cover receipts that contain records, and receipts of files.
 
 use super::bundles::told;
 use super::vectors::{Draft, check};

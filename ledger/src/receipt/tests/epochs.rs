@@ -1,4 +1,6 @@
-//! Receipts across epochs: each step is proved by the replicas before it, and nothing in it can be altered.
+//! These tests cover receipts that span epochs.
+//!
+//! Each step must be proved by the replicas before it, and no part of a step can be altered.
 
 use super::*;
 use crate::receipt::fixture::{handed_over, member, renewed_key};

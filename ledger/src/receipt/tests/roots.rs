@@ -1,4 +1,4 @@
-//! The test vectors in which acme orders alone: the keys that it might invent, and countersignatures.
+//! These test vectors cover a topic that acme sequences alone: keys that it might invent, and countersignatures.
 
 use super::bundles::told;
 use super::vectors::{Draft, Part, check, record};

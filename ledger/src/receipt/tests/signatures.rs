@@ -1,4 +1,6 @@
-//! Under rules 0.4 the content rests on two signatures, although acme orders alone. Cards and required roots say whose they are.
+//! These tests check that, under rules 0.4, a batch's content is proved by two signatures.
+//!
+//! That holds even though acme sequences the topic alone. Cards and required roots identify the two signers.
 
 use super::bundles::told;
 use super::vectors::{Draft, Part, record};

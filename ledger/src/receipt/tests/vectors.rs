@@ -1,5 +1,7 @@
-//! Makes the test vectors of `docs/reference/receipt-format.md`, and checks the verdict on each. With `WAYBILL_RECEIPT_RECORD=1` those that
-//! `compat-tests/receipt/vectors` lacks are written there. Recorded ones stay as they are, since receipts verify for good.
+//! These tests build the vectors of `docs/reference/receipt-format.md`, and check the verdict on each.
+//!
+//! With `WAYBILL_RECEIPT_RECORD=1`, vectors that are missing from `compat-tests/receipt/vectors` are written there.
+//! Recorded vectors are never changed, because a receipt must verify for ever.
 
 use super::bundles::{eventful, told};
 use super::*;

@@ -1,4 +1,6 @@
-//! Org-1 is the core, and org-2 to org-4 are members. Org-2 grants its topic to everybody.
+//! Tests how organisations accept and decline grants.
+//!
+//! In the test network, org-1 is the core, and org-2 to org-4 are members. Org-2 grants its topic to everybody.
 
 use super::access::{allow, literal};
 use super::*;

@@ -1,4 +1,4 @@
-//! Owners open and close topics to partners, change settings, and answer requests.
+//! Tests how owners open and close topics to partners, change settings, and answer requests.
 
 use super::super::access::patterns_max;
 use super::super::system::SystemState;

@@ -1,4 +1,4 @@
-//! Votes on who may submit: they take effect without an epoch, and are part of the state.
+//! Checks that votes on who may submit take effect without a new epoch, and are part of the state.
 
 use super::super::{Cluster, Snapshot, StateMachine};
 use super::*;

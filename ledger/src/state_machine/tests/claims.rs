@@ -1,4 +1,4 @@
-//! Signed requests, disputes, demands, claims of non-delivery and their answers.
+//! Tests signed pull requests, disputes, demands, claims of non-delivery and their answers.
 
 use super::super::{DEMANDS_PER_READER_MAX, Snapshot, StateMachine};
 use super::evidence::{cluster, key, public_key};

@@ -1,4 +1,5 @@
-//! Votes for the next epoch's replicas: whose votes count, how often and for what, and that they are part of the state.
+//! Tests votes for the next epoch's replicas: whose votes count, how often and for what, and that they are part of the
+//! state.
 
 use super::super::{Cluster, Snapshot, StateMachine};
 use super::*;

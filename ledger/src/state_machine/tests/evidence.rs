@@ -1,4 +1,4 @@
-//! Proofs of equivocation: which are accepted, how often, and that they are part of the state.
+//! Tests proofs of equivocation: which are accepted, how often, and that they are part of the state.
 
 use super::super::{Cluster, Snapshot, StateMachine};
 use super::*;

@@ -1,4 +1,4 @@
-//! Who may do what on a topic's partition, and with which content.
+//! Tests who may submit which entries to a topic's partition, and what those entries may contain.
 
 use super::super::{RECORDS_PER_BATCH_MAX, exchange::Exchange};
 use super::*;

@@ -1,4 +1,4 @@
-//! Exactly-once appends, as Kafka's `ProducerStateManager` and `ProducerAppendInfo` decide them.
+//! Checks that exactly-once appends are decided as Kafka's `ProducerStateManager` and `ProducerAppendInfo` decide them.
 
 use super::super::producers::{PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX, Producers, Sequenced, Snapshot};
 use super::*;

@@ -1,4 +1,6 @@
-//! What one member can make the core and the system ledger hold. The core is a, b, c and d, with nodes 1 to 4.
+//! Tests the limits on what one member can make the core and the system ledger hold.
+//!
+//! The core consists of the organisations a, b, c and d, with nodes 1 to 4.
 
 use super::*;
 use crate::roster::tests::{founding, part, signed};

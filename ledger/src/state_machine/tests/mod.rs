@@ -1,4 +1,5 @@
-//! The state machines' rules, as tables.
+//! These tests check the state machines' rules, with one module for each subject. The helpers that they share are in
+//! this file.
 
 mod acceptance;
 mod access;

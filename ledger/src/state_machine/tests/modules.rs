@@ -1,4 +1,4 @@
-//! Contracts are installed, and topics are bound to them.
+//! Tests how contracts are installed, and how topics are bound to them.
 
 use super::system::{apply, create, state};
 use crate::state_machine::{MODULE_BYTES_PER_ORGANISATION_MAX, SystemState, parse_binding};

@@ -1,4 +1,4 @@
-//! Changes to the network's members, and their effect on each ledger's replicas.
+//! Tests how changes to the network's organisations and nodes affect each ledger's replicas.
 
 use super::*;
 use crate::roster::tests::{founding, part, signed};

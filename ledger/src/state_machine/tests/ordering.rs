@@ -1,4 +1,4 @@
-//! Who orders a topic, consent, private topics and numbered changes of access.
+//! Tests who sequences a topic, partners' consent, private topics, and numbered changes of access.
 
 use super::super::home::{Home, HomeAnswer, HomeCommand, HomeStep};
 use super::super::{ORDERING, Orderer, SystemState};

@@ -1,4 +1,4 @@
-//! An owner holds a partner on the system ledger, and the topic's partitions obey.
+//! Checks that an owner can place a hold on a partner on the system ledger, and that the topic's partitions obey it.
 
 use super::super::PARTNER_HOLDS_MAX;
 use super::super::system::SystemState;

@@ -1,4 +1,4 @@
-//! Who may use a schema topic.
+//! Tests who may read and write a schema topic.
 
 use super::super::{ORDERING, SCHEMAS, SystemState, described_by, schema_topic_name};
 use super::system::{apply, create, state};

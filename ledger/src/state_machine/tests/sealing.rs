@@ -1,4 +1,4 @@
-//! Sealed topics, and the keys that nodes publish for them.
+//! Tests sealed topics, and the keys that nodes publish for them.
 
 use super::super::{Exchange, SystemState};
 use super::system::{apply, state};

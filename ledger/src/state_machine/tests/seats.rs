@@ -1,4 +1,4 @@
-//! Core and members: who gets the seats of the system ledger and of topics, as the network changes.
+//! Tests which organisations run the replicas of the system ledger and of topics, as the core and the members change.
 
 use super::*;
 use crate::epochs::may_follow;

@@ -1,4 +1,4 @@
-//! Creating, finding and deleting topics.
+//! Tests how the system ledger creates, finds and deletes topics.
 
 use super::super::system::{
     PARTITIONS_PER_TOPIC_MAX, SETTING_BYTES_MAX, SystemEvent, SystemState, TOPIC_BYTES_PER_ORGANISATION_MAX,

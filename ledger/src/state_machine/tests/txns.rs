@@ -1,4 +1,4 @@
-//! Kafka's transactions on one partition.
+//! Tests how Kafka transactions begin, end and expire on one partition.
 
 use super::super::exchange::{Exchange, Snapshot};
 use super::super::{PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX, TXN_OPEN_MAX_MS};

@@ -1,4 +1,6 @@
-//! Finds and repairs damage to the archive, and reads around what cannot be repaired.
+//! This module finds and repairs damage to the archive.
+//!
+//! Where damage cannot be repaired, it salvages the rows around it.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,12 +12,13 @@ use crate::parity::{self, Condition, Protected};
 use crate::table::{DAMAGED_MARKER, Table, TableError};
 
 impl Archive {
-    /// Opens an archive that [`open`](Self::open) refuses, for its [readable rows](Self::readable_rows).
+    /// Opens an archive that [`open`](Self::open) refuses, so that its [readable rows](Self::readable_rows) can be
+    /// salvaged.
     pub fn open_damaged(dir: &Path) -> Result<Self, TableError> {
         Self::of(Table::open_after(dir, &Resources::new(CACHE_BYTES), || Ok(true))?, dir, GATHER)
     }
 
-    /// Whether damage was found, and is not repaired. The next opening then fails.
+    /// Returns whether damage has been found and not repaired. The next attempt to open the archive then fails.
     pub fn is_damaged(&self) -> bool {
         self.0.table.is_damaged()
     }
@@ -25,7 +28,7 @@ impl Archive {
         Ok(self.0.table.with_files(parity::list)?.into_iter().filter(|file| file.has_rows).collect())
     }
 
-    /// Checks and repairs one of them. Flushes wait meanwhile.
+    /// Checks and repairs one of the archive's files. Flushes wait until it is done.
     pub fn check(&self, file: &Protected) -> Result<Condition, TableError> {
         self.0.table.with_files(|dir| match file.check(!self.is_damaged())? {
             Condition::Damaged => File::create(dir.join(DAMAGED_MARKER)).map(|_| Condition::Damaged),
@@ -38,7 +41,7 @@ impl Archive {
         self.0.table.with_files(|dir| repair(dir, true))
     }
 
-    /// Visits every row that can be read. Returns the ranges of keys in which others may be lost.
+    /// Visits every row that can be read, and returns the ranges of keys in which rows may be lost.
     pub fn readable_rows(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> Vec<Range<Vec<u8>>> {
         let mut holes = Vec::new();
         let mut next = Vec::new();
@@ -50,7 +53,8 @@ impl Archive {
                 visit(&key, &value);
                 next = [&key[..], &[0]].concat();
             }
-            // A damaged block does not say which keys it had. So jump ever further, and read backwards from where reading works.
+            // A damaged block does not say which keys it had. Jump further and further ahead until reading works again,
+            // and then read backwards from there to find the end of the hole.
             let is_readable = |from: &Vec<u8>| self.range(from.clone()..).next().is_none_or(|row| row.is_ok());
             let resumed = keys_after(&next).find(is_readable);
             let mut hole = next..resumed.clone().unwrap_or_else(|| vec![u8::MAX; 64]);
@@ -65,7 +69,7 @@ impl Archive {
     }
 }
 
-/// Ascending keys after this one, which share less and less with it.
+/// Returns ascending keys after `key`, each sharing a prefix with it that is no longer than the one before.
 fn keys_after(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     (0..key.len().max(1)).rev().flat_map(move |length| {
         let bytes = [1, 16, 128].into_iter().filter_map(move |step| key.get(length).unwrap_or(&0).checked_add(step));
@@ -73,7 +77,8 @@ fn keys_after(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// The large files are checked only after a sign of damage, since that reads them whole.
+/// Opens the archive's table, repairing its files if necessary. The large files with rows are checked only after a sign
+/// of damage, since a check reads them whole.
 pub(super) fn open_repairing(dir: &Path) -> Result<Table, TableError> {
     let open = |checks_rows| {
         let is_fit = || repair(dir, checks_rows).map(|_| !dir.join(DAMAGED_MARKER).exists());
@@ -86,7 +91,8 @@ pub(super) fn open_repairing(dir: &Path) -> Result<Table, TableError> {
 
 pub(super) fn flush_with_parity(table: &Table) -> Result<(), TableError> {
     table.flush()?;
-    // The rows are durable without this, and a full disk must not make them look as if they were not.
+    // Only log a failure here. The rows are already durable, and a full disk must not make the flush look as if it had
+    // failed.
     if let Err(error) = table.shrink() {
         tracing::warn!(%error, "the space of deleted rows cannot be reclaimed yet");
     }

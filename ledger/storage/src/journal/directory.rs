@@ -1,6 +1,6 @@
-//! The journal's directory: its lock, its files, and the creation of segments.
+//! This module manages the journal's directory: its lock, its files, and the creation of segments.
 //!
-//! | name | what |
+//! | name | content |
 //! |---|---|
 //! | `lock` | locked (flock) while the journal is open; contains the holder's process id |
 //! | `<16 hex digits>.segment` | a segment, by number |
@@ -96,12 +96,12 @@ fn create_durably(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The process id of whoever holds the directory's lock, if anybody does.
+/// Returns the id of the process that holds the directory's lock, if there is one.
 pub(super) fn holder(dir: &Path) -> Option<String> {
     let file = File::open(dir.join("lock")).ok()?;
     match file.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Some(noted_holder(&file)),
-        // Closing alone could leave the lock to a child process, as with `FileLock`.
+        // Unlock explicitly, as `FileLock` does. Merely closing the file could leave the lock to a child process.
         _ => file.unlock().ok().and(None),
     }
 }

@@ -1,4 +1,6 @@
-//! One error type per operation. A write or sync failure at run time has none: it aborts the process (see [`fatal`]).
+//! This module defines the journal's errors, with one type per operation.
+//!
+//! A write or sync failure at run time has no error type, because it aborts the process (see [`fatal`]).
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,6 @@
-//! The format of a segment file: its header, and the header of each record. The parent module has a diagram.
+//! This module defines the format of a segment file: its header, and the header of each record.
+//!
+//! The parent module has a diagram.
 
 use waybill_types::hex::Hex;
 
@@ -104,9 +106,9 @@ pub(super) struct RecordHeader {
     pub length: u32,
     /// CRC-32C of the payload.
     pub payload_crc: u32,
-    /// Its own offset in the file.
+    /// The header's own offset in the segment's file.
     pub offset: u32,
-    /// Everything of this segment before this offset was synced before this record was written.
+    /// The offset up to which this segment had been synced when this record was written.
     pub synced: u32,
 }
 
@@ -189,8 +191,9 @@ pub(super) fn parse_segment_header(block: &[u8], number: u64) -> Result<u64, &'s
     Ok(u64_at(header, 16))
 }
 
-/// The nonce of a segment whose header fails its checksum, from the first record's header at the end of `start`. In a reused file that
-/// record may be a stale one, so the damaged header must still agree with it in the nonce or in the checksum.
+/// Recovers the nonce of a segment whose header fails its checksum, from the first record's header at the end of
+/// `start`. In a reused file that record may be stale, so the damaged segment header must still agree with it in either
+/// the nonce or the checksum.
 pub(super) fn nonce_despite_damage(start: &[u8], number: u64) -> Option<u64> {
     let record = start.get(FIRST_RECORD as usize..(FIRST_RECORD + RECORD_HEADER_BYTES) as usize)?;
     let nonce = RecordHeader::parse(record, u64_at(record, 8), FIRST_RECORD)?.nonce;

@@ -1,4 +1,6 @@
-//! Assembles one vectored write. Small parts are copied into a shared buffer, and large ones are passed by reference.
+//! This module assembles one vectored write for the journal's writer.
+//!
+//! Small parts are copied into a shared buffer, and large ones are passed by reference.
 
 use std::fs::File;
 use std::io::{self, IoSlice};

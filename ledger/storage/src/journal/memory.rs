@@ -1,9 +1,9 @@
-//! Detects whether data that was written but not synced may have been lost.
+//! This module detects whether data that was written but not synced may have been lost.
 //!
 //! Such data survives a process crash in the page cache. It is lost when the machine stops, and may be lost when a
-//! write or sync fails, since the kernel reports the error once and then drops the pages. So each loss-free period gets
-//! a random name, kept in a file that lives in memory too. If the file is still there, nothing was lost. A restarted
-//! container does not find it, and assumes a loss.
+//! write or sync fails, since the kernel reports the error once and then drops the pages. Each loss-free period
+//! therefore gets a random name, kept in a file that also lives only in memory. If that file is still there, nothing
+//! was lost. A restarted container does not find it, and assumes a loss.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -16,7 +16,7 @@ use crate::files::{self, Readers};
 /// On Linux this is a tmpfs, which a reboot clears.
 const MEMORY: &str = "/dev/shm";
 
-/// The path of the file that holds the name.
+/// The path of the in-memory file that holds the name of the current loss-free period.
 #[derive(Clone, Debug)]
 pub(super) struct Memory(PathBuf);
 
@@ -43,7 +43,7 @@ impl Memory {
 
     fn read(&self) -> io::Result<[u8; 16]> {
         let mut file = File::open(&self.0)?;
-        // The directory is world-writable.
+        // Trust only our own file, because the directory is world-writable.
         if file.metadata()?.uid() != rustix::process::geteuid().as_raw() {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the file belongs to another user"));
         }

@@ -1,5 +1,7 @@
-//! An append-only log that carries many streams. Each node has one for the votes and blocks of all partitions and for
-//! its Raft logs. A connector's disk store keeps its payloads in another.
+//! This module is the journal, an append-only log that carries many streams.
+//!
+//! Each node has one journal for the votes and blocks of all partitions and for its Raft logs. A connector's disk store
+//! keeps its payloads in another.
 //!
 //! The API is synchronous and never awaits. [`append`](Journal::append) queues a record and returns. A writer thread
 //! takes everything that is queued, writes it with one vectored call, syncs once, and then runs the callbacks in append
@@ -52,7 +54,7 @@
 //! logged, counted in `waybill_journal_damaged_payloads_total`, and reported to readers as [`ReadError::Corrupt`]. If
 //! that later header is itself in the torn tail, a mark is written in its place first. Damaged headers still count as
 //! corruption, because the scan needs them to find the next record. In a [full scan](Scan::Full), as used for votes,
-//! any damage does.
+//! any damage counts as corruption.
 //!
 //! A group number would not work in place of `synced`: if the header at X is destroyed, nothing says whether it was in
 //! the last synced group or the first unsynced one. An offset settles that. A segment is synced up to its end mark
@@ -68,12 +70,12 @@
 //!
 //! # Failures
 //! A write or sync failure at run time, including a full disk when creating a segment, logs one line and aborts the
-//! process. So does a panic of the writer; that of a caller's callback is only logged. Damage found while opening is an
-//! [`OpenError`], and damage found while reading is a [`ReadError`].
+//! process. So does a panic of the writer, but a panic in a caller's callback is only logged. Damage found while
+//! opening is an [`OpenError`], and damage found while reading is a [`ReadError`].
 //!
 //! # Deliberately absent
-//! An index (callers keep [`Position`]s), crash atomicity for batches (a prefix may survive, so put what must stay
-//! together in one record), removal of single records, and an async API.
+//! The journal has no index: callers keep [`Position`]s. A batch is not atomic in a crash: a prefix may survive, so put
+//! what must stay together in one record. Single records cannot be removed, and there is no async API.
 
 mod directory;
 mod error;
@@ -115,7 +117,8 @@ use queue::{Draft, Entry, Queue};
 use segments::Segments;
 use writer::Writer;
 
-/// Larger records are always left to the writer thread, so that they do not hold up the caller.
+/// The largest record that `append_lazily` writes on the caller's thread. Larger records are always left to the writer
+/// thread, so that they do not hold up the caller.
 const AT_ONCE_BYTES_MAX: u64 = 64 << 10;
 
 /// When an append counts as done.
@@ -229,7 +232,7 @@ impl Journal {
         let segments = Segments::new(dir, listing, &options);
         let segments = Arc::new(segments.map_err(OpenError::io("delete spares in", dir))?);
         let memory = Memory::of(id);
-        // A failed sync can surface here, because the kernel reports it to whoever opens the file next.
+        // A failed sync can surface here, because the kernel reports it to the next process that opens the file.
         let tail = recovery::recover(&segments, &options, visit).inspect_err(|_| memory.end())?;
         let queue = Arc::new(Queue::new(options.queue_bytes_limit));
         let name = format!("journal-{}", options.name);
@@ -266,8 +269,8 @@ impl Journal {
         self.appends.load(Ordering::Relaxed)
     }
 
-    /// Names the current period in which no written data, synced or not, has been lost. The name differs at the next
-    /// opening if the machine stopped, or a write or sync failed.
+    /// Returns the name of the current period in which no written data, synced or not, has been lost. The name differs
+    /// at the next opening if the machine has stopped, or a write or sync has failed.
     pub fn memory(&self) -> [u8; 16] {
         *self.memory_name.get_or_init(|| self.memory.name())
     }
@@ -365,13 +368,13 @@ impl Journal {
         read::read(&self.segments, position, read::USUAL_BYTES)
     }
 
-    /// The same in one system call, if the payload has at most `length` bytes.
+    /// Like `read`, but takes only one system call if the payload has at most `length` bytes.
     pub fn read_sized(&self, position: Position, length: u32) -> Result<Bytes, ReadError> {
         read::read(&self.segments, position, length)
     }
 
-    /// The payloads of the records within `bytes` of a position, read in one system call. They share a buffer, and end before the
-    /// first that is damaged.
+    /// Reads the payloads of the records within `bytes` of a position in one system call. The payloads share one
+    /// buffer, and the list stops before the first damaged record.
     pub fn read_run(&self, first: Position, bytes: usize) -> Result<Vec<(StreamId, Bytes)>, ReadError> {
         read::read_run(&self.segments, first, bytes)
     }

@@ -1,4 +1,6 @@
-//! A test hook that stops a node, or injects a disk failure, between two steps of the writer.
+//! This module defines a test hook between the steps of the journal's writer.
+//!
+//! Tests use it to stop a node, or to inject a disk failure, at an exact point.
 
 use std::fmt;
 use std::io;

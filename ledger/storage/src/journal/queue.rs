@@ -1,4 +1,4 @@
-//! The bounded queue of appends that wait for the writer thread.
+//! This module is the bounded queue in which appends wait for the writer thread.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -68,12 +68,16 @@ pub(super) struct Queue {
     bytes_limit: u64,
 }
 
-/// Wakes the writer for an append when it is dropped. Appends that are made until then share its sync. It delays no other append.
+/// A guard that delays waking the idle writer for an append until the guard is dropped.
+///
+/// Appends that are made in the meantime share that append's sync. The guard does not delay any other append, which
+/// wakes the writer as usual.
 #[derive(Debug)]
 pub struct Plug<'a>(Option<&'a Queue>);
 
 impl Plug<'_> {
-    /// False if the writer was at work, and takes the append without being woken.
+    /// Returns whether this guard is holding back a wake-up. It is false if the writer was busy, and will take the
+    /// append without being woken.
     pub fn holds(&self) -> bool {
         self.0.is_some()
     }
@@ -109,7 +113,7 @@ impl Queue {
         self.push_plugged(entry).map(drop)
     }
 
-    /// The same, but leaves an idle writer asleep.
+    /// Like `push`, but does not wake an idle writer until the returned `Plug` is dropped.
     pub fn push_plugged(&self, entry: Entry) -> Result<Plug<'_>, AppendError> {
         let entry_bytes = entry.bytes();
         let mut state = self.state.lock();

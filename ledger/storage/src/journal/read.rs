@@ -1,4 +1,6 @@
-//! Reading a record whose position is known.
+//! This module reads the journal's records by their positions.
+//!
+//! It also lists, copies and blanks the records of full segments.
 
 use std::fs::File;
 use std::io;
@@ -15,10 +17,12 @@ use super::format::{FIRST_RECORD, Kind, Position, RECORD_HEADER_BYTES, RecordHea
 use super::scan::{SegmentReader, Visited};
 use super::segments::{Segment, SegmentError, Segments};
 
-/// Covers most records other than stored payloads.
+/// The payload size in bytes that a read expects when the caller gives none. It covers most records other than stored
+/// batches.
 pub(super) const USUAL_BYTES: u32 = 1024;
 
-/// The whole payload, its checksum verified. One that is longer than `expected_bytes` takes a second read.
+/// Reads a record's whole payload and verifies its checksum. A payload that is longer than `expected_bytes` takes a
+/// second read.
 pub(super) fn read(segments: &Segments, position: Position, expected_bytes: u32) -> Result<Bytes, ReadError> {
     const HEADER: usize = RECORD_HEADER_BYTES as usize;
     let segment = open(segments, position)?;
@@ -71,7 +75,8 @@ fn checked_payload<'a>(framed: &'a [u8], header: &RecordHeader) -> Option<&'a [u
     (crc32c::crc32c(payload) == header.payload_crc).then_some(payload)
 }
 
-/// Brings a buffer that has the file's bytes from `offset` on to this length, or to the file's end. Its memory is not cleared first.
+/// Extends `buffer`, which holds the file's bytes from `offset` on, to `length` bytes or to the end of the file. The
+/// new memory is not zeroed first.
 fn extend_to(file: &File, offset: u64, buffer: &mut Vec<u8>, length: usize) -> io::Result<()> {
     buffer.reserve_exact(length.saturating_sub(buffer.len()));
     while buffer.len() < length {
@@ -108,20 +113,21 @@ pub(super) fn stream(segments: &Segments, position: Position) -> Result<StreamId
 /// A record, without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Where it is.
+    /// The record's position in the journal.
     pub position: Position,
-    /// Its stream.
+    /// The stream that the record belongs to.
     pub stream: StreamId,
-    /// Its payload's length in bytes.
+    /// The length of the record's payload, in bytes.
     pub length: u32,
 }
 
 /// A full segment as it is in its file.
 #[derive(Clone, Debug)]
 pub struct Image {
-    /// From the file's beginning to the end mark, so that [positions](Position) are offsets here too.
+    /// The file's bytes from its beginning to the end mark, so that the offsets of [positions](Position) apply here
+    /// too.
     pub bytes: Bytes,
-    /// Its records, in order. Their payloads are not verified.
+    /// The segment's records, in order. Their payloads are not verified.
     pub records: Vec<Listed>,
 }
 
@@ -148,8 +154,8 @@ pub(super) fn records(segments: &Segments, number: u64) -> Result<Vec<Listed>, R
     list(segments, number).map(|(records, _)| records)
 }
 
-/// The records, and the segment's length. What lies between a damaged header and the next valid one counts as one record of no
-/// stream, so that it is [blanked](blank) like others.
+/// Returns a full segment's records and its length. The bytes between a damaged header and the next valid one count as
+/// one record without a stream, so that they are [blanked](blank) like any other record.
 fn list(segments: &Segments, number: u64) -> Result<(Vec<Listed>, u64), ReadError> {
     let first = Position { segment: number, offset: FIRST_RECORD as u32 };
     let segment = open(segments, first)?;

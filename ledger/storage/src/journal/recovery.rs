@@ -1,5 +1,7 @@
-//! Opens an existing journal: visits every record, truncates a torn tail, and refuses a corrupt middle. The parent
-//! module explains how the two are told apart.
+//! This module recovers an existing journal when it is opened.
+//!
+//! It visits every record, truncates a torn tail, and refuses a journal that is corrupt in the middle. The parent
+//! module explains how a torn tail is told apart from corruption.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -47,7 +49,7 @@ struct Recovery<'a, 'v> {
 }
 
 impl Recovery<'_, '_> {
-    /// Reports damage that is skipped, if records are independent. Otherwise returns the error.
+    /// Logs damage and lets recovery skip it, if the journal's records are independent. Otherwise it returns the error.
     fn pass_over(&self, segment: u64, error: OpenError) -> Result<(), OpenError> {
         if !self.options.independent || !matches!(error, OpenError::Corrupt { .. }) {
             return Err(error);
@@ -58,7 +60,9 @@ impl Recovery<'_, '_> {
         Ok(())
     }
 
-    /// Where independent records go on behind a header that was synced, and is damaged. `None` at the end of what was synced.
+    /// Returns the offset of the next valid header after a damaged one at `at`, so that recovery of independent records
+    /// can continue there. Returns `None` if the records are not independent, or if no later header proves that `at`
+    /// was synced.
     fn resume_behind(&self, reader: &mut SegmentReader, at: u64) -> Result<Option<u64>, OpenError> {
         if !self.options.independent {
             return Ok(None);
@@ -79,8 +83,8 @@ impl Recovery<'_, '_> {
         Ok(Tail { segment, end: FIRST_RECORD, capacity })
     }
 
-    /// Scans a segment that has a successor. It was synced up to its end mark before that was created, so all of it
-    /// must be valid.
+    /// Scans a segment that has a successor. It was synced up to its end mark before the successor was created, so all
+    /// of it must be valid.
     fn scan_sealed(&mut self, number: u64) -> Result<(), OpenError> {
         let mut reader = self.reader(number)?;
         let path = reader.segment.path.clone();
@@ -159,7 +163,8 @@ impl Recovery<'_, '_> {
         Ok(Tail { segment: reader.segment, end: at, capacity })
     }
 
-    /// If the caller's state is ahead of the journal, it is based on records that are gone.
+    /// Fails if the journal ends before the position from which the caller wants to scan. The caller's state would then
+    /// be based on records that are gone.
     fn check_scan_from(&self, end: Position) -> Result<(), OpenError> {
         match self.options.scan_from {
             Some(scan_from) if scan_from >= end => {
@@ -207,7 +212,7 @@ fn corrupt(file: &Path, offset: u64, what: &'static str) -> OpenError {
 #[derive(Default)]
 struct Damaged {
     count: u64,
-    /// Where the last of them ends.
+    /// The offset at which the last damaged record ends.
     last_end: u64,
     /// The highest `synced` after the first damaged payload. It holds for the later ones too, because a header always
     /// lies after the offset in its `synced`.
@@ -300,8 +305,8 @@ fn mark_again(reader: &SegmentReader, at: u64) -> io::Result<u64> {
 fn make_room(reader: &SegmentReader, end: u64, torn: bool, options: &Options) -> io::Result<u64> {
     let file = &reader.segment.file;
     if torn {
-        // Zero the rest. Otherwise a leftover record would count as valid if a new record happened to end exactly at
-        // its start.
+        // Cut off the torn tail, so that it reads as zeros once the file is extended again. Otherwise a leftover record
+        // would count as valid if a new record happened to end exactly at its start.
         file.set_len(end)?;
     }
     let needed = (end + RECORD_HEADER_BYTES).next_multiple_of(BLOCK_BYTES);

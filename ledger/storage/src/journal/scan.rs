@@ -1,4 +1,4 @@
-//! Sequential reading of a segment.
+//! This module reads a segment sequentially, for recovery and for listing its records.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -21,11 +21,11 @@ const ZEROS: [u8; 512] = [0; 512];
 
 /// A record that recovery found.
 pub struct Visited<'a> {
-    /// Where it is.
+    /// The record's position in the journal.
     pub position: Position,
-    /// Its stream.
+    /// The stream that the record belongs to.
     pub stream: StreamId,
-    /// Its payload's length in bytes.
+    /// The length of the record's payload, in bytes.
     pub length: u32,
     payload: Option<Bytes>,
     header: RecordHeader,
@@ -182,6 +182,6 @@ impl SegmentReader {
 pub(super) struct HeadersBehind {
     pub count: u64,
     pub synced_max: u64,
-    /// The offset of the first.
+    /// The offset of the first valid header that was found.
     pub first: Option<u64>,
 }

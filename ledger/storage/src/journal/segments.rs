@@ -1,4 +1,6 @@
-//! The set of segments: their open files, their creation, their removal and reuse.
+//! This module manages the journal's set of segments.
+//!
+//! It keeps their files open, and creates, removes and reuses them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, OpenOptions};
@@ -91,7 +93,7 @@ impl Segments {
         self.set.lock().known.contains_key(&number)
     }
 
-    /// The oldest and the newest; an open journal has at least one.
+    /// Returns the numbers of the oldest and the newest segment. An open journal has at least one.
     pub fn numbers_range(&self) -> RangeInclusive<u64> {
         let set = self.set.lock();
         let oldest = set.known.keys().next().copied().unwrap_or(0);

@@ -1,7 +1,8 @@
-//! The writer: takes the queued appends, writes them, syncs once, and runs their callbacks.
+//! This module is the journal's writer, which performs group commit.
 //!
-//! It normally runs on its own thread. While that thread is idle, a caller writes a small append that needs no sync
-//! itself, because handing it over would take longer than the write.
+//! It takes the queued appends, writes them, syncs once, and runs their callbacks. It normally runs on its own thread.
+//! While that thread is idle, a small append that needs no sync is written on the caller's thread, because handing it
+//! over would take longer than the write.
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,11 +30,14 @@ const GROUP_BYTES_MAX: u64 = 16 << 20;
 /// A sealed segment is truncated if its unused part exceeds this fraction of [`Options::segment_bytes`].
 const UNUSED_FRACTION: u64 = 8;
 
-/// A sync that reaches a new block also has to record that the block is in use, which doubles its time. So small writes are followed
-/// by this many zeros now and then, and the next ones find their blocks written.
+/// How many bytes of zeros are written ahead of small writes.
+///
+/// A sync that reaches a new block must also record that the block is in use, which doubles its time. Writing zeros
+/// ahead now and then lets the next writes find their blocks already in use.
 const ZEROS_AHEAD: u64 = 64 << 10;
 
-/// Above this much in a sync, writing each block twice would cost more than it saves.
+/// The average size of a sync above which no zeros are written ahead. Writing each block twice would then cost more
+/// than it saves.
 const SMALL_SYNC_BYTES: u64 = 8 << 10;
 
 /// Where writing resumes, as found by recovery.
@@ -133,7 +137,8 @@ impl Writer {
         });
     }
 
-    /// One write and one sync for what is in `taken`, up to [`GROUP_BYTES_MAX`].
+    /// Writes the entries in `taken`, up to [`GROUP_BYTES_MAX`], as one group with at most one final sync, and runs
+    /// their callbacks.
     fn write_group(&mut self, taken: &mut VecDeque<Entry>, done: &mut Completions) {
         let mut group_bytes = 0;
         while let Some(entry) = taken.pop_front() {
@@ -283,7 +288,8 @@ impl Writer {
         self.group_at = self.end;
     }
 
-    /// See [`ZEROS_AHEAD`]. Block by block, or the page cache would hold them as one large page, and go over all of it in each sync.
+    /// Writes zeros ahead of small writes: see [`ZEROS_AHEAD`]. They are written block by block, because the page cache
+    /// would otherwise hold them as one large page and go over all of it in each sync.
     fn write_ahead(&mut self, from: u64) -> io::Result<()> {
         if from <= self.touched || self.sync_bytes > SMALL_SYNC_BYTES {
             return Ok(());
@@ -331,7 +337,8 @@ fn complete(completion: Completion) {
     }
 }
 
-/// Offsets fit: segments end below [`format::SEGMENT_BYTES_MAX`], or after one record of at most [`format::RECORD_BYTES_MAX`].
+/// Converts an offset to 32 bits. It always fits, because a segment ends below [`format::SEGMENT_BYTES_MAX`], or after
+/// one record of at most [`format::RECORD_BYTES_MAX`].
 fn offset_u32(offset: u64) -> u32 {
     debug_assert!(offset <= format::SEGMENT_BYTES_MAX.max(format::RECORD_BYTES_MAX + 2 * FIRST_RECORD));
     offset as u32

@@ -1,4 +1,7 @@
-//! The changes of the system ledger that let an organisation work without the others. All need rules 0.3.
+//! These changes of the system ledger let an organisation work without the others.
+//!
+//! They publish a private topic, record a partner's consent to the owner sequencing a topic alone, and number queued
+//! changes of access. All need rules 0.3.
 
 use super::{CreateTopic, SystemChange};
 use crate::codec::{Codec, DecodeError, Reader};
@@ -13,19 +16,19 @@ pub struct PublishTopic {
     pub topic: CreateTopic,
     /// When it was created, in milliseconds since 1970.
     pub created_ms: u64,
-    /// Its settings now.
+    /// The topic's current settings, which may differ from those that it began with.
     pub settings: Vec<(String, String)>,
     /// The partitions that its owner has moved, in ascending order, with their nodes.
     pub placements: Vec<(u32, Vec<NodeId>)>,
 }
 codec_struct!(PublishTopic { topic, created_ms, settings, placements });
 
-/// A reader or writer agrees that a topic's owner orders it alone, or takes that back.
+/// A reader or writer agrees that a topic's owner sequences the topic alone, or withdraws that consent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consent {
-    /// The topic.
+    /// The id of the topic that the consent is for.
     pub topic: TopicId,
-    /// False takes it back.
+    /// True gives the consent, and false withdraws it.
     pub given: bool,
 }
 codec_struct!(Consent { topic, given });
@@ -34,9 +37,9 @@ codec_struct!(Consent { topic, given });
 /// the number is higher than the owner's last, so a late grant cannot undo a newer revocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Numbered {
-    /// Ascends, with gaps.
+    /// The change's number. An organisation's numbers ascend, but may have gaps.
     pub number: u64,
-    /// One that [is numbered](SystemChange::is_numbered).
+    /// The change itself, which must be of a kind that [is numbered](SystemChange::is_numbered).
     pub change: Box<SystemChange>,
 }
 
@@ -45,7 +48,7 @@ impl Codec for Numbered {
         self.number.encode(out);
         self.change.encode(out);
     }
-    // By hand, since a change that contained itself could exhaust the stack.
+    // The tags are matched by hand, because nested numbered changes could otherwise exhaust the stack.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let number = u64::decode(input)?;
         let change = match u8::decode(input)? {

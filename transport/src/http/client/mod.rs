@@ -1,12 +1,13 @@
-//! Builds every HTTP client of Waybill. `.ci/rooms.py` checks that no other module does.
+//! This module builds every HTTP client of Waybill.
 //!
-//! A [`Client`] calls other people's services: a provider of tokens, a schema registry, a webhook, a time-stamping authority, a bucket.
-//! Nodes and commands make their own connections to a node, and speak HTTP [`over`] them.
+//! `.ci/rooms.py` checks that no other module builds one. A [`Client`] calls other people's services: a provider of
+//! tokens, a schema registry, a webhook, a time-stamping authority or a bucket. Nodes and commands make their own
+//! connections to a node, and speak HTTP [`over`] them.
 //!
 //! # Invariants
 //! - No redirect is followed, since it would take a request's secrets to another host.
-//! - No error has a URL, which may contain a token, or a proxy's password.
-//! - A request for which the environment names an unusable proxy fails. It does not bypass that proxy.
+//! - No error contains a proxy's password, or a URL, which may contain a token.
+//! - If the environment names an unusable proxy for a request, the request fails. It does not bypass that proxy.
 
 mod proxies;
 #[cfg(test)]
@@ -43,9 +44,9 @@ pub struct Settings {
     pub authorities: Vec<CertificateDer<'static>>,
     /// A client certificate with its key.
     pub identity: Option<Identity>,
-    /// For a connection, with its tunnel and its handshake.
+    /// The time limit for making a connection, including its tunnel and its handshake.
     pub connect_timeout: Duration,
-    /// For a whole request, with the body of its response.
+    /// The time limit for a whole request, including the body of its response.
     pub timeout: Duration,
     /// Whether connections take turns among a host's addresses. Object stores scale that way.
     pub spreads_connections: bool,
@@ -77,9 +78,10 @@ impl Settings {
         }
     }
 
-    /// Makes no connection, but may read the system's CAs from disk.
+    /// Builds the client. This makes no connection, but may read the system's CAs from disk.
     pub fn build(self) -> Result<Client, String> {
-        // reqwest takes the process's default. One that is already installed stays.
+        // reqwest uses the process's default crypto provider, so install ours. A provider that is already installed
+        // stays.
         #[allow(deprecated, reason = "rustls prefers a provider with post-quantum algorithms, which ring lacks")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let proxies = Arc::new(self.proxies);
@@ -207,12 +209,12 @@ impl From<RequestError> for String {
 pub struct Response(reqwest::Response);
 
 impl Response {
-    /// Its status.
+    /// Returns the response's status code.
     pub fn status(&self) -> StatusCode {
         self.0.status()
     }
 
-    /// Its headers.
+    /// Returns the response's headers.
     pub fn headers(&self) -> &HeaderMap {
         self.0.headers()
     }
@@ -258,7 +260,7 @@ fn has_unknown_issuer(error: &(dyn Error + 'static)) -> bool {
     }
 }
 
-/// The system's resolver, with another address in front each time.
+/// A resolver that rotates the system resolver's results, so that each look-up puts another address first.
 #[derive(Default)]
 struct TakingTurns(AtomicUsize);
 

@@ -1,4 +1,6 @@
-//! Which proxy a request takes, by the variables that curl and the clouds' own tools read.
+//! This module chooses the proxy for an HTTP request.
+//!
+//! It follows the environment variables that curl and the cloud providers' own tools read.
 
 use crate::proxy::{Proxy, is_exempt, is_loopback, variable};
 use hyper::header::HeaderValue;
@@ -30,7 +32,7 @@ struct Endpoint {
 }
 
 impl Proxies {
-    /// Those in the environment of this process.
+    /// Reads the proxies from this process's environment.
     pub fn of_process() -> Self {
         Self::read(|name| std::env::var(name).ok())
     }
@@ -62,7 +64,7 @@ impl Proxies {
         matches!(&self.plain, Some(Ok(endpoint)) if endpoint.url.scheme() == "https")
     }
 
-    /// The same choices, for reqwest.
+    /// Expresses this choice of proxies as rules for reqwest.
     pub(super) fn rules(self: &Arc<Self>) -> impl Iterator<Item = reqwest::Proxy> {
         ["https", "http"].into_iter().filter_map(|scheme| {
             let Some(Ok(Endpoint { url: proxy, login, .. })) = self.for_scheme(scheme).cloned() else { return None };
@@ -104,7 +106,8 @@ impl Endpoint {
     }
 }
 
-/// Clouds serve a machine its credentials at such a host. A proxy would see them, or fetch those of its own machine.
+/// Returns whether a host is link-local or a cloud's metadata service, where a machine gets its credentials. Such a
+/// host must be reached directly: a proxy would see the credentials, or fetch those of its own machine.
 fn is_link_local(host: &str) -> bool {
     let is_amazons = |ip: Ipv6Addr| ip.segments()[..2] == [0xfd00, 0xec2];
     match host.trim_matches(['[', ']']).parse() {

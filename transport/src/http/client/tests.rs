@@ -1,4 +1,6 @@
-//! Which proxy is chosen, and what a proxy or a server gets to see. Names under `.example` are never resolved: only the proxy is dialled.
+//! These tests check which proxy is chosen, and what a proxy or a server gets to see.
+//!
+//! Names under `.example` are never resolved, because only the proxy is dialled.
 
 use super::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

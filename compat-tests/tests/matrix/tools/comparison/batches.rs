@@ -1,4 +1,4 @@
-//! Batches that no library writes, on topics that check different things.
+//! Compares the answers to batches that no client library would write, on topics with different checks.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

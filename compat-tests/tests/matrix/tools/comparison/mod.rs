@@ -1,7 +1,7 @@
-//! The same requests go to Apache Kafka and to Waybill, and the answers are compared.
+//! Sends the same requests to Apache Kafka and to Waybill, and compares the answers.
 //!
-//! Values are generated from a seed. `WAYBILL_SEED` chooses another, and `WAYBILL_KAFKA_JARS` the folder of another Kafka. Each
-//! difference that is allowed here stands in `docs/reference/clients.md`.
+//! Values are generated from a seed. `WAYBILL_SEED` chooses another seed, and `WAYBILL_KAFKA_JARS` names the folder of
+//! another Kafka. Every difference that is allowed here is documented in `docs/reference/clients.md`.
 
 mod batches;
 mod patterns;

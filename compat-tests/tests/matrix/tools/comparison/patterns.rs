@@ -1,4 +1,6 @@
-//! Regular expressions, as filters of transactional ids. Subscriptions take the same, but Kafka resolves those only now and then.
+//! Compares regular expressions, by using them as filters of transactional ids.
+//!
+//! Subscriptions accept the same expressions, but Kafka resolves those only periodically.
 
 use kafka_protocol::messages::{
     FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest, TransactionalId,

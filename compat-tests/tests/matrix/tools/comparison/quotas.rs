@@ -1,4 +1,4 @@
-//! Every quota, for every kind of entity.
+//! Compares every quota, for every kind of entity.
 
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;

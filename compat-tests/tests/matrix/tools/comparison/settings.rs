@@ -1,4 +1,4 @@
-//! Every setting of a topic, with generated values.
+//! Compares every setting of a topic, with generated values.
 
 use kafka_protocol::messages::alter_configs_request as replacing;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

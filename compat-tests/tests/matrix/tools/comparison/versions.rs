@@ -1,4 +1,4 @@
-//! The versions that both advertise, and what the newest ones have added.
+//! Compares the API versions that both brokers advertise, and the features that the newest versions add.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Proposals and envelopes that no backup may accept.
+//! Makes a faulty node send proposals and envelopes that no backup may accept.
 
 use super::{Attacker, Sent};
 use crate::message::{Message, PrePrepare};

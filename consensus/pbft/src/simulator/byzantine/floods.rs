@@ -1,4 +1,4 @@
-//! Floods of every kind of message, and unsolicited views.
+//! Makes a faulty node flood its peers with every kind of message, and with unsolicited views.
 
 use super::{Attacker, Sent};
 use crate::message::{Fetch, Message, Status, ViewChange};

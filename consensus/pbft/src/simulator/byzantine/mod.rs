@@ -1,17 +1,17 @@
-//! How a faulty node tampers with its replica's messages. It only has its own key and, if it colludes, its
+//! Makes a faulty node tamper with its replica's messages. The node only has its own key and, if it colludes, its
 //! accomplice's.
 //!
 //! A faulty node runs an ordinary replica. Its behaviours form a chain between that replica and the network: each takes
-//! a message for one peer and returns what is sent instead. So every attack tracks the protocol's current views,
+//! a message for one peer and returns what is sent instead. Every attack therefore tracks the protocol's current views,
 //! sequences and digests, and mostly has valid signatures.
 //!
 //! | module | attacks |
 //! |---|---|
 //! | `normal` | on proposals and votes: equivocation, holes, sequences out of bounds, delays |
 //! | `bodies` | proposals and envelopes that no backup may accept |
-//! | `views` | on view changes and new views: what they leave out, mix, or show to some only |
-//! | `floods` | much of everything |
-//! | `mutations` | any message, one field of it changed, and signed again where it can be |
+//! | `views` | on view changes and new views: omitting or mixing their parts, or showing them only to some replicas |
+//! | `floods` | large numbers of every kind of message |
+//! | `mutations` | any message with one field changed, signed again where that is possible |
 //!
 //! Two more behaviours do not involve messages, and are implemented with the nodes: a *twin* is two replicas with one
 //! key, and an *amnesiac* restarts from an old copy of its disk.

@@ -1,4 +1,4 @@
-//! Any message with one field changed, and old messages again.
+//! Makes a faulty node change one field of any message, or replay old messages.
 
 use super::{Attacker, Sent};
 use crate::io::Signatures;

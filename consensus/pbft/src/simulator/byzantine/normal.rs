@@ -1,4 +1,4 @@
-//! Attacks on proposals and votes.
+//! Makes a faulty node attack the normal case, by tampering with proposals and votes.
 
 use super::{Attacker, Sent};
 use crate::message::{CheckpointVote, Commit, Message, PrePrepare, Prepare};

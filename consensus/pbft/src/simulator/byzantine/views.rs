@@ -1,4 +1,4 @@
-//! Attacks on view changes and new views.
+//! Makes a faulty node tamper with view changes and new views.
 
 use super::{Attacker, Sent};
 use crate::log::Content;

@@ -1,5 +1,5 @@
-//! Random runs of four replicas: messages arrive in any order, more than once or never, disks are slow, nodes crash and come
-//! back, time jumps, and one node is faulty.
+//! Generates random runs of four replicas, of which one is faulty. Messages arrive in any order, more than once or
+//! never, disks are slow, nodes crash and come back, and time jumps.
 
 use crate::io::Input;
 use crate::message::{

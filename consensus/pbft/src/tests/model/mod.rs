@@ -1,14 +1,15 @@
-//! A model of the view change that is small enough to explore exhaustively: four replicas of which one is faulty, three
-//! views, one sequence. Seeds and scripts show that some runs are safe. The model shows that all are, within these
-//! bounds, and that each rule is necessary.
+//! Models the view change at a size that can be explored exhaustively: four replicas of which one is faulty, three
+//! views, one sequence. Seeds and scripts show that some runs are safe. The model shows that all runs within these
+//! bounds are safe, and that each rule is necessary.
 //!
 //! # What is checked
 //! - **Agreement**: no two values are committed at the sequence, in whatever views.
 //! - No view has prepared certificates of two values.
-//! - Each value can be committed in each view (else the model would prove nothing).
+//! - Each value can be committed in each view (otherwise the model would prove nothing).
 //! - Breaking any one of nine rules lets two values be committed, and the shortest path to that is known.
 //!
-//! The faulty replica is each of the four in turn: primary of view 0, 1 or 2, or of none. 3,499,868 states in all.
+//! Each of the four replicas takes a turn as the faulty one, so it is the primary of view 0, 1 or 2, or of none. There
+//! are 3,499,868 states in all.
 //!
 //! # What the faulty replica may do
 //! It can send anything that its key can sign, at any time: any proposal in its view, to any replica; prepares and
@@ -17,12 +18,13 @@
 //! where its opening leaves the sequence free.
 //!
 //! # What the network may do
-//! It can drop, duplicate, delay and reorder: any message ever sent can arrive at any later time, or never. So a state
-//! holds no messages; they follow from what the correct replicas have sent ([`state`]). Timers can expire at any time:
-//! a correct replica may request any later view at any moment, without the quorum of wishes that the core waits for.
+//! It can drop, duplicate, delay and reorder: any message ever sent can arrive at any later time, or never. A state
+//! therefore holds no messages; they follow from what the correct replicas have sent ([`state`]). Timers can expire at
+//! any time: a correct replica may request any later view at any moment, without the quorum of wishes that the core
+//! waits for.
 //!
 //! # What is shared with the core
-//! The quorum size, the primary of each view, and a new view's proposals
+//! The model uses the core's quorum size, its primary of each view, and its choice of a new view's proposals
 //! ([`new_view::choose`](crate::new_view::choose)). [`correspondence`] compares certificates and openings with the
 //! core's signature checks. The rest (when a correct replica accepts, commits and requests a view) is restated in
 //! [`rules`], in forty lines. [`refinement`] compares it with real replicas in random runs ([`chaos`]) with crashes and
@@ -43,9 +45,9 @@
 //!   B: every step of that run is still a step of the model, and both A and B are committed.
 //!
 //! # What is not covered
-//! More than three views, seven replicas, checkpoints within the bounds (the low watermark is fixed), crashes and the
-//! journal, state transfer, epochs and liveness. The journal makes a restart equivalent to a long pause, which
-//! `recovery`, the scripts and the simulator test.
+//! The model does not cover more than three views, seven replicas, checkpoints within the bounds (the low watermark is
+//! fixed), crashes and the journal, state transfer, epochs or liveness. The journal makes a restart equivalent to a
+//! long pause, which `recovery`, the scripts and the simulator test.
 //!
 //! We do not use a library (`stateright` has twelve direct dependencies, including a web server): a state is one
 //! number, and exploring all of them takes forty lines.

@@ -1,4 +1,4 @@
-//! The model's transitions. The quorum size and an opening's proposals come from the core.
+//! Defines the model's transitions. The quorum size and an opening's proposals come from the core.
 
 use super::state::{Certified, REPLICAS, Replica, State, VIEWS, Value, correct};
 use crate::config::Config;

@@ -1,4 +1,5 @@
-//! One state of the model: what each correct replica has said about one sequence. All that is under way follows from it.
+//! Defines one state of the model, which records what each correct replica has sent about one sequence. The messages in
+//! flight follow from that.
 
 use crate::{ReplicaIndex, View};
 use alloc::format;

@@ -1,4 +1,4 @@
-//! The difference of two texts, line by line.
+//! Compares two texts line by line, to show how a script's run differs from its recording.
 
 use alloc::string::String;
 use alloc::vec;

@@ -1,5 +1,5 @@
-//! Golden scripts: the protocol's hard cases in readable form. Each `.txt` file in this directory is a list of
-//! commands. Each is followed by its effects, indented, one line per transition.
+//! Runs the golden scripts, which show the protocol's hard cases in readable form. Each `.txt` file in this directory
+//! is a list of commands. Each command is followed by its effects, indented, one line per transition.
 //!
 //! A script whose run differs from the recording fails and shows the difference. If the difference is intended, run
 //! `WAYBILL_PBFT_RECORD=1 cargo test -p waybill-pbft --lib scripts` and review `git diff`.
@@ -10,28 +10,28 @@
 //! # Commands
 //! | command | does |
 //! |---|---|
-//! | `cluster 4 [interval 8] [status 4000]` | begins anew: so many replicas, s2 executed and stable, in view 0. The primary of view v is v mod n. Replicas that wait repeat themselves every 250 ms, or as said |
+//! | `cluster 4 [interval 8] [status 4000]` | starts a new cluster of this many replicas, in view 0, with s2 executed and stable. The primary of view v is v mod n. Waiting replicas resend their status every 250 ms, or at the given interval |
 //! | `submit 1 2` | the shells of these nodes submit an envelope each |
-//! | `deliver` | everything under way arrives, and all that follows from it |
-//! | `deliver 1 -> * PREPARE s3` | only what matches arrives; all else waits |
-//! | `lose`, `hold`, `allow` and a pattern | from now on such messages get lost, wait, arrive; the last rule that matches decides |
+//! | `deliver` | all messages in flight arrive, and so do all that they cause |
+//! | `deliver 1 -> * PREPARE s3` | only the matching messages arrive; the others wait |
+//! | `lose`, `hold`, `allow` and a pattern | from now on the matching messages are lost, wait or arrive; the last rule that matches decides |
 //! | `cut 1,2` | everything from and to these nodes gets lost |
-//! | `release`, `heal` | forgets all rules; and all ends learn that something may have been lost |
+//! | `release`, `heal` | both drop all rules; `heal` also tells every replica that messages may have been lost |
 //! | `pass 500 ms` | time passes; timers fire and messages arrive |
-//! | `disk 1 slow`, `write 1`, `persist 1` | its disk reports nothing any more; what it was given is written now; it is durable now |
-//! | `crash 1 [after 3 outputs] [keeping all]` | it stops, now or when it has performed so many more outputs. Its disk loses what it has not reported, or happens to keep it |
-//! | `stop 1` | its machine stops: what is not durable is gone, written or not |
-//! | `faulty 1` | from now on it says what is forged, and nothing else |
-//! | `restart 1` | it starts from its journal and its ledger; its links come back |
+//! | `disk 1 slow`, `write 1`, `persist 1` | the node's disk stops reporting; its pending records become written; they become durable |
+//! | `crash 1 [after 3 outputs] [keeping all]` | the node crashes, now or after this many more outputs. Its disk loses the records that it has not reported, unless it is `keeping all` |
+//! | `stop 1` | the node's machine stops: every record that is not durable is lost, even if it was written |
+//! | `faulty 1` | from now on the node sends only forged messages |
+//! | `restart 1` | the node starts from its journal and its ledger, and its links come back |
 //! | `body A = 1/0 flag` | names a body: the first envelope of node 1, and the checkpoint flag |
-//! | `forge 0 -> 1,2 PREPARE v0 s3 A` | a faulty node says something, signed with its own key |
-//! | `show only 1`, `hide STATUS,LOST`, `show all`, `show writes` | what is logged; lost messages are hidden by `LOST` |
-//! | `state` | where everyone is |
+//! | `forge 0 -> 1,2 PREPARE v0 s3 A` | a faulty node sends this message, signed with its own key |
+//! | `show only 1`, `hide STATUS,LOST`, `show all`, `show writes` | chooses what is logged; lost messages are hidden by `LOST` |
+//! | `state` | logs each replica's state |
 //!
 //! # Log
-//! `1 -> all PREPARE v0 s3 a3f1` is sent; unless a rule says otherwise it arrives. `{1/0 flag}` is a body's content, `null`
-//! the null request, `-- 400 ms` the time since the beginning, before what happened then. What a node writes to its
-//! journal is logged if its disk is slow, or after `show writes`.
+//! `1 -> all PREPARE v0 s3 a3f1` means that this message was sent; unless a rule says otherwise it arrives.
+//! `{1/0 flag}` is a body's content, and `null` is the null request. `-- 400 ms` gives the time since the start, for
+//! the lines that follow it. What a node writes to its journal is logged if its disk is slow, or after `show writes`.
 
 mod diff;
 mod forge;

@@ -1,4 +1,4 @@
-//! How messages, records and outputs are written in the scripts, and how patterns are read.
+//! Writes messages, records and outputs in the scripts' notation, and parses the scripts' patterns.
 
 use super::runner::Stuck;
 use crate::ReplicaIndex;

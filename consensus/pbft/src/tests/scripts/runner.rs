@@ -1,4 +1,4 @@
-//! Runs one script: each command against a cluster, and what happened as lines.
+//! Runs each command of a script against a cluster, and logs what happened as lines of text.
 
 use super::forge::{self, Bodies};
 use super::notation::{self, Pattern, fate, nodes, number};

@@ -1,4 +1,7 @@
-//! Asks each peer at each new contact which of our statements it keeps, and gives newer ones to peers in turn.
+//! Gives the statements of this node's history to its peers, and checks the ones that they keep.
+//!
+//! Whenever a link comes up, the node asks the peer which statement it has. Newer statements then go to the peers in
+//! turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +20,7 @@ use crate::node::ShownBy;
 use crate::node::network::roster::Network;
 use waybill_links::{CallError, Peers, Service};
 
-/// A reset that loses less than this can go unnoticed.
+/// The time between two rounds of announcements. A reset that loses less time than this can go unnoticed.
 const ROUND: Duration = Duration::from_secs(1);
 /// How many peers get a statement in one round, so that a hub's cost does not grow with its members.
 const TOLD_PER_ROUND: usize = 8;
@@ -34,9 +37,9 @@ pub struct Announcer {
 
 #[derive(Clone)]
 enum Known {
-    /// What it keeps, and when it was last called.
+    /// The statement that the peer keeps, and when the peer was last called.
     Keeps(Option<Statement>, Instant),
-    /// It runs a release up to 0.3.
+    /// The peer keeps no statements, because it runs release 0.3 or older.
     Unable,
 }
 
@@ -50,7 +53,8 @@ impl Announcer {
         self.new_contact.notify_one();
     }
 
-    /// Before the node signs anything: waits for most of the nodes that are likely to have its last statement, up to a limit.
+    /// Waits up to `limit` for answers from most of the nodes that are likely to have our last statement. This runs
+    /// before the node signs anything.
     pub async fn ask_at_start(&self, peers: &Peers, limit: Duration) {
         let roster = self.network.roster();
         let own = self.network.org();
@@ -65,7 +69,7 @@ impl Announcer {
                 }
             });
         }
-        // Those that are off are asked when they return.
+        // Peers that are offline now are asked when they return.
         let _ = timeout(limit, answers.take(TOLD_PER_ROUND.min(awaited.len() / 2 + 1)).count()).await;
     }
 
@@ -117,7 +121,8 @@ impl Announcer {
         join_all(calls).await;
     }
 
-    /// False if the peer does not answer. It then gets no statement until it does, so it delays no further round.
+    /// Exchanges statements with a peer, and returns false if it does not answer. Such a peer gets no statement until
+    /// it answers again, so it delays no further round.
     async fn exchange(&self, peers: &Peers, peer: NodeId, exchange: Exchange) -> bool {
         let known = match peers.call(peer, Service::History, exchange.to_bytes(), ANSWER_TIMEOUT).await {
             Ok(answer) => Codec::from_bytes(&answer).map_or(Known::Unable, |kept| Known::Keeps(kept, Instant::now())),

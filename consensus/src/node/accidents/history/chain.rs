@@ -1,18 +1,19 @@
-//! The hash chain of a node's history, and its signed statements.
+//! Defines the hash chain of a node's history, and its signed statements.
 //!
-//! A *run* is a stretch of the chain from one start, or from one jump of the clock. Its secret seed is a hash of the statement before it
-//! and of random bytes, so two instances that go on from one disk never make the same statement.
+//! A *run* is the part of the chain that begins at one start of the node, or at one jump of the clock. Its secret seed
+//! is a hash of the previous statement and of random bytes, so two instances that continue from the same disk never
+//! make the same statement.
 
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Digest, NetworkId, NodeId, Signature, codec_struct};
 
-/// Statements of older runs are taken for our own.
+/// The number of runs that the chain remembers. Statements of older runs are assumed to be our own.
 const RUNS_MAX: usize = 512;
 
-/// A node's word that its history has come this far. Only that node can tell anything from it.
+/// A node's signed claim that its history has reached this point. Only that node can interpret it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statement {
-    /// It counts the seconds that the node has run, and not its writes, which would reveal volumes.
+    /// Counts the seconds that the node has run. Counting its writes instead would reveal volumes.
     pub(super) number: u64,
     pub(super) hash: Digest,
     pub(super) signature: Signature,
@@ -21,14 +22,15 @@ codec_struct!(Statement { number, hash, signature });
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Chain {
-    /// Each with the number of its first statement, and its seed.
+    /// For each run, the number of its first statement and its seed.
     runs: Vec<(u64, Digest)>,
     newest: u64,
 }
 codec_struct!(Chain { runs, newest });
 
 impl Chain {
-    /// Replaces one that cannot be read, and takes all its statements for our own. Their numbers have grown more slowly than `now_ms`.
+    /// Replaces a chain that cannot be read, and accepts all of that chain's statements as our own. This works because
+    /// their numbers have grown more slowly than `now_ms`.
     pub fn forgotten(now_ms: u64) -> Self {
         Chain { runs: Vec::new(), newest: now_ms }
     }
@@ -59,7 +61,7 @@ impl Chain {
     }
 }
 
-/// What the node signs.
+/// The bytes that the node signs to make a statement.
 pub(super) fn preimage(signer: (NetworkId, NodeId), head: (u64, Digest)) -> Vec<u8> {
     [&b"waybill-history-statement-v1\0"[..], &(signer, head).to_bytes()].concat()
 }

@@ -1,4 +1,6 @@
-//! Keeps the newest statement of each peer. Only its author can judge it, so nothing is verified here.
+//! Stores the newest history statement of each peer.
+//!
+//! Only a statement's author can judge it, so nothing is verified here.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -17,11 +19,12 @@ use waybill_links::Service;
 
 const STORE_EVERY: Duration = Duration::from_secs(3);
 
-/// The request. The answer is the statement that the peer keeps afterwards.
+/// A request to exchange statements. The answer is the statement that the peer keeps afterwards.
 #[derive(Default)]
 pub struct Exchange {
     pub(super) newest: Option<Statement>,
-    /// What the caller has seen there, and found to be its own. Nothing else is replaced, so a copy cannot destroy the proof against it.
+    /// The statement that the caller has seen at the peer and recognised as its own. The peer replaces no other
+    /// statement, so a copy of a node cannot destroy the proof against it.
     pub(super) replaces: Option<Statement>,
 }
 codec_struct!(Exchange { newest, replaces });

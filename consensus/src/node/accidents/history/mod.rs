@@ -1,16 +1,16 @@
-//! Whether this node is its newest and only instance.
+//! Detects whether this node is the newest and only instance of itself.
 //!
 //! ```text
 //! the journal has grown -> it is synced -> the chain is stored -> a statement is signed -> peers and backups keep it
 //! next contact: they show it -> our current key has signed it, and our chain lacks it -> this node is a copy, and stops
 //! ```
-//! Nobody else can make such a statement, so no partner can stop a node.
+//! Only the node's own key can sign such a statement, so no partner can stop a node.
 //!
 //! | module | job |
 //! |---|---|
 //! | `chain` | the chain and its statements |
-//! | `announcing` | gives our statements to peers, and checks what they have kept |
-//! | `keeping` | keeps theirs |
+//! | `announcing` | gives our statements to peers, and checks which ones they have kept |
+//! | `keeping` | keeps the peers' statements |
 
 mod announcing;
 mod chain;
@@ -36,14 +36,14 @@ use chain::Chain;
 pub use chain::Statement;
 pub(crate) use keeping::{Exchange, PeerStatements};
 
-/// A node's own chain.
+/// The chain of this node's own history, from which it signs statements.
 pub struct History {
     file: SmallFile,
     network: NetworkId,
     identity: Arc<Identity>,
     journal: Arc<Journal>,
     ending: Ending,
-    /// As it is on the disk.
+    /// The chain as it is stored on disk.
     chain: Mutex<Chain>,
     run: AtomicU64,
     newest: tokio::sync::Mutex<Option<Newest>>,
@@ -82,7 +82,7 @@ impl History {
             None => {
                 let random: [u8; 16] =
                     generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?.expose();
-                // A snapshot with memory may repeat random numbers.
+                // Add the time, because a process that is resumed from a memory snapshot may repeat random numbers.
                 chain.begin_run(&[&random[..], &crate::wall_ms().to_be_bytes()].concat());
             }
         }
@@ -99,7 +99,7 @@ impl History {
         Ok(statement)
     }
 
-    /// Whether another instance of this node has made a statement.
+    /// Whether this statement was made by another instance of this node.
     pub fn is_of_another_instance(&self, statement: &Statement) -> bool {
         let head = (statement.number, statement.hash);
         !self.chain.lock().contains(head)
@@ -118,7 +118,7 @@ impl History {
         }
     }
 
-    /// Changes whenever the process may have been resumed from a snapshot.
+    /// A counter that changes whenever the process may have been resumed from a snapshot.
     pub fn run(&self) -> u64 {
         self.run.load(Ordering::Relaxed)
     }

@@ -1,4 +1,6 @@
-//! Decides whether the node's clock is in doubt. It has neither a clock nor I/O of its own.
+//! Decides whether the node's clock is in doubt.
+//!
+//! The logic has neither a clock nor I/O of its own.
 
 use std::fmt;
 
@@ -6,21 +8,21 @@ use waybill_types::calendar::utc;
 use waybill_types::codec_struct;
 
 const HOUR_MS: u64 = 3_600_000;
-/// From a stop of this length on, a node cannot tell it from a clock that is ahead.
+/// A node cannot tell a stop of at least this length from a clock that is ahead.
 const LONG_STOP_MS: u64 = 6 * HOUR_MS;
 /// A smaller step of the clock is an ordinary correction.
 pub(super) const JUMP_MS: u64 = 60_000;
-/// For how many days of running a doubt lasts at most.
+/// The longest that a doubt lasts, in days for which the node has run.
 pub const DOUBT_DAYS_MAX: u64 = 7;
 
 /// Why a node doubts its clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// It was last sure of its clock at this much earlier time.
+    /// The node was last sure of its clock at this time, which is long ago.
     LongStop(u64),
-    /// It was last sure of its clock at this later time.
+    /// The node was last sure of its clock at this time, which is later than the clock's.
     WentBack(u64),
-    /// The machine's clock has jumped while it ran.
+    /// The machine's clock has jumped while the node ran.
     Jump,
     /// Most organisations of the core have another time.
     Core,
@@ -62,7 +64,8 @@ pub(super) struct Judge {
     pub record: Record,
     pub doubt: Option<Doubt>,
     looked_ms: u64,
-    /// Whether the core's present disagreement has been overruled. Otherwise it could postpone our retention for ever.
+    /// Whether the core's present disagreement has been overruled. Without this, the core could postpone our retention
+    /// for ever.
     overrules_core: bool,
 }
 

@@ -1,7 +1,8 @@
-//! Whether the node's clock is good enough for what cannot be undone.
+//! Decides whether the node's clock can be trusted for actions that cannot be undone.
 //!
-//! A doubt comes from a jump of the clock, from a long stop, or from most of the core. It ends when others agree with the clock, on an
-//! operator's word, or after [`DOUBT_DAYS_MAX`]. Meanwhile nothing is removed by age, and access ends by the latest time that may be true.
+//! The clock falls into doubt when it jumps, after a long stop, or when most of the core disagrees with it. The doubt
+//! ends when others agree with the clock, when an operator confirms it, or after [`DOUBT_DAYS_MAX`]. While it lasts,
+//! nothing is removed by age, and access expires by the latest time that may be true.
 
 mod judge;
 
@@ -25,13 +26,13 @@ pub use judge::{DOUBT_DAYS_MAX, Doubt};
 use judge::{JUMP_MS, Judge, Seen};
 use waybill_links::Peers;
 
-/// A clock that is further off is wrong. Replicas refuse each other's blocks from 60 s on, which two clocks reach that are off by
-/// this much in opposite directions.
+/// The largest offset that a correct clock may have. Replicas refuse each other's blocks from a difference of 60 s on,
+/// which two clocks reach if each is off by this much in opposite directions.
 pub const CLOCK_OFFSET_MS_MAX: u64 = 30_000;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long after a start the core has to contradict the clock, before anything is removed.
 const FIRST_PINGS_WITHIN: Duration = Duration::from_secs(3);
-/// A crash makes a stop look this much longer.
+/// How often the time is stored. After a crash, a stop can look longer than it was by up to this much.
 const STORE_EVERY: Duration = Duration::from_secs(3600);
 
 /// The node's time, for decisions that depend on its being right.
@@ -44,7 +45,7 @@ pub struct Time {
     behind_ms: AtomicU64,
 }
 
-/// What [`Time`] is kept current from.
+/// The task that keeps [`Time`] up to date, with the parts that it needs.
 #[derive(Clone)]
 pub(crate) struct Watch {
     pub time: Arc<Time>,
@@ -56,7 +57,7 @@ pub(crate) struct Watch {
 }
 
 impl Time {
-    /// A new node has nothing to lose, and need not wait for the core's clocks.
+    /// Loads the stored time. A new node has nothing to lose, so it need not wait to compare the core's clocks.
     pub(crate) fn open(dir: &Path, clock: Clock, is_new: bool) -> Self {
         let file = SmallFile::new(dir.join("time"));
         let judge = Judge::start(file.load(), clock.now_ms());
@@ -75,7 +76,7 @@ impl Time {
         self.certain_ms().unwrap_or(0)
     }
 
-    /// The latest time that may be true, by which access ends.
+    /// The latest time that may be true. The expiry of access is judged by this time.
     pub fn latest_ms(&self) -> u64 {
         self.clock.now_ms() + self.behind_ms.load(Ordering::Relaxed)
     }
@@ -92,7 +93,7 @@ impl Time {
         }
     }
 
-    /// Ends a doubt on an operator's word.
+    /// Ends a doubt because an operator has confirmed the clock.
     pub async fn confirm(&self) {
         self.judge.lock().confirm(self.clock.now_ms());
         self.store().await;
@@ -129,7 +130,7 @@ impl Watch {
             let has_jumped = skew_ms.abs_diff(known_skew_ms) > JUMP_MS;
             let mut offsets = self.offsets(has_jumped || time.certain_ms().is_none());
             let core_disagrees = self.core_disagrees(&offsets);
-            // Our own nodes are likely to have their time from the same source.
+            // Ignore our own nodes, because they probably take their time from the same source.
             offsets.remove(self.network.org());
             let others_agree = agree_with(0, &offsets);
             if !others_agree && started.elapsed() < FIRST_PINGS_WITHIN {
@@ -150,8 +151,8 @@ impl Watch {
         }
     }
 
-    /// One clock minus ours for each organisation of the core that responds, and for our own other nodes. Members count only for a
-    /// node that is alone in the core, and only to end a doubt.
+    /// The offset from our clock, for each organisation of the core that responds and for our own other nodes. Members
+    /// count only for a node that is alone in the core, and only to end a doubt.
     fn offsets(&self, is_in_doubt: bool) -> BTreeMap<OrgId, i64> {
         let roster = self.network.roster();
         let own = self.network.org();

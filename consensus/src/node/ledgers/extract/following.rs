@@ -22,9 +22,9 @@ use waybill_types::codec::DecodeError;
 use waybill_types::{Codec, LedgerId, NodeId, OrgId, Signature, Takeover};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a question that has brought nothing doubles from the first to the second.
+/// The shortest and the longest pause after a failed request. The pause doubles with each failure.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(5));
-/// Others can make this node ask for the newest checkpoint, so it does not do that more often.
+/// The minimum time between requests for the newest checkpoint. It is needed because others can trigger these requests.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(100);
 /// How many leaves one call asks for.
 const LEAVES_PER_CALL: usize = 1024;
@@ -43,7 +43,7 @@ pub(crate) struct Follower {
     pub diverged: Arc<Mutex<BTreeMap<LedgerId, Diverged>>>,
 }
 
-/// Why a question has not changed the extract.
+/// Why a request has not changed the extract.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error(transparent)]
@@ -71,7 +71,8 @@ impl Follower {
         }
     }
 
-    /// The organisations of the core. None while this node is in it, or still orders the system ledger.
+    /// The organisations of the core that this node follows. The list is empty while this node is in the core, or is
+    /// still a replica of the system ledger.
     fn sources(&self) -> Vec<OrgId> {
         let network = &self.network;
         let roster = self.network.roster();
@@ -81,7 +82,7 @@ impl Follower {
         roster.core().filter(|org| follows && *org != network.org()).cloned().collect()
     }
 
-    /// Keeps a question open at one of an organisation's nodes.
+    /// Keeps a `Listing` call open at one of an organisation's nodes.
     async fn follow(&self, org: &OrgId) {
         let mut connected = self.connected.clone();
         let mut pause = PAUSES.0;
@@ -103,7 +104,7 @@ impl Follower {
             pause = match failure {
                 _ if began.elapsed() >= RENEW_EVERY => PAUSES.0,
                 Failure::Listing(ExtractError::Overtaken) => PAUSES.0,
-                // Its release has no such call.
+                // The peer runs a release that does not have this call.
                 Failure::Call(CallError::Refused) if !self.network.system().hides_members() => UNHIDDEN_WAIT,
                 _ => PAUSES.1.min(2 * pause),
             };

@@ -1,19 +1,20 @@
-//! How a hidden member follows the system ledger, and changes it, without a replica.
+//! Lets a hidden member follow and change the system ledger without a replica.
 //!
 //! | service | request | answer |
 //! |---|---|---|
 //! | `Listing` | a `ListingWanted`, and whether to wait for news | a `Listing`, and the node's signature that it is complete |
-//! | `Leaves` | indices | the proofs of the first of them |
+//! | `Leaves` | indices of leaves | the proofs of as many of these leaves as fit, from the first on |
 //! | `Complete` | the size of a tree | the node's signature that the caller's list for that tree is complete |
 //!
-//! Each member of any network keeps one `Listing` open at each organisation of the core. So it hears of a change at once, whichever
-//! of them withholds it, and of the decision to hide members even if it was away then.
+//! Each member of any network keeps one `Listing` call open at each organisation of the core. It therefore learns of a
+//! change at once even if one of them withholds it, and learns of the decision to hide members even if it was away at
+//! the time.
 //!
 //! | module | job |
 //! |---|---|
 //! | `serving` | answers these calls, in the core |
 //! | `following` | keeps the member's extract up to date |
-//! | `submitting` | has its changes ordered, and finds their outcomes in the extract |
+//! | `submitting` | submits the member's changes, and finds their outcomes in the extract |
 
 mod following;
 mod serving;
@@ -31,9 +32,10 @@ use tokio::sync::oneshot;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Height, LedgerEntry, LedgerId, Membership};
 
-/// How long the core keeps a question open without news. The answer then renews its word that nothing is left out.
+/// How long the core keeps a `Listing` call open without news. The answer then renews its assurance that nothing is
+/// left out.
 const RENEW_EVERY: Duration = Duration::from_secs(30);
-/// The same while the network does not hide its members.
+/// How long the core keeps a `Listing` call open while the network does not hide its members.
 const UNHIDDEN_WAIT: Duration = Duration::from_secs(600);
 
 impl Node {
@@ -66,7 +68,8 @@ impl Node {
         (progress.executed > 0 && !progress.halted).then_some(progress.stable)
     }
 
-    /// Has a hidden member ask the core for its newest checkpoint. Otherwise it hears only of those that concern it.
+    /// Makes a hidden member ask the core for its newest checkpoint. Without this, the member learns only of
+    /// checkpoints that concern it.
     pub fn renew_extract(&self) {
         self.0.network.renew_extract();
     }

@@ -1,4 +1,4 @@
-//! Answers hidden members' questions about the system ledger.
+//! Answers hidden members' requests for their extracts of the system ledger. It runs on the nodes of the core.
 
 use super::{RENEW_EVERY, UNHIDDEN_WAIT};
 use crate::node::network::roster::Network;
@@ -16,7 +16,7 @@ use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Certificate, Codec, LedgerId, OrgId, Signature};
 
-/// How long a signature waits for blocks that another node of the core has already.
+/// How long a request for a signature waits for blocks that another node of the core already has.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
 
 pub(crate) fn register(services: &Services, network: &Arc<Network>, identity: &Arc<Identity>, findings: &Findings) {
@@ -77,7 +77,8 @@ impl Serving {
         Some(self.sign(&statement)?.to_bytes())
     }
 
-    /// `None` unless the network hides its members.
+    /// Reads the global ledger on a blocking thread. Returns `None` if that fails, or if the network does not hide its
+    /// members.
     async fn read<T: Send + 'static, E: Display + Send + 'static>(
         &self,
         read: impl FnOnce(&GlobalLedger) -> Result<T, E> + Send + 'static,

@@ -1,7 +1,7 @@
-//! Has a hidden member's changes of the system ledger ordered, one at a time.
+//! Submits a hidden member's changes to the replicas of the system ledger, one at a time.
 //!
-//! Each goes to the replicas in an envelope of its own incarnation, so it needs no number from them. Its leaf concerns its author, so
-//! the extract brings the outcome with a proof.
+//! Each change travels in an envelope with a new incarnation, so the member needs no envelope number from the replicas.
+//! The change's leaf concerns its author, so the outcome arrives in the extract, with a proof.
 
 use crate::node::network::roster::Network;
 use crate::replica::{ENTRY_BYTES_MAX, Executed, Submission, SubmitError};
@@ -15,7 +15,8 @@ use waybill_pbft::message::Message;
 use waybill_types::{Codec, Envelope, LedgerEntry};
 
 const QUEUED_MAX: usize = 256;
-/// The pause between two attempts doubles from the first to the second. A new node is admitted a moment after it has joined.
+/// The shortest and the longest pause between two attempts; the pause doubles each time. Retries are needed because a
+/// new node is only admitted a moment after it has joined.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
 /// For how long a change is repeated although nobody waits for its outcome.
 const UNAWAITED_FOR: Duration = Duration::from_secs(20);

@@ -1,6 +1,7 @@
-//! Finds the offsets that a fork puts in doubt: all after the last block that both histories share.
+//! Finds the offsets that a fork puts in doubt: all offsets after the last block that both histories share.
 //!
-//! The other history's headers come from other nodes. Each must link to a signed checkpoint, so nobody can make the doubt look smaller.
+//! The other history's headers come from other nodes. Each header must link to a signed checkpoint, so nobody can make
+//! the doubtful range look smaller than it is.
 
 use super::Context;
 use super::wire::Stretch;
@@ -8,10 +9,11 @@ use waybill_ledger::fork::Fork;
 use waybill_links::Service;
 use waybill_types::{Checkpoint, NodeId, Offset};
 
-/// How many answers are asked of one node, which is half a million blocks.
+/// The most requests that go to one node. Together they cover half a million blocks.
 const STRETCHES_MAX: usize = 1024;
 
-/// The offsets in words. If none of the `sources` shows where the histories part, all are in doubt.
+/// Describes the doubtful offsets for a message. If none of the `sources` shows where the histories diverge, all
+/// offsets are in doubt.
 pub(super) async fn offsets(context: &Context, fork: &Fork, sources: &[NodeId]) -> String {
     let earlier = &fork.earlier.checkpoint;
     let later = &fork.later.checkpoint;

@@ -1,7 +1,10 @@
-//! Looks into certificates that do not fit our copy of a ledger. If they prove a fork, this node keeps the proof, raises an alert, stops
-//! its replica, and tells the topic's other parties, which do the same.
+//! Investigates certificates that do not fit our copy of a ledger.
 //!
-//! Each proof is a file, so the replica stops again after a restart, until the ledger has a later epoch or an operator removes the file.
+//! If they prove a fork, this node keeps the proof, raises an alert and stops its replica. It also tells the topic's
+//! other parties, which react in the same way.
+//!
+//! Each proof is stored in a file, so the replica stops again after a restart, until the ledger has a later epoch or an
+//! operator removes the file.
 
 use super::wire::Stretch;
 use super::{Context, ROUND, doubt, registered};
@@ -22,7 +25,7 @@ use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Certificate, Checkpoint, Codec, Epoch, Height, LedgerId, NodeId};
 
-/// How many proofs can wait for the next round. Whoever has sent a further one sends it again.
+/// How many proofs can wait for the next round. Further proofs are refused, and their senders try again.
 const REPORTED_MAX: usize = 16;
 /// An answer has this many headers below the height that was asked for.
 const HEADERS_BELOW: Height = 512;
@@ -39,7 +42,7 @@ struct Known {
     epoch: Epoch,
     /// Why the replica stops.
     reason: String,
-    /// The nodes that have taken the proof since we started.
+    /// The nodes that have accepted the proof since this node started.
     told: BTreeSet<NodeId>,
 }
 
@@ -76,7 +79,7 @@ impl Forks {
         read(&self.dir.join(ledger.to_string())).map(|(fork, _)| fork)
     }
 
-    /// Takes a proof for the next round. False if it is none, or there is no room.
+    /// Queues a proof for the next round. Returns false if it does not prove a fork, or if the queue is full.
     pub fn report(&self, fork: Fork, by: NodeId) -> bool {
         let Checkpoint { ledger, epoch, .. } = fork.earlier.checkpoint;
         if self.has(ledger, epoch) {
@@ -122,7 +125,7 @@ impl Forks {
             self.report(fork, self.context.network.me());
             return;
         }
-        // Our own headers do not reach from one certificate to the other. Those of the replicas may.
+        // Our own headers do not reach from one certificate to the other, but the replicas' headers may.
         let newest = self.context.in_history(ledger, |ours| ours.newest_certificate());
         for earlier in [certificate].into_iter().chain(newest) {
             for node in &replicas {
@@ -204,7 +207,8 @@ impl Forks {
         }
     }
 
-    /// Every node of the network gets a registered ledger's headers anyway.
+    /// Answers a request for headers. Any node may ask about a registered ledger, because every node of the network
+    /// gets its headers anyway.
     fn headers(&self, from: &Peer, request: &Bytes) -> Option<Bytes> {
         let (ledger, height) = <(LedgerId, Height)>::from_bytes(request).ok()?;
         if from.org != *self.context.network.org() {

@@ -1,14 +1,16 @@
-//! What keeps an organisation honest that orders a ledger alone. Nothing waits for any of it.
+//! Keeps an organisation honest when it sequences a ledger alone.
+//!
+//! These jobs run in the background, and sequencing never waits for them.
 //!
 //! | module | job |
 //! |---|---|
-//! | `offering` | as the orderer: has its checkpoints countersigned, and hands the countersignatures to the topic's parties |
-//! | `witness` | as another organisation: countersigns what extends all that it has signed before |
-//! | `forks`, `doubt` | proves that two histories were signed, and stops the partition; finds where they part |
-//! | `unordered` | notices that the orderer leaves out our entries |
+//! | `offering` | as the sequencer: asks witnesses to countersign its checkpoints, and hands the countersignatures to the topic's parties |
+//! | `witness` | as another organisation: countersigns a checkpoint if it extends all that the witness has signed before |
+//! | `forks`, `doubt` | proves that two histories were signed, and stops the partition; finds where they diverge |
+//! | `unordered` | notices that the sequencer leaves out our entries |
 //! | `orphans`, `takeover` | follows a ledger whose replicas are lost to its successor; becomes that successor |
 //! | `time_step` | sets back the time of a ledger that has run ahead |
-//! | `wire` | the calls between them |
+//! | `wire` | the calls between these jobs |
 
 mod doubt;
 mod forks;
@@ -66,7 +68,7 @@ pub(crate) struct Oversight {
     context: Context,
     witness: Arc<Witness>,
     forks: Arc<Forks>,
-    /// Starts a round of countersigning before its time.
+    /// Starts a round of countersigning early.
     hurried: Arc<Notify>,
 }
 
@@ -86,7 +88,7 @@ impl Oversight {
         Oversight { context, witness, forks, hurried }
     }
 
-    /// Has the ledgers that this node leads countersigned now.
+    /// Starts a round of countersigning now, for the ledgers of which this node is the primary.
     pub fn hurry(&self) {
         self.hurried.notify_one();
     }
@@ -111,7 +113,7 @@ impl Oversight {
         if highest.as_ref().is_none_or(is_valid) { Ok(highest) } else { Err(CallError::Refused) }
     }
 
-    /// Whether one organisation orders a ledger alone, and a witness responds.
+    /// Whether one organisation sequences a ledger alone, and a witness responds.
     pub fn expects_countersignature(&self, ledger: LedgerId) -> bool {
         let context = &self.context;
         let system = self.context.network.system();
@@ -155,7 +157,7 @@ impl Context {
         replicas.members.iter().filter(|it| it.node == me || responding.contains(&it.node)).count() >= replicas.quorum()
     }
 
-    /// An answer that does not decode counts as a refusal.
+    /// Calls another node and decodes its answer. An answer that does not decode counts as a refusal.
     async fn call<T: Codec>(&self, to: NodeId, service: Service, request: &impl Codec) -> Result<T, CallError> {
         let answer = self.peers.call(to, service, request.to_bytes(), CALL_TIMEOUT).await?;
         T::from_bytes(&answer).map_err(|_| CallError::Refused)
@@ -167,12 +169,13 @@ impl Context {
         own.into_iter().chain(self.network.global().terms_of(ledger)).max_by_key(|terms| terms.later().len())
     }
 
-    /// The replicas that have signed a certificate, if it is a valid one of a topic's partition.
+    /// The replicas of the epoch that signed a certificate. `None` unless the certificate is valid and belongs to a
+    /// topic's partition.
     fn signers_of(&self, certificate: &Certificate) -> Option<Arc<Membership>> {
         self.certifiers_of(certificate).filter(|_| certificate.checkpoint.ledger != LedgerId::SYSTEM)
     }
 
-    /// The same for any ledger.
+    /// Like `signers_of`, but also accepts certificates of the system ledger.
     fn certifiers_of(&self, certificate: &Certificate) -> Option<Arc<Membership>> {
         let checkpoint = &certificate.checkpoint;
         let network = self.network.id();
@@ -192,7 +195,8 @@ impl Context {
         own.or_else(|| look(&self.network.global().view(ledger)))
     }
 
-    /// Whether we have another block at a certificate's height. If so, it is looked into as a fork.
+    /// Whether we have a different block at a certificate's height. If we do, the certificate is queued for
+    /// investigation as a possible fork.
     fn contradicts(&self, certificate: &Certificate) -> bool {
         let checkpoint = &certificate.checkpoint;
         let differs = |history: &dyn History| {

@@ -1,9 +1,10 @@
-//! Has the checkpoints countersigned of the ledgers that our organisation orders alone.
+//! Gets witnesses to countersign the checkpoints of ledgers that our organisation sequences alone.
 //!
 //! ```text
 //! each round, at the ledger's primary:  the newest certificate -> up to three witnesses -> the nodes of the topic's parties
 //! ```
-//! A round has one call to each node, for all ledgers. A ledger costs nothing once everybody who responds has its newest checkpoint.
+//! A round makes one call to each node, which covers all ledgers. A ledger costs nothing once every responding node has
+//! its newest checkpoint.
 
 use super::wire::{LEDGERS_PER_CALL_MAX, Offer, Verdict};
 use super::{Context, ROUND, registered};
@@ -22,9 +23,10 @@ use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Certificate, Checkpoint, Height, LedgerId, NodeId, OrgId};
 
-/// How many organisations are asked.
+/// The most organisations that are asked to countersign one ledger.
 const WITNESSES_MAX: usize = 3;
-/// For how many rounds a witness must be ahead of the only replica before that stops. Just after a start it may still be executing.
+/// For how many rounds a witness must be ahead of a ledger's only replica before that replica stops. Just after a
+/// start, the replica may still be executing its blocks.
 const ROUNDS_BEHIND_MAX: u32 = 3;
 
 /// Where the countersigning of one ledger stands.
@@ -35,7 +37,7 @@ struct Ledger {
     /// The newest checkpoint with countersignatures, and the nodes that have them all.
     newest: Option<Countersigned>,
     told: BTreeSet<NodeId>,
-    /// The last round that had room for it.
+    /// The last round that had room for this ledger.
     served_in: u64,
     rounds_behind: u32,
 }
@@ -44,7 +46,7 @@ struct Ledger {
 struct Turn {
     replica: ReplicaHandle,
     certificate: Certificate,
-    /// The witnesses that have yet to sign it.
+    /// The witnesses that have yet to sign the certificate.
     witnesses: Vec<NodeId>,
     /// The nodes that export receipts of the ledger.
     keepers: BTreeSet<NodeId>,
@@ -56,7 +58,7 @@ struct Offering {
     movements: Movements,
     /// The ledgers that had work to do in the last round.
     unsettled: Vec<LedgerId>,
-    /// The nodes from which witnesses and keepers were chosen then.
+    /// The responding nodes from which witnesses and keepers were chosen in the last round.
     responding: BTreeSet<NodeId>,
 }
 
@@ -78,7 +80,8 @@ pub(super) async fn drive((context, hurried): (Context, Arc<Notify>)) {
 }
 
 impl Offering {
-    /// The ledgers with work to do, those that have waited longest if there are too many.
+    /// Selects the ledgers that have work in this round. If there are too many, those that have waited longest come
+    /// first.
     fn turns(&mut self, round: u64) -> BTreeMap<LedgerId, Turn> {
         let network = self.context.network.clone();
         if !network.system().rules().know_countersignatures() || network.roster().organisations().nth(1).is_none() {
@@ -163,7 +166,8 @@ impl Offering {
             let mut offers: BTreeMap<NodeId, Vec<Offer>> = BTreeMap::new();
             for (witness, reader, certificate, signed) in wanted {
                 let prove = |(height, size)| Some((height, extension(&reader, size, &certificate.checkpoint)?));
-                // If what it signed last is cut off here, it can go on from what its global ledger has.
+                // If we have cut the block that the witness signed last, prove the extension from the checkpoint in the
+                // witness's global ledger instead.
                 let anchored = || {
                     let shared = global.certificate(reader.ledger(), global.shared_height(reader.ledger()));
                     shared
@@ -251,7 +255,8 @@ impl Offering {
     }
 }
 
-/// `None` if we lack the last leaf of the tree of `old_size`, for example because it is cut off.
+/// Builds the proof that `new` extends the tree of `old_size`. Returns `None` if we lack the last leaf of that tree,
+/// for example because it has been cut.
 fn extension(reader: &Reader, old_size: u64, new: &Checkpoint) -> Option<Extension> {
     let index = old_size.checked_sub(1)?;
     let proof = reader.leaf(index).and_then(|leaf| Ok(leaf.zip(reader.inclusion(index, new.tree_size)?)));
@@ -263,9 +268,11 @@ fn place(checkpoint: &Checkpoint) -> (Height, u64) {
     (checkpoint.height, checkpoint.tree_size)
 }
 
-/// One responding node each of some other organisations: readers, then writers, then those of the core in an order that varies by topic.
+/// Chooses a topic's witnesses: one responding node from each of a few other organisations. Readers come first, then
+/// writers, then organisations of the core in an order that varies by topic.
 ///
-/// With `is_core_first`, one of the core comes before all, so that a receipt has a witness which is no other member.
+/// With `is_core_first`, an organisation of the core comes before all others, so that a receipt has a witness that is
+/// not another member.
 pub(super) fn witnesses(
     topic: &Topic,
     roster: &Roster,

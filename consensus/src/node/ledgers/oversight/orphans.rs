@@ -1,9 +1,12 @@
-//! *Orphans*: ledgers of one organisation's replicas, so many of which it has dismissed that no quorum is left.
+//! Follows orphaned ledgers to their successors.
 //!
-//! Their replicas can announce nothing any more, so whoever keeps such a ledger asks the organisation's nodes until one has
-//! [taken it over](super::takeover). Each side then learns whether the takeover has left certified blocks out.
+//! An *orphan* is a ledger whose replicas all belong to one organisation, which has dismissed so many of them that no
+//! quorum is left. Those replicas can no longer announce anything, so every node that keeps such a ledger polls the
+//! organisation's nodes until one has [taken it over](super::takeover). Each side then learns whether the takeover has
+//! left certified blocks out.
 //!
-//! The same goes for the system ledger while its quorum does not respond. Any node of the core may have re-created it.
+//! The system ledger is treated in the same way while no quorum of its replicas responds. Any node of the core may have
+//! re-created it.
 
 use super::wire::{Enquiry, Standing};
 use super::{Context, ROUND};
@@ -23,14 +26,14 @@ use waybill_types::{Certificate, Codec, Epoch, Header, Height, LedgerId, Members
 
 /// How many ledgers are asked about concurrently.
 pub(super) const LEDGERS_AT_A_TIME: usize = 32;
-/// How many epochs a branch may have begun.
+/// How many of our newest epochs are checked for a takeover that ends them. A branch may have begun epochs of its own.
 const EPOCHS_ASKED_MAX: usize = 4;
 
-/// A ledger whose takeover this node cannot follow as it is. Our blocks after the last shared one are its *branch*. That is empty if
-/// the replica has only stopped for a fork.
+/// A ledger whose takeover this node cannot follow from its present state. Our blocks after the last shared one are its
+/// *branch*. The branch is empty if the replica has merely stopped because of a fork.
 #[derive(Clone, Debug)]
 pub struct Diverged {
-    /// The verified step.
+    /// The takeover, which has been verified.
     pub takeover: Takeover,
     /// The last block that the successor has too.
     pub shared: Height,
@@ -45,7 +48,8 @@ pub(super) fn among(context: &Context, replicas: Vec<ReplicaHandle>) -> Vec<(Rep
     let system = context.network.system();
     for replica in replicas {
         let lost = replica.reader.membership();
-        // Nobody else would believe a successor that our root has admitted after our removal, so receipts must not name one.
+        // A frozen topic is no orphan. Nobody else would trust a successor that our root admitted after our removal, so
+        // receipts must not name one.
         if replica.ledger != LedgerId::SYSTEM && roster.has_lost(&lost) && !system.is_frozen(replica.ledger.topic) {
             orphans.push((replica, lost));
         }
@@ -115,19 +119,21 @@ async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc
         if let Some(takeover) = takeover {
             return follow(context, node, &replica, takeover).await;
         }
-        // Our copy may only be so old that all its replicas have been replaced since. Of a private topic, no other ledger says so.
+        // Our copy may merely be so old that all its replicas have been replaced since. For a private topic, no other
+        // ledger would tell us that.
         if context.network.system().is_at_home(replica.ledger.topic) && height > replica.reader.executed_height() {
             replica.inbox.fetch_from(node);
         }
     }
 }
 
-/// A node's standing, with a takeover only if that is valid and new to us. It may end an epoch before our last.
+/// Asks a node how far it has the ledger. The result includes a takeover only if that is valid and new to us. The
+/// takeover may end an epoch earlier than our last.
 async fn takeover_at(context: &Context, node: NodeId, replica: &ReplicaHandle) -> Result<Standing, CallError> {
     let terms = replica.reader.terms();
     let mut epochs: Vec<_> = terms.iter().map(|term| term.membership.clone()).collect();
     let last = terms.current().membership.clone();
-    // A root must not reach back behind an epoch that other organisations have ordered.
+    // A root's takeover must not reach back past an epoch that other organisations have sequenced.
     let is_of_same_orderers =
         |earlier: &Membership| last.members.iter().all(|now| earlier.members.iter().any(|it| it.org == now.org));
     let mut height = 0;
@@ -153,7 +159,7 @@ async fn follow(context: &Context, node: NodeId, replica: &ReplicaHandle, takeov
     let ours = replica.reader.executed_height();
     let both_have = ours.min(takeover.last.height);
     let Ok(shared) = comparing::last_shared(&context.peers, node, &replica.reader, both_have).await else { return };
-    // The replica may have fetched the takeover meanwhile.
+    // The replica may have fetched the takeover while we compared histories.
     if replica.reader.terms().of(takeover.epoch).is_some_and(|term| *term.membership == takeover.membership()) {
         return;
     }
@@ -170,7 +176,7 @@ async fn follow(context: &Context, node: NodeId, replica: &ReplicaHandle, takeov
     context.diverged.lock().insert(replica.ledger, Diverged { takeover, shared, extract: None });
 }
 
-/// Asks a node how far it has a ledger, and tells it the same.
+/// Asks a node how far it has a ledger, and tells it how far we have it.
 pub(super) async fn ask(
     context: &Context,
     node: NodeId,
@@ -187,7 +193,8 @@ fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &E
         .get(*ledger)
         .filter(|replica| replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org))?;
     let takeover = takeover_of(context, *ledger, epoch.checked_add(1)?);
-    // Of later epochs we can verify only our own blocks, which are not a branch.
+    // Check only a certificate of the lost epoch. From later epochs we can verify only our own blocks, and those are
+    // not a branch.
     if let (Some(takeover), Some(theirs @ (_, certificate))) = (&takeover, reached)
         && certificate.checkpoint.epoch == *epoch
     {
@@ -206,7 +213,7 @@ fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &E
 pub(super) fn takeover_of(context: &Context, ledger: LedgerId, epoch: Epoch) -> Option<Takeover> {
     let view = context.network.global().view(ledger);
     let signed = view.leaf_of_epoch(epoch).and_then(|index| index.map_or(Ok(None), |index| view.signed_leaf(index)));
-    // Without it a witness signs nothing new, and a follower asks again.
+    // Returning `None` is safe: without the takeover, a witness signs nothing new, and a follower asks again.
     let signed = signed.or_log("a takeover is neither shown nor relied on")??;
     taken_over(&signed.leaf).cloned()
 }
@@ -241,7 +248,7 @@ fn reached(context: &Context, replica: &ReplicaHandle) -> Option<(Header, Certif
     Some((header_at(context, replica, certificate.checkpoint.height)?, certificate.as_ref().clone()))
 }
 
-/// The header of a block, also if the ledger is cut after it.
+/// The header of a block, even if the ledger has been cut at that block.
 pub(super) fn header_at(context: &Context, replica: &ReplicaHandle, height: Height) -> Option<Header> {
     const CONSEQUENCE: &str = "this node offers no copy of the ledger for a takeover";
     replica.reader.header(height).or_log(CONSEQUENCE)?.or_else(|| {

@@ -3,8 +3,9 @@
 //! ```text
 //! plan: ask parties and witnesses how far the ledger got -> fetch up to there -> the step -> the root signs it -> carry it out
 //! ```
-//! Each orphan has one possible successor, so that two operators cannot begin two histories. The system ledger has none by itself: it
-//! counts as lost while its quorum does not respond, and the roots choose the node of the core that re-creates it.
+//! Each orphan has exactly one possible successor, so that two operators cannot begin two histories. The system ledger
+//! has no predetermined successor. It counts as lost while no quorum of its replicas responds, and the roots choose the
+//! node of the core that re-creates it.
 
 use super::orphans::{self, LEDGERS_AT_A_TIME};
 use super::wire::{Enquiry, Standing};
@@ -23,52 +24,53 @@ use waybill_types::calendar::utc;
 use waybill_types::takeover::GAP;
 use waybill_types::{Height, LedgerId, Member, Membership, NetworkChange, NodeId, OrgId, Signature, Takeover};
 
-/// How long planning or carrying out may take in all. What was fetched meanwhile helps the next attempt.
+/// The total time that planning a takeover, or carrying it out, may take. Blocks that were fetched before a timeout
+/// help the next attempt.
 const LIMIT: Duration = Duration::from_secs(15);
 /// How long a node may fail to deliver blocks that it claims to have.
 const PATIENCE: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// An orphan of our organisation, with the step that its root is to sign.
+/// An orphan of our organisation, with the takeover that our root is to sign, or the obstacle to it.
 pub type Plan = (LedgerId, Result<Takeover, Obstacle>);
 
 /// Why a partition cannot be taken over, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    /// It is no orphan.
+    /// The partition is not an orphan.
     #[error("it has enough replicas: only one whose lost nodes are dismissed can be taken over")]
     NotLost,
     /// The system ledger is not lost.
     #[error("a quorum of the system ledger's replicas responds, so it does not need to be re-created")]
     HasQuorum,
-    /// Members do not order the system ledger.
+    /// This node is outside the core, and members do not sequence the system ledger.
     #[error("only a node of the core can re-create the system ledger")]
     NotCore,
-    /// This node is not its successor.
+    /// Another node is the partition's successor.
     #[error("node {0} is its successor: run the command against that node")]
     OtherSuccessor(NodeId),
-    /// Its rules do not know takeovers.
+    /// The ledger's rules predate takeovers.
     #[error("its replicas were lost before it followed rules 0.3: delete the topic, and create it again")]
     OldRules,
-    /// Its rules know neither a smaller gap nor an earlier time.
+    /// The ledger's rules allow a takeover to set neither a smaller gap nor an earlier time.
     #[error("a smaller gap or an earlier time needs rules 0.4, which it does not follow yet")]
     NoOptions,
-    /// Only a single replica can set its time back.
+    /// A ledger's time can be set back only by its sole replica.
     #[error("this node does not sequence it alone: move it here first")]
     NotAlone,
     /// A witness has signed a later time.
     #[error("a witness has countersigned it at {}, and its time cannot go below that", utc(*.0))]
     Countersigned(u64),
-    /// Nobody has a certified block of its last epoch's beginning.
+    /// No node has a certified block from the beginning of the ledger's last epoch.
     #[error("no node that answers has a certified copy of it: bring one back, or delete the topic and create it again")]
     NoCopy,
-    /// A party's node has not said how far it is.
+    /// A party's node has not reported its height.
     #[error("node {0} of {1} has not reported its latest block: wait for it, or use --without {1}")]
     Unanswered(NodeId, OrgId),
-    /// Another of our nodes has not.
+    /// Another node of our organisation has not reported its height.
     #[error("node {0} has not reported its latest block: start it, or dismiss it if it is lost too")]
     SiblingAway(NodeId),
-    /// A node has or has countersigned more than we could fetch.
+    /// A node holds, or has countersigned, more blocks than we could fetch.
     #[error("{0} knows of block {1}, and only {2} could be fetched: try again, or use --without {0} and lose the rest")]
     Behind(OrgId, Height, Height),
     /// All nodes have headers beyond what we could fetch.
@@ -77,10 +79,10 @@ pub enum Obstacle {
          topic and create it again"
     )]
     BehindNetwork(Height, Height),
-    /// The signature is not that of our root, or the step is for another node or epoch.
+    /// The takeover is not signed by our root, or is for another node or epoch.
     #[error("the step is not signed by this organisation's root, or is not the next of this partition")]
     NotSigned,
-    /// The replica has not carried it out.
+    /// The replica has not carried the takeover out in time.
     #[error("its replica is busy or has stopped, or has received more blocks since: try again")]
     NotCarriedOut,
 }
@@ -193,7 +195,8 @@ impl Oversight {
         })
     }
 
-    /// The heights that other organisations' nodes have countersigned. Only those that respond are asked, and none about a private topic.
+    /// The heights that other organisations' nodes have countersigned. Only responding nodes are asked, and no node is
+    /// asked about a private topic.
     async fn witnessed(&self, ledger: LedgerId) -> Vec<(NodeId, Option<Height>)> {
         let network = &self.context.network;
         let roster = network.roster();
@@ -209,7 +212,8 @@ impl Oversight {
     }
 }
 
-/// This node as the successor, and the lost replicas, if our copy of the ledger can be taken over as it is.
+/// Checks that our copy of the ledger can be taken over as it is. Returns this node as the successor, and the lost
+/// replicas.
 fn check(context: &Context, replica: &ReplicaHandle) -> Result<(Member, Arc<Membership>), Obstacle> {
     let terms = replica.reader.terms();
     let roster = context.network.roster();
@@ -230,8 +234,8 @@ fn check(context: &Context, replica: &ReplicaHandle) -> Result<(Member, Arc<Memb
     Ok((successor, lost.membership.clone()))
 }
 
-/// The successor is a replica that is left, since it may have blocks that nobody has certified. Otherwise it is the organisation's
-/// node with the lowest number.
+/// Checks that this node is the successor. A surviving replica is preferred, since it may have blocks that nobody has
+/// certified. Otherwise the successor is the organisation's node with the lowest number.
 fn check_successor(
     context: &Context,
     ledger: LedgerId,
@@ -253,8 +257,8 @@ fn check_successor(
     }
 }
 
-/// How far each other node that keeps the ledger says that it has it. Nobody gains by naming too high a block: it must then deliver it,
-/// or be named as left out.
+/// Asks each other node that keeps the ledger for its height. A node gains nothing by claiming too much: it must then
+/// deliver the blocks, or be named as left out.
 async fn copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -> BTreeMap<NodeId, Option<Height>> {
     let roster = context.network.roster();
     let responding = context.responding();
@@ -284,7 +288,7 @@ async fn former_copies(context: &Context, replica: &ReplicaHandle, lost: &Member
     join_all(calls).await.into_iter().flatten().collect()
 }
 
-/// Fetches from a node up to a height, for as long as that brings blocks.
+/// Fetches blocks from a node up to a height, for as long as the node keeps delivering them.
 async fn fetch(replica: &ReplicaHandle, node: NodeId, height: Height, deadline: Instant) {
     let mut reached = certified(replica);
     let mut since = Instant::now();

@@ -1,4 +1,6 @@
-//! Plans the step by which a root sets back the time of a ledger. It is a takeover by the ledger's only replica, so receipts show it.
+//! Plans the step by which a root sets back the time of a ledger.
+//!
+//! The step is a takeover by the ledger's only replica, so receipts show it.
 
 use std::sync::Arc;
 
@@ -50,7 +52,7 @@ fn plan(context: &Context, replica: &ReplicaHandle) -> Result<Takeover, Obstacle
     })
 }
 
-/// This node and the ledger's replicas, if it may set the ledger back to this time.
+/// Checks that this node may set the ledger back to this time. Returns this node and the ledger's replicas.
 pub(super) fn check(
     context: &Context,
     replica: &ReplicaHandle,

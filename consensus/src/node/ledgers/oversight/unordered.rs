@@ -1,5 +1,6 @@
-//! Raises an alert when an organisation that orders a ledger alone responds, but leaves our entries out. Among several
-//! organisations the others would replace such a primary.
+//! Raises an alert when an organisation that sequences a ledger alone responds, but leaves our entries out.
+//!
+//! Where several organisations sequence a ledger, the other replicas would replace such a primary.
 
 use super::{Context, ROUND};
 use crate::node::Movements;
@@ -10,11 +11,11 @@ use waybill_types::LedgerId;
 /// For how many rounds an envelope may wait. They are counted rather than timed, so that a pause of our own blames nobody.
 const ROUNDS_MAX: u32 = 20;
 
-/// A ledger's oldest envelope of ours, and for how many rounds it has been that.
+/// Our oldest pending envelope on a ledger, and for how many rounds it has been the oldest.
 type Waiting = ((u64, u64), u32);
 
 pub(super) async fn drive(context: Context) {
-    // `None` while the orderer is away.
+    // A ledger's value is `None` while the organisation that sequences it is away.
     let mut waiting: BTreeMap<LedgerId, Option<Waiting>> = BTreeMap::new();
     let mut movements = Movements::of(&context.replicas);
     loop {

@@ -1,4 +1,4 @@
-//! The requests and answers of countersigning, forks and takeovers.
+//! Defines the requests and answers for countersigning, forks and takeovers.
 //!
 //! | service | request | answer |
 //! |---|---|---|
@@ -12,7 +12,7 @@
 use waybill_ledger::witness::{Countersignature, Extension};
 use waybill_types::{Certificate, Epoch, Header, Height, LedgerId, Takeover, codec_enum, codec_struct};
 
-/// How many ledgers one call is about. With a call a second, it bounds what an orderer makes each witness sign.
+/// The most ledgers in one call. At one call a second, this bounds how much a sequencer can make each witness sign.
 pub(super) const LEDGERS_PER_CALL_MAX: usize = 256;
 
 /// A checkpoint to be countersigned.
@@ -28,9 +28,9 @@ codec_struct!(Offer { certificate, extends });
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Signed(Countersignature),
-    /// It has signed this, and the offer does not begin there.
+    /// The witness signed this checkpoint last, and the offer does not prove that it extends it.
     HasSigned(Box<Certificate>),
-    /// It does not know the ledger or the epoch yet, or the offer conflicts with what it knows.
+    /// The witness does not know the ledger or the epoch yet, or the offer conflicts with what it knows.
     Refused,
 }
 codec_enum!(Verdict { 1 => Signed(it), 2 => HasSigned(it), 3 => Refused });
@@ -47,17 +47,17 @@ codec_struct!(Stretch { headers, certificate });
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Enquiry {
     pub ledger: LedgerId,
-    /// The epoch of those replicas.
+    /// The epoch of the lost replicas.
     pub epoch: Epoch,
     /// The caller's last certified block.
     pub reached: Option<(Header, Certificate)>,
 }
 codec_struct!(Enquiry { ledger, epoch, reached });
 
-/// What a node knows of such a ledger.
+/// What a node knows of a ledger whose replicas are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
-    /// The last certified height that it has.
+    /// The last certified height that the answering node has.
     pub height: Height,
     /// The takeover that ended the epoch.
     pub takeover: Option<Takeover>,

@@ -1,6 +1,7 @@
-//! Countersigns the checkpoints of ledgers that another organisation orders alone, and keeps the countersignatures that it is given.
+//! Countersigns the checkpoints of ledgers that another organisation sequences alone.
 //!
-//! A witness needs no blocks. Where it has some, the checkpoint must agree with those too.
+//! It also keeps the countersignatures that such an organisation hands out. A witness needs no blocks, but if it has
+//! some, the checkpoint must agree with them too.
 
 use super::forks::Forks;
 use super::{Context, orphans, registered};
@@ -44,7 +45,7 @@ impl Witness {
         });
     }
 
-    /// What we have signed last of a ledger, if anything. The outer `None` means that we cannot tell.
+    /// The last checkpoint of a ledger that we have countersigned, if any. The outer `None` means that we cannot tell.
     pub fn highest(&self, ledger: LedgerId) -> Option<Option<Countersigned>> {
         Some(self.memory.as_ref()?.lock().last(ledger).cloned())
     }
@@ -52,7 +53,7 @@ impl Witness {
     fn countersign(&self, from: &Peer, request: &Bytes) -> Option<Bytes> {
         let offers = Vec::<Offer>::from_bytes(request).ok()?;
         let ledger = |offer: &Offer| offer.certificate.checkpoint.ledger;
-        // Two offers of one ledger would each be checked without the other.
+        // Refuse two offers for one ledger, because each would be checked without regard to the other.
         if offers.len() > LEDGERS_PER_CALL_MAX || !offers.is_sorted_by(|left, right| ledger(left) < ledger(right)) {
             return None;
         }
@@ -102,7 +103,8 @@ impl Witness {
             // The ledger's time was set back to before our countersignature.
             return Err(Verdict::Refused);
         }
-        // Our own copy of the ledger may have got that far only since.
+        // Check our last countersignature too: our own copy of the ledger may have reached that height only after we
+        // signed.
         if context.contradicts(last) {
             return Err(Verdict::Refused);
         }
@@ -139,8 +141,8 @@ impl Witness {
         is_forgotten || takeovers.any(|takeover| takeover.set_back_to_ms.is_none())
     }
 
-    /// The size and root of a tree that a new checkpoint may be proved to extend: the one that we signed last, or a later one whose
-    /// blocks we have verified. The orderer needs the second when it has cut off the first.
+    /// The size and root of a tree that a new checkpoint may be proved to extend: the tree that we signed last, or a
+    /// later one whose blocks we have verified. The sequencer needs the later tree once it has cut the earlier one.
     fn tree_at(&self, last: &Certificate, height: Height) -> Option<(u64, Digest)> {
         let last = &last.checkpoint;
         let global = self.context.network.global();
@@ -161,7 +163,8 @@ impl Witness {
         Countersignature::new(checkpoint, &me, time_s, |message| identity.sign_as(&me.key, message))
     }
 
-    /// Only the orderer may hand out countersignatures, and it could withhold them anyway. So they are verified when they are used.
+    /// Stores the countersignatures that a ledger's sequencer hands out. Only the sequencer may do that, and it could
+    /// withhold them anyway, so they are not verified until they are used.
     fn keep(&self, from: &Peer, request: &Bytes) -> Option<Bytes> {
         let all = Vec::<Countersigned>::from_bytes(request).ok().filter(|all| all.len() <= LEDGERS_PER_CALL_MAX)?;
         let mut is_complete = true;

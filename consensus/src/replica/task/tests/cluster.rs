@@ -1,4 +1,4 @@
-//! Four replicas on real journals, driven step by step. The test delivers their messages, controls the clock, and sees
+//! Runs four replicas on real journals, step by step. The test delivers their messages, controls the clock, and sees
 //! each output before it is performed.
 
 use super::super::*;

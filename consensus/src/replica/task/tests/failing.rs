@@ -1,4 +1,5 @@
-//! A disk failure while a replica runs: the process aborts before sending anything that the disk does not hold.
+//! Tests a disk failure while a replica runs: the process must abort before sending anything that the disk does not
+//! hold.
 
 use super::moments::{BEFORE_SYNC, BEFORE_WRITE, Crash, End};
 use super::{Cluster, Moment, Stage, Story, run};

@@ -1,5 +1,7 @@
-//! The order of the core's outputs, on the real journal. A replica is stopped at each boundary and restarts from what
-//! its disk holds. It must neither forget nor contradict a vote.
+//! Tests the order of the core's outputs, on the real journal.
+//!
+//! A replica is stopped at each boundary and restarts from what its disk holds. It must neither forget nor contradict a
+//! vote.
 //!
 //! A crash is simulated by copying the journal's directory, either in the writer thread or between two outputs.
 //! Unsynced data in the copy is cut off, torn in the middle, or kept (if only the process dies). Nothing that the
@@ -9,22 +11,23 @@
 //! |---|---|
 //! | a `Persist` is asked for | not written |
 //! | written, and the machine stops before the sync | written, not synced: lost, torn, kept |
-//! | synced (or written, where that is enough), and nobody was told | on the disk, not reported: the same |
-//! | told, and nothing was said | reported, not sent |
-//! | said | sent: what was written for it is lost, torn, kept |
+//! | synced (or written, where that is enough), and the core was not told | on the disk, not reported: lost, torn, kept |
+//! | the core was told, and has sent nothing yet | reported, not sent |
+//! | the message is sent | sent: what was written for it is lost, torn, kept |
 //! | a body is decided | decided, not applied |
 //! | it is applied, and the record of that is lazy | a decided body: not written; on the disk (not synced), not reported |
 //! | a checkpoint is certified | certified, not appended; a certificate: not written, written, on the disk |
 //!
-//! Every such moment in a run is tried, for each kind of record and message ([`moments`]). The tests name those that
-//! must have occurred. Afterwards:
+//! Every such moment in a run is tried, for each kind of record and message ([`moments`]). The tests name the moments
+//! that must have occurred. Afterwards:
 //!
-//! - when asked before any peer could remind it, it repeats every vote that it ever sent and that still matters, except
-//!   for proposals and prepares lost in a machine crash;
+//! - when the replica is asked before any peer could remind it, it repeats every vote that it ever sent and that still
+//!   matters, except for proposals and prepares lost in a machine crash;
 //! - a vote, checkpoint, view change or new view that was ever sent is sent again in the same bytes or not at all;
-//! - what any node has acknowledged, the stopped one included, is in every ledger at the offset it was told, once;
-//! - all four ledgers are the same block for block (their tips are), under certificates;
-//! - the replica takes new entries.
+//! - every entry that any node has acknowledged, including the stopped node, is in every ledger exactly once, at the
+//!   acknowledged offset;
+//! - all four ledgers are the same block for block, as their tips show, and are certified;
+//! - the replica accepts new entries.
 
 mod catching_up;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Where a replica can be stopped, and what its disk holds then.
+//! Defines the moments at which a test can stop a replica, and what its disk holds then.
 
 use parking_lot::Mutex;
 use std::fs::{self, OpenOptions};

@@ -1,4 +1,4 @@
-//! A submission without an outcome says why it has none.
+//! Tests that a submission without an outcome reports the reason.
 
 use super::cluster::{Cluster, Stage, batch};
 use crate::replica::{SubmitError, executed_by};

@@ -1,4 +1,4 @@
-//! A node that fills a ledger with entries that append nothing.
+//! Tests that a node which fills a ledger with entries that append no records is throttled, while other nodes are not.
 
 use super::{Cluster, SITES, Stage};
 

@@ -1,11 +1,11 @@
-//! Why a change of offers, requests or names was not made.
+//! The errors of the commands that change grants, offers, requests and names.
 
 use waybill_ledger::organisation::PartnerTopic;
 use waybill_protocol::error::Failure;
 use waybill_types::access::TopicPattern;
 use waybill_types::{DecodeError, OrgId};
 
-/// Its text is for the operator, and says what to do where there is a remedy.
+/// Why an `AccessChange` failed. The text is for the operator, and names the remedy if there is one.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
     /// The operator has given a name that no organisation can have.
@@ -45,7 +45,7 @@ pub enum AccessError {
     /// There is no such request.
     #[error("{partner} has not asked to {verb} {topics}: `waybill access grant` needs no request")]
     NothingToApprove {
-        /// Whom the command names.
+        /// The partner named in the command.
         partner: OrgId,
         /// `read` or `write`.
         verb: &'static str,
@@ -55,7 +55,7 @@ pub enum AccessError {
     /// There is no such request.
     #[error("{partner} has not asked to {verb} {topics}")]
     NothingToDecline {
-        /// Whom the command names.
+        /// The partner named in the command.
         partner: OrgId,
         /// `read` or `write`.
         verb: &'static str,
@@ -65,7 +65,7 @@ pub enum AccessError {
     /// There is no such grant.
     #[error("{partner} has no such access to {topics}: `waybill access` lists what is granted")]
     NothingToRevoke {
-        /// Whom the command names.
+        /// The partner named in the command.
         partner: OrgId,
         /// Our topics.
         topics: TopicPattern,
@@ -76,12 +76,12 @@ pub enum AccessError {
          with `waybill hold`"
     )]
     WiderRule {
-        /// Whom the command names.
+        /// The partner named in the command.
         partner: OrgId,
         /// The wider grant, in words.
         rule: String,
     },
-    /// `kafka-acls` would be refused this rule too.
+    /// The grant is invalid. The same check refuses it when it comes from `kafka-acls`.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     InvalidRule(Failure),
     /// The system ledger has rejected the grant or the revocation.
@@ -134,7 +134,7 @@ pub enum AccessError {
     /// A ledger did not take the change, or did not answer. After a timeout it may still take effect.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
-    /// This node is behind.
+    /// The change is sequenced, but this node has not caught up with it.
     #[error("the change is sequenced, but not yet visible on this node")]
     NotVisibleYet,
     /// Too few of our own nodes are running.

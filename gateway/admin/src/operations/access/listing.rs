@@ -1,5 +1,7 @@
-//! Offers, requests and permissions between organisations: `/v1/access` for `waybill access`, and
-//! `/v1/permissions/TOPIC?at=TIME&format=json` for `waybill audit --permissions`.
+//! The routes for offers, requests and permissions between organisations.
+//!
+//! `/v1/access` serves `waybill access`, and `/v1/permissions/TOPIC?at=TIME&format=json` serves
+//! `waybill audit --permissions`.
 
 use crate::dispatch::query::{asks_for_json, is_json, pairs, time};
 use crate::dispatch::{Call, Encoded, Format, Request};
@@ -57,7 +59,7 @@ struct Offer {
     owner: String,
     topics: String,
     description: String,
-    /// Whether the organisation can read or write one of them now.
+    /// Whether our organisation can already read or write one of the offered topics.
     allowed: bool,
     /// The only partner that may ask.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -91,7 +93,7 @@ struct Listed {
     names: Vec<Name>,
     /// The names and prefixes that are kept for topics of its own.
     reserved: Vec<String>,
-    /// This organisation's changes that are not in force everywhere.
+    /// This organisation's changes that are not yet in force everywhere.
     pending: Vec<Pending>,
 }
 
@@ -100,7 +102,7 @@ const TOPICS_SHOWN: usize = 5;
 
 #[derive(Serialize)]
 struct Granted {
-    /// Its full name, or a pattern while the owner has no such topic.
+    /// The topic's full name, or the granted pattern while the owner has no matching topic.
     topic: String,
     access: &'static str,
     until: Option<String>,
@@ -147,7 +149,7 @@ fn granted(ledgers: &Ledgers) -> Vec<Granted> {
 struct UnacceptedGrants {
     partner: String,
     state: Unaccepted,
-    /// By their full names.
+    /// The full names of the topics.
     topics: BTreeSet<String>,
 }
 
@@ -170,7 +172,7 @@ struct Pending {
     made: String,
     change: String,
     in_force_here: bool,
-    /// `the network`, or organisations that write.
+    /// Who has yet to apply the change: `the network`, or the organisations that write.
     waits_for: Vec<String>,
 }
 
@@ -347,7 +349,7 @@ fn as_text(listed: &Listed) -> String {
     out
 }
 
-/// Who could use topics, and when.
+/// Reports who had permission to use topics, and when.
 pub(in crate::operations) async fn permissions(call: Call) -> Reply {
     let mut asked = PermissionQuery { topic: call.topic(), at_ms: None };
     let mut json = false;

@@ -1,4 +1,4 @@
-//! The rules for offers, requests and approvals between organisations.
+//! The commands that grant, offer, request and approve access between organisations.
 
 mod error;
 pub(super) mod listing;
@@ -38,7 +38,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub enum AccessChange {
     /// Allow a partner to use topics, whether or not it has asked.
     Grant {
-        /// The partner.
+        /// The organisation that gets access.
         partner: String,
         /// Our topics. They need not exist yet.
         topics: String,
@@ -49,9 +49,9 @@ pub enum AccessChange {
     },
     /// Remove what a grant or an approval has allowed.
     Revoke {
-        /// The partner.
+        /// The organisation that loses access.
         partner: String,
-        /// As they were granted.
+        /// Our topics, written as they were granted.
         topics: String,
         /// Whether read access ends.
         read: bool,
@@ -64,15 +64,15 @@ pub enum AccessChange {
         topics: String,
         /// A description of their content.
         description: String,
-        /// The only partner that sees the offer. Without one, all do, apart from hidden members.
+        /// The only partner that sees the offer. With `None`, all partners see it, except hidden members.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         partner: Option<String>,
     },
     /// Withdraw an offer.
     Withdraw {
-        /// As they were offered.
+        /// Our topics, written as they were offered.
         topics: String,
-        /// To whom they were offered, if to one partner.
+        /// The partner that the offer was addressed to, if any.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         partner: Option<String>,
     },
@@ -106,14 +106,14 @@ pub enum AccessChange {
         topics: String,
         /// Whether write access is meant, instead of read access.
         write: bool,
-        /// The reason.
+        /// Why the request is declined.
         reason: String,
     },
-    /// Agree that a partner orders one of its topics alone.
+    /// Consent to a partner sequencing one of its topics alone.
     Consent {
         /// The topic's owner. Empty if `topic` is the name that our clients use.
         owner: String,
-        /// Its owner's name for it.
+        /// The owner's name for the topic or, if `owner` is empty, the name that our clients use.
         topic: String,
         /// Whether an earlier consent is taken back instead.
         withdraw: bool,
@@ -132,7 +132,7 @@ pub enum AccessChange {
     Name {
         /// The topic's owner.
         owner: String,
-        /// Its owner's name for it.
+        /// The owner's name for the topic.
         topic: String,
         /// The name that our clients are to use.
         name: String,
@@ -172,7 +172,7 @@ impl AdminCommand for AccessChange {
     }
 }
 
-/// A change for the system ledger, and what either outcome means to the operator.
+/// A change for the system ledger, with what to tell the operator if it is accepted or rejected.
 struct Proposal {
     change: SystemChange,
     done: String,
@@ -243,7 +243,7 @@ fn withdraw(ledgers: &Ledgers, topics: TopicPattern) -> Proposal {
     }
 }
 
-/// An offer or its withdrawal, for one partner if there is one.
+/// Addresses an offer, or its withdrawal, to a single partner if the operator has named one.
 fn addressed(ledgers: &Ledgers, partner: Option<String>, proposal: Proposal) -> Result<Proposal, AccessError> {
     let (system, SystemChange::OfferTopics(offer)) = (ledgers.system(), &proposal.change) else { return Ok(proposal) };
     let Some(partner) = partner.map(organisation).transpose()? else {
@@ -332,7 +332,7 @@ fn grant(
     Ok(Proposal { change, done, rejected: AccessError::RuleRejected })
 }
 
-/// What the result of a grant must add while the partner does not accept these topics.
+/// Returns a remark to append to a grant's result if the partner has not accepted these topics, or an empty string.
 fn if_unaccepted(ledgers: &Ledgers, partner: &OrgId, topics: &TopicPattern) -> String {
     let system = ledgers.system();
     let owner = &ledgers.org;
@@ -367,7 +367,7 @@ fn revoke(
     let (removed, wider): (Vec<_>, Vec<_>) =
         rules.partition(|rule| rule.partner.is_some() && topics.covers(&rule.topics));
     if let Some(rule) = wider.first() {
-        // Removing the narrow rule would look like a revocation, and be none.
+        // Removing only the narrow rule would look like a revocation, but the partner would keep its access.
         return Err(AccessError::WiderRule { partner: partner.clone(), rule: describe(rule) });
     }
     if removed.is_empty() {
@@ -398,7 +398,7 @@ fn decline(partner: OrgId, topics: TopicPattern, operation: PartnerOperation, re
     }
 }
 
-/// A topic by its full name, or by one that our clients use, which may have a dot too.
+/// Resolves a partner's topic from its full name, or from a name that our clients use, which may also contain a dot.
 fn partners_topic(names: &Naming, owner: String, name: String) -> Result<PartnerTopic, AccessError> {
     let whole = if owner.is_empty() { name.clone() } else { format!("{owner}.{name}") };
     let is_full = names.ledgers.consensus.global().split_full_name(&whole).is_some();
@@ -440,7 +440,7 @@ async fn order(ledgers: &Ledgers, Proposal { change, done, rejected }: Proposal)
     }
     let deadline = Instant::now() + TIMEOUT;
     let before = ledgers.consensus.global().system_version();
-    // A queued change shows when it is settled, and a restriction even without the system ledger.
+    // A queued change is visible as soon as it is settled. A restriction is visible even without the system ledger.
     let is_queued = change.is_numbered() && ledgers.system().rules().know_owner_ordering();
     if let Outcome::Rejected(_) = registry::order(ledgers, change, deadline).await.map_err(AccessError::NotOrdered)? {
         return Err(rejected);
@@ -451,7 +451,8 @@ async fn order(ledgers: &Ledgers, Proposal { change, done, rejected }: Proposal)
     Ok(done)
 }
 
-/// Our topics, with or without our name in front: `waybill access` shows them as `acme.orders`.
+/// Parses a pattern of our own topics. Our organisation's name may be in front, because `waybill access` shows them as
+/// `acme.orders`.
 fn own(ledgers: &Ledgers, topics: &str) -> TopicPattern {
     let short = topics.strip_prefix(ledgers.org.as_str()).and_then(|rest| rest.strip_prefix('.'));
     let is_whole = ledgers.system().topic_of(&ledgers.org, topics).is_some();

@@ -1,4 +1,4 @@
-//! An operator gives a name to a partner's topic, reserves it for one of our own, or frees it.
+//! The commands that bind a name to a partner's topic, reserve it for our own, or free it.
 
 use super::error::AccessError;
 use waybill_ledger::organisation::{NameTarget, PartnerTopic};
@@ -19,11 +19,12 @@ pub(in crate::operations) async fn give(
     }
     check_plain(naming, &name)?;
     let system = ledgers.system();
-    // Such a binding would be suspended, even if the prefix is ours.
+    // A binding whose name begins with another organisation's name and a dot would be suspended, even if we have
+    // reserved that prefix.
     if ledgers.consensus.global().split_full_name(&name).is_some_and(|(other, _)| other != org) {
         return Err(AccessError::NameReserved(name));
     }
-    // Repeating it is no error: a consumer may have bound the name to the same topic already.
+    // Repeating a binding is not an error, since a consumer may already have bound the name to the same topic.
     if let Some(bound) = bound_topic(naming, &name).filter(|bound| *bound != topic) {
         return Err(AccessError::NameBound { name, topic: bound });
     }

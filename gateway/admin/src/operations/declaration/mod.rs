@@ -1,4 +1,7 @@
-//! The file of `waybill apply`: partners, topics, grants, budgets, feeds, ACLs and quotas.
+//! The file that `waybill apply` reads, and the code that applies it.
+//!
+//! The file declares partners, topics, grants, budgets, feeds, ACLs and quotas. It is compared with the node's current
+//! state, and the differences become steps.
 //!
 //! ```text
 //! the file -> its templates are filled in -> Wanted --+
@@ -8,11 +11,11 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | this one | the file's form |
+//! | this one | the structure of the file |
 //! | `scalars` | the ways in which TOML can write a value |
-//! | `wanted` | a file with its templates filled in, and checked |
+//! | `wanted` | a file with its templates filled in, and validated |
 //! | `plan` | the steps from one state to another |
-//! | `state` | at the node: today's state, and taking a step |
+//! | `state` | the node's side: reporting its current state, and taking a step |
 
 mod plan;
 mod scalars;
@@ -32,19 +35,19 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Declaration {
-    /// Of a partner: its organisation.
+    /// The organisation's name. Only a partner has this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Of a partner: the template whose entries it has beside its own.
+    /// The template whose entries a partner gets in addition to its own. Only a partner has this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// Of a partner or a template: how much it can make each of our nodes hold.
+    /// How much the partner can make each of our nodes hold. Only a partner or a template has this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub budget: Option<Budget>,
     /// Topics of our own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub topic: Vec<TopicEntry>,
-    /// What the partner may do with our topics or, in the file itself, what every organisation may.
+    /// What the partner may do with our topics. At the top level of the file, these grants apply to every organisation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub grant: Vec<GrantEntry>,
     /// How we read topics.
@@ -53,25 +56,25 @@ pub struct Declaration {
     /// What our users may do.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub acl: Vec<AclEntry>,
-    /// How fast our clients may be.
+    /// The limits on our clients' byte rates.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quota: Vec<QuotaEntry>,
-    /// Of the file: a template for each kind of partner.
+    /// A template for each kind of partner. Only the top level of the file has this field.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub template: BTreeMap<String, Declaration>,
-    /// Of the file: the partners.
+    /// The partners. Only the top level of the file has this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub partner: Vec<Declaration>,
 }
 
-/// As with `waybill partner limit`.
+/// A partner's budget, as `waybill partner limit` sets it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Budget {
     /// A size such as `10GB`.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "scalars::optional")]
     pub bytes: Option<String>,
-    /// How many of its partitions are followed before a client uses them.
+    /// How many of the partner's partitions a node follows before any client uses them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u32>,
 }
@@ -80,9 +83,9 @@ pub struct Budget {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TopicEntry {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// How many it has at least. By default the node's `num.partitions`.
+    /// The minimum number of partitions. The default is the node's `num.partitions`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u16>,
     /// Settings that are not named stay as they are.
@@ -90,18 +93,18 @@ pub struct TopicEntry {
     pub settings: BTreeMap<String, String>,
 }
 
-/// As with `waybill access grant`.
+/// A grant, as `waybill access grant` makes it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GrantEntry {
     /// `orders`, or `lab-*`.
     pub topics: String,
-    /// What it is about.
+    /// Whether the grant is for reading or writing.
     pub access: Access,
     /// When it expires.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "scalars::optional")]
     pub until: Option<String>,
-    /// Whether it forbids that instead.
+    /// Whether the entry denies this access instead of allowing it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deny: bool,
 }
@@ -110,28 +113,29 @@ pub struct GrantEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Access {
-    /// It reads.
+    /// The partner reads the topic.
     Read,
-    /// It writes.
+    /// The partner writes to the topic.
     Write,
 }
 
-/// As with `waybill feed`. See [`Expectation`](waybill_node::feeds::Expectation) for the fields that it has too.
+/// A feed, as `waybill feed` sets it. [`Expectation`](waybill_node::feeds::Expectation) describes the fields that the
+/// two types share.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FeedEntry {
-    /// One of ours, or a partner's full name.
+    /// The name of one of our topics, or the full name of a partner's topic.
     pub topic: String,
-    /// The longest pause.
+    /// The longest acceptable pause between batches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub every: Option<String>,
     /// The deadline on each working day.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "scalars::optional")]
     pub by: Option<String>,
-    /// From when a batch counts for it.
+    /// The earliest time at which a batch counts towards the deadline.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "scalars::optional")]
     pub from: Option<String>,
-    /// The time zone of both.
+    /// The time zone of `by` and `from`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// The working days.
@@ -156,20 +160,21 @@ pub struct AclEntry {
     /// The resource's name, or `*`. The cluster needs none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Whether that is a prefix.
+    /// Whether `name` is a prefix.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub prefixed: bool,
     /// Such as `Read`, `Write` or `All`.
     pub operations: Vec<String>,
-    /// The client's address, if not any.
+    /// The client's address. `None` means any address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// Whether it forbids them instead.
+    /// Whether the entry denies the operations instead of allowing them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deny: bool,
 }
 
-/// Kafka's quotas of a user, a client id, or both. `<default>` stands for all that have none of their own.
+/// Kafka's quotas of a user, a client id, or both. `<default>` stands for every user or client id that has no quota of
+/// its own.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct QuotaEntry {
@@ -179,10 +184,10 @@ pub struct QuotaEntry {
     /// The client id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_id: Option<String>,
-    /// A size such as `10MB`, for each second.
+    /// The limit for producers, as a size per second such as `10MB`.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "scalars::optional")]
     pub producer_byte_rate: Option<String>,
-    /// Likewise.
+    /// The limit for consumers, as a size per second such as `10MB`.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "scalars::optional")]
     pub consumer_byte_rate: Option<String>,
 }

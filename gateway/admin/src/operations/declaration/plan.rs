@@ -1,4 +1,4 @@
-//! The steps from today's state to that of a file.
+//! Plans the steps that take a node from its current state to the state that a file declares.
 
 use super::TopicEntry;
 use super::state::Current;
@@ -19,7 +19,7 @@ use waybill_types::OrgId;
 use waybill_types::access::{Grant, TopicPattern};
 use waybill_types::plural::count;
 
-/// One change, which a node makes as the command or the Kafka request for it would.
+/// A single change. The node makes it just as it would for the equivalent command or Kafka request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Step {
@@ -29,9 +29,9 @@ pub enum Step {
     AddPartitions(String, u16),
     /// Gives a topic's setting this value.
     Configure(String, String, String),
-    /// Adds a rule for a partner, or changes its end.
+    /// Adds a grant for a partner, or changes when the grant expires.
     Grant(Hex<Grant>),
-    /// Removes one.
+    /// Removes a grant.
     Revoke(Hex<Grant>),
     /// Sets a partner's budget, or resets it.
     Budget(PartnerCommand),
@@ -39,7 +39,7 @@ pub enum Step {
     Feed(FeedCommand),
     /// Adds an ACL.
     AddAcl(Hex<Acl>),
-    /// Removes one.
+    /// Removes an ACL.
     RemoveAcl(Hex<Acl>),
     /// Sets or removes a quota.
     Quota(Hex<QuotaChange>),
@@ -63,19 +63,20 @@ impl Step {
 pub struct Plan {
     /// The organisations to invite.
     pub invite: Vec<OrgId>,
-    /// Those whose invitation is withdrawn.
+    /// The organisations whose invitations are to be withdrawn.
     pub withdraw: Vec<String>,
-    /// The steps of a stage may be taken in any order, and need those of earlier stages.
+    /// The steps, in stages. Steps within a stage may be taken in any order, but depend on the earlier stages.
     pub stages: [Vec<Step>; 5],
     /// What cannot be done yet, in words.
     pub waiting: Vec<String>,
-    /// What the file says and cannot be made true as it is, in words.
+    /// The parts of the file that cannot be applied as they are written, in words.
     pub refused: Vec<String>,
-    /// How many things are not in the file, and would go with pruning.
+    /// The number of things that are not in the file, and that pruning would remove.
     pub unpruned: usize,
 }
 
-/// Places in [`Plan::stages`]. Denials come before the topics that they hide, and removals before grants that they make possible.
+/// This constant and the next four are indices into [`Plan::stages`]. Denials come before the topics that they hide,
+/// and removals come before the grants that they make possible.
 const DENIALS: usize = 0;
 const TOPICS: usize = 1;
 const REMOVALS: usize = 2;
@@ -91,7 +92,7 @@ struct Planner<'a> {
 }
 
 impl Plan {
-    /// With `prunes`, what the file lacks is taken away, except topics and their settings.
+    /// Plans the changes. With `prunes`, anything that is not in the file is removed, except topics and their settings.
     pub fn new(wanted: &Wanted, current: &Current, prunes: bool) -> Result<Self, DeclarationError> {
         let now = Wanted::of(&current.declaration)?;
         let mut planner = Planner { wanted, now, current, prunes, plan: Plan::default() };
@@ -206,14 +207,15 @@ impl Planner<'_> {
                     self.plan.refused.push(format!("\"{}\" {reason}", describe(grant)));
                 }
                 _ if has_ended || before == Some(*until_ms) => {}
-                // The ledger takes no rule about an organisation that it does not know.
+                // The system ledger rejects a grant for an organisation that has not joined.
                 _ if grant.partner.as_ref().is_some_and(|org| !self.has_joined(org)) => {}
                 _ => self.add(if grant.allow { GRANTS } else { DENIALS }, Step::Grant(step)),
             }
         }
         for (grant, until_ms) in self.now.grants.clone() {
             if !self.wanted.grants.contains_key(&grant) {
-                // A denial goes after the grants that it has narrowed.
+                // Remove a denial only after the grants that it narrows, so that it never briefly widens a partner's
+                // access.
                 self.prune(if grant.allow { REMOVALS } else { GRANTS }, Step::Revoke(Hex(Grant { until_ms, ..grant })));
             }
         }
@@ -332,7 +334,7 @@ pub(super) fn rate_name(key: QuotaKey) -> &'static str {
     if key == QuotaKey::ProducerByteRate { "producer_byte_rate" } else { "consumer_byte_rate" }
 }
 
-/// As in `user=alice,client-id=<default>`.
+/// Formats a quota's entity, as in `user=alice,client-id=<default>`.
 pub(super) fn entity_name(QuotaEntity { user, client_id }: &QuotaEntity) -> String {
     let parts = [("user", user), ("client-id", client_id)].into_iter();
     let named = parts

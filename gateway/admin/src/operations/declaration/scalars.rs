@@ -1,9 +1,12 @@
-//! Reads as text what people write in TOML without quotes: numbers, flags, dates, and settings with dots in their names.
+//! Deserialisers that turn unquoted TOML values into text.
+//!
+//! People write numbers, flags, dates, and settings with dots in their names without quotes, and the file accepts them
+//! all.
 
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 
-/// How the TOML library hands over a date or a time.
+/// The key of the table in which the TOML library wraps a date or a time.
 const DATE_KEY: &str = "$__toml_private_datetime";
 
 #[derive(Deserialize)]
@@ -18,7 +21,7 @@ enum Value {
 }
 
 impl Value {
-    /// A list is written as Kafka does.
+    /// Converts the value to text. A list's items are joined with commas, as in Kafka's settings.
     fn text<E: serde::de::Error>(self) -> Result<String, E> {
         Ok(match self {
             Value::Text(text) => text,
@@ -41,7 +44,8 @@ pub(super) fn list<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D
     Vec::<Value>::deserialize(input)?.into_iter().map(Value::text).collect()
 }
 
-/// `retention.ms = 5` and `"retention.ms" = 5` are the same.
+/// Reads a table of settings and flattens nested tables, so that `retention.ms = 5` and `"retention.ms" = 5` mean the
+/// same.
 pub(super) fn settings<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<String, String>, D::Error> {
     let mut left = Vec::from_iter(BTreeMap::<String, Value>::deserialize(input)?);
     let mut flat = BTreeMap::new();

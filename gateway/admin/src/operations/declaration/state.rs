@@ -1,4 +1,6 @@
-//! The node's side: today's state in the form of a file, and taking a step.
+//! The node's side of `waybill apply`.
+//!
+//! The node reports its current state in the form of a file, and takes the steps of a plan one at a time.
 
 use super::plan::{Step, entity_name, rate_name};
 use super::wanted::{DEFAULT_ENTITY, USER_PREFIX};
@@ -44,17 +46,17 @@ impl Question for ShowDeclaration {
 /// What a plan needs to know of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Current {
-    /// Today's state, as `--export` writes it.
+    /// The current state, as `--export` writes it.
     pub declaration: Declaration,
     /// The node's organisation.
     pub organisation: String,
-    /// Its time, in milliseconds since 1970.
+    /// The node's time, in milliseconds since 1970.
     pub now_ms: u64,
     /// The other organisations in the network.
     pub in_network: BTreeSet<String>,
-    /// Those that have left it.
+    /// The organisations that have left the network.
     pub removed: BTreeSet<String>,
-    /// Those that have an open code of this node, or wait for approval.
+    /// The organisations that have an open invitation from this node, or are waiting for approval.
     pub invited: BTreeSet<String>,
     /// The topics that can be feeds, by their names in a file.
     pub readable: BTreeSet<String>,
@@ -150,7 +152,8 @@ fn feed_entries(ledgers: &Ledgers) -> Vec<FeedEntry> {
     all
 }
 
-/// ACLs come sorted, so those that differ only in their operation are together.
+/// Adds an ACL to the entries. ACLs arrive sorted, so ACLs that differ only in their operation are adjacent, and are
+/// merged into one entry.
 fn add_acl(entries: &mut Vec<AclEntry>, acl: Acl) {
     let mut entry = AclEntry {
         user: acl.principal.strip_prefix(USER_PREFIX).unwrap_or(&acl.principal).to_owned(),
@@ -169,7 +172,7 @@ fn add_acl(entries: &mut Vec<AclEntry>, acl: Acl) {
     }
 }
 
-/// Only byte rates have an effect, so a file has no others.
+/// Lists the quotas. Only byte rates have any effect, so a file contains no other quotas.
 fn quota_entries(ledgers: &Ledgers) -> Vec<QuotaEntry> {
     let mut all = BTreeMap::<_, QuotaEntry>::new();
     for (entity, key, rate) in ledgers.organisation().quotas().into_iter().filter(|(_, key, _)| key.is_byte_rate()) {
@@ -186,7 +189,7 @@ fn quota_entries(ledgers: &Ledgers) -> Vec<QuotaEntry> {
     all.into_values().collect()
 }
 
-/// Each step has the checks, and the line in the audit log, of its own command.
+/// Takes one step, with the same checks and the same line in the audit log as the equivalent command.
 async fn take(broker: &Arc<Broker>, session: &Session, step: Step) -> Result<(), Box<dyn Error + Send + Sync>> {
     let explained = |failure: Failure| failure.explain().to_string();
     let alter = async |removed: Option<Rule>, added: Option<Rule>| {

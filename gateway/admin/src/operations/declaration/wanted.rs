@@ -1,4 +1,6 @@
-//! A file with its templates filled in. All that can be checked without a node is checked here, before anything is changed.
+//! Fills in a file's templates, and validates the result.
+//!
+//! Everything that can be checked without a node is checked here, before anything is changed.
 
 use super::{Access, AclEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,14 +21,14 @@ pub(super) const USER_PREFIX: &str = "User:";
 /// Kafka's name of the only resource of the kind `Cluster`.
 const CLUSTER: &str = "kafka-cluster";
 
-/// All that a file says.
+/// The state that a file declares, with its templates filled in.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Wanted {
     pub(super) partners: BTreeMap<OrgId, Limit>,
     pub(super) topics: BTreeMap<String, TopicEntry>,
-    /// Each without its end, and that end.
+    /// The grants, each with its expiry time as the value. `until_ms` is `None` in every key.
     pub(super) grants: BTreeMap<Grant, Option<u64>>,
-    /// What each topic expects, and whether it has the sender's header.
+    /// For each topic, our expectation and whether consumers get the sender's header.
     pub(super) feeds: BTreeMap<String, (Expectation, bool)>,
     pub(super) acls: BTreeSet<Acl>,
     pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKey), u64>,
@@ -34,7 +36,7 @@ pub struct Wanted {
     named_after: BTreeSet<(String, OrgId)>,
 }
 
-/// A mistake in a file, with the part of it in which it is.
+/// A mistake in a file, and the part of the file that contains it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}{what}")]
 pub struct DeclarationError {
@@ -72,7 +74,8 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// `{partner}*` for globex would also grant it what is meant for globex-eu. The ledger notices only once both have joined.
+    /// Refuses a prefix that also covers another partner's topics. For globex, `{partner}*` would also grant the topics
+    /// meant for globex-eu. The ledger would notice that only once both have joined.
     fn check_prefixes(&self) -> Result<(), String> {
         let is_own = |text: &String, org: &OrgId| self.named_after.contains(&(text.clone(), org.clone()));
         for grant in self.grants.keys().filter(|grant| grant.allow) {
@@ -159,7 +162,7 @@ impl Wanted {
         let grant =
             Grant { topics: topics.clone(), partner: partner.cloned(), operation, allow: !deny, until_ms: None };
         let until_ms = until.as_ref().map(time).transpose()?;
-        // Of two ends the later counts, as it does on the ledger.
+        // If a grant appears twice, the later expiry wins, as it does on the ledger.
         let end = self.grants.entry(grant).or_insert(until_ms);
         *end = end.zip(until_ms).map(|(one, other)| one.max(other));
         Ok(())
@@ -169,7 +172,7 @@ impl Wanted {
         let FeedEntry { topic, every, by, from, zone, days, holidays, sender_header } = entry.clone();
         let topic = fill(&topic);
         let expectation = Expectation { every, by, from, zone, days, holidays };
-        // A full name may be longer than a topic's own.
+        // Check each part separately, since a full name may exceed the length limit of a topic's name.
         topic.split('.').filter(|part| !part.is_empty()).try_for_each(|part| topic_name(part.to_owned()).map(drop))?;
         if expectation != Expectation::default() || !sender_header {
             expectation.schedule().map_err(|error| format!("feed {topic}: {error}"))?;
@@ -216,7 +219,8 @@ impl Wanted {
     }
 }
 
-/// Several partners of one kind may name the same topic, as long as they say the same of it.
+/// Inserts a value, unless the key already has a different one. Several partners of one kind may name the same topic,
+/// as long as their entries agree.
 fn once<K: Ord, V: PartialEq>(
     all: &mut BTreeMap<K, V>,
     key: K,
@@ -244,7 +248,7 @@ fn size(what: &str, text: &str) -> Result<u64, String> {
     parse_size(text).map_err(|remedy| format!("{what} {text:?}: {remedy}"))
 }
 
-/// By Kafka's name for it, however that is capitalised or divided.
+/// Finds a variant by Kafka's name for it, ignoring case, underscores and hyphens.
 fn one_of<T: Copy + Debug>(all: &[T], name: &str) -> Result<T, String> {
     let found = all.iter().find(|it| format!("{it:?}").eq_ignore_ascii_case(&name.replace(['_', '-'], "")));
     found.copied().ok_or_else(|| format!("{name:?} is not one of {all:?}"))

@@ -1,4 +1,4 @@
-//! The requests about single versions, and about what has become of them.
+//! The requests about individual versions of files, and about their history.
 
 use super::reading::{row, version};
 use super::{FILES_AT_ONCE, Row, Version};
@@ -13,9 +13,9 @@ use waybill_types::calendar::utc;
 /// Asks for a page of versions, oldest first.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListVersions {
-    /// Their topic.
+    /// The topic to list.
     pub topic: String,
-    /// How their names begin.
+    /// The prefix that the files' names must have.
     pub prefix: String,
     /// 0, or the last page's `next`.
     pub from: Offset,
@@ -28,7 +28,7 @@ pub struct VersionPage {
     pub versions: Vec<VersionRow>,
     /// How many files are left out because their names cannot be read now.
     pub unknown: usize,
-    /// Present if there may be more.
+    /// The cursor for the next page, if there may be more versions.
     pub next: Option<Offset>,
 }
 
@@ -38,7 +38,7 @@ pub struct VersionRow {
     /// What `ls` says of any file.
     #[serde(flatten)]
     pub file: Row,
-    /// Its offset, under the name that `--version` and the log use.
+    /// The manifest's offset again, under the name that `--version` and the log use.
     pub version: Offset,
     /// See [`File::state`](waybill_broker::files::File::state).
     pub state: String,
@@ -49,26 +49,26 @@ pub struct VersionRow {
 /// Looks up a version for reading. If its bytes are gone, the error says why.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FindVersion {
-    /// Its topic.
+    /// The topic that has the file.
     pub topic: String,
-    /// Its name.
+    /// The file's name.
     pub name: String,
-    /// That of its manifest.
+    /// The offset of the version's manifest.
     pub offset: Offset,
 }
 
-/// Asks for a page of what has become of files.
+/// Asks for a page of the log of what has happened to files.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Log {
-    /// Their topic.
+    /// The topic that has the files.
     pub topic: String,
-    /// How their names begin.
+    /// The prefix that the files' names must have.
     pub prefix: String,
     /// Offset 0, or the last page's `next`.
     pub from: LogCursor,
 }
 
-/// The log has the topic's versions first, and then the names that sources have not sent.
+/// A position in the log. The log lists the topic's versions first, and then the names that sources have not sent.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogCursor {
@@ -81,13 +81,13 @@ pub enum LogCursor {
 /// A page of the log. It may be empty although more follow.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LogPage {
-    /// Those of one file are adjacent.
+    /// The page's lines. The lines about one file are adjacent.
     pub lines: Vec<LogLine>,
     /// The ids of the organisation's nodes that did not answer.
     pub silent_nodes: Vec<u64>,
     /// How many files are left out because their names cannot be read now.
     pub unknown: usize,
-    /// Present if there may be more.
+    /// The cursor for the next page, if there may be more lines.
     pub next: Option<LogCursor>,
 }
 
@@ -96,28 +96,29 @@ pub struct LogPage {
 pub struct LogLine {
     /// The file's name.
     pub name: String,
-    /// None unless it is in the topic.
+    /// The file's version, or `None` if the file is not in the topic.
     pub version: Option<Offset>,
     /// `waiting`, `skipped`, `sent`, `written` or `refused`.
     pub state: String,
-    /// The source or sink. None for what the ledger says.
+    /// The path of the source or sink, or `None` for a line that comes from the ledger.
     pub path: Option<String>,
-    /// In UTC.
+    /// When this happened, in UTC.
     pub time: String,
-    /// It may be empty.
+    /// The reason for the state, which may be empty.
     pub reason: String,
 }
 
-/// Has sinks write a file again. The answer is their paths. Repeating the request repeats its effect.
+/// Asks sinks to write a file again. The answer lists their paths. The request is not idempotent: each repetition
+/// writes the file again.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Rewrite {
-    /// Its topic.
+    /// The topic that has the file.
     pub topic: String,
-    /// Its name.
+    /// The file's name.
     pub name: String,
-    /// Its version, unless that is the last.
+    /// The file's version, or `None` for the newest.
     pub offset: Option<Offset>,
-    /// The path of the only sink that is meant.
+    /// The path of the only sink that should write the file, or `None` for all sinks.
     pub sink: Option<String>,
 }
 

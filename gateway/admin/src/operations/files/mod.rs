@@ -61,33 +61,33 @@ questions! {
 /// Creates a topic unless it exists, and checks that the user may write to it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Prepare {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
-    /// For a new topic.
+    /// The settings to give the topic if it is created.
     pub settings: Vec<(String, String)>,
 }
 
-/// A topic is ready for files.
+/// The answer to `Prepare`: the topic is ready for files.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Prepared {
-    /// Whether it is new.
+    /// Whether the request created the topic.
     pub is_created: bool,
-    /// The settings that it does not have as they were given.
+    /// The requested settings from which the existing topic differs, each as `name=value`.
     pub differing: Vec<String>,
-    /// The offset after its last file. None from release 0.3, which cannot stage files.
+    /// The offset after the topic's last file. A node of release 0.3, which cannot stage files, sends `None`.
     pub end_offset: Option<Offset>,
 }
 
 /// Describes the small files of a [`PutSmall`] or a [`StageSmall`]. It is [packed](pack) with their bytes.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Put {
-    /// Where to.
+    /// The topic to send the files to.
     pub topic: String,
-    /// Of each file.
+    /// The metadata that each of the files gets.
     pub metadata: Metadata,
     /// Names and sizes.
     pub files: Vec<(String, usize)>,
-    /// For each file: it is sent even if it is unchanged, unless its current version is at this offset or later.
+    /// An offset for each file. An unchanged file is skipped only if its current version is at this offset or later.
     #[serde(default)]
     pub resend_before: Vec<Offset>,
 }
@@ -116,16 +116,17 @@ pub struct Submit;
 
 impl Request for Submit {}
 
-/// Begins or resumes the connection's upload. The answer is how many bytes it has.
+/// Begins or resumes the connection's upload. The answer is the number of bytes that the node already has.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Begin {
-    /// Where to.
+    /// The topic to send the file to.
     pub topic: String,
     /// The file's name.
     pub name: String,
-    /// Its metadata.
+    /// The file's metadata.
     pub metadata: Metadata,
-    /// Finds the upload again, and is visible to the topic's readers. Without one the upload ends with the connection.
+    /// A token by which the upload can be resumed. The topic's readers can see it. Without a token, the upload ends
+    /// with the connection.
     pub token: Option<String>,
 }
 
@@ -138,10 +139,10 @@ impl Request for Append {
     }
 }
 
-/// Makes a file of the connection's upload.
+/// Completes the connection's upload, and adds the file to the topic.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Complete {
-    /// Of all its bytes.
+    /// The SHA-256 of the whole file.
     pub sha256: Hex<Digest>,
 }
 
@@ -149,12 +150,12 @@ pub struct Complete {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Stage(pub Complete);
 
-/// Asks what has become of files. The answer waits a few seconds for those that are not decided.
+/// Asks for the delivery state of files. The answer waits a few seconds for files whose fate is still open.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Watch {
-    /// Their topic.
+    /// The topic that has the files.
     pub topic: String,
-    /// Their versions.
+    /// The files' versions.
     pub offsets: Vec<Offset>,
 }
 
@@ -162,22 +163,22 @@ pub struct Watch {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Fate {
-    /// These have signed for it, and nobody else may read it.
+    /// These organisations have signed for the file, and no other may read it.
     Received(Vec<String>),
-    /// What it waits for.
+    /// The file is still waiting, and the text says for what.
     Awaits(String),
-    /// Why it will not arrive.
+    /// The file will not arrive, and the text says why.
     Failed(String),
 }
 
 /// Looks a name up.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Find {
-    /// Its topic.
+    /// The topic to search.
     pub topic: String,
-    /// The name.
+    /// The file's name.
     pub name: String,
-    /// Only a file of this organisation counts, and `Write` is enough.
+    /// Whether to find only a file that this organisation has sent. The permission `Write` is then enough.
     pub only_own: bool,
     /// With `only_own`: another organisation's file counts too, if the user may read it.
     #[serde(default)]
@@ -187,22 +188,22 @@ pub struct Find {
 /// The file that a name stands for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Version {
-    /// That of its manifest.
+    /// The offset of the file's manifest.
     pub offset: Offset,
-    /// In bytes.
+    /// The file's size in bytes.
     pub size: u64,
-    /// Of all its bytes.
+    /// The SHA-256 of the whole file.
     pub sha256: Hex<Digest>,
-    /// What was sent with it.
+    /// The metadata that was sent with the file.
     pub metadata: Metadata,
 }
 
 /// Asks for a page of names.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct List {
-    /// Their topic.
+    /// The topic to list.
     pub topic: String,
-    /// How they begin.
+    /// The prefix that the names must have.
     pub prefix: String,
     /// Empty, or the last page's [`next`](Listed::next).
     pub after: String,
@@ -213,7 +214,7 @@ pub struct List {
 pub struct Listed {
     /// In the order of their names.
     pub files: Vec<Row>,
-    /// Present if there are more.
+    /// The cursor for the next page, if there are more names.
     pub next: Option<String>,
 }
 
@@ -222,30 +223,30 @@ pub struct Listed {
 pub struct Row {
     /// The file's name.
     pub name: String,
-    /// In bytes.
+    /// The file's size in bytes.
     pub size: u64,
     /// The organisation that sent it.
     pub sender: String,
-    /// That of its manifest.
+    /// The offset of the file's manifest.
     pub offset: Offset,
     /// When it was completed, in UTC.
     pub time: String,
     /// The organisations that have signed for it.
     pub received_by: Vec<String>,
-    /// Those that lack it because they have declined the topic.
+    /// The organisations that lack the file because they have declined the topic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub declined_by: Vec<String>,
-    /// Those that are granted the topic by name, and have not answered.
+    /// The organisations that are granted the topic by name, but have neither accepted nor declined it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unanswered_by: Vec<String>,
 }
 
-/// Asks for a file's bytes. An error after the first of them breaks the connection.
+/// Asks for a file's bytes. An error after the first bytes have been sent breaks the connection.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Read {
-    /// Its topic.
+    /// The topic that has the file.
     pub topic: String,
-    /// Its version.
+    /// The file's version, which is the offset of its manifest.
     pub offset: Offset,
     /// The position of the first byte.
     pub from: u64,
@@ -257,12 +258,13 @@ impl Request for Read {
     }
 }
 
-/// Asks for small files. The answer [packs](pack) an `Option<Version>` for each with their bytes: none for one that needs a [`Read`].
+/// Asks for several small files. The answer [packs](pack) an `Option<Version>` for each file together with the files'
+/// bytes. `None` means that the file must be fetched with a [`Read`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadSmall {
-    /// Their topic.
+    /// The topic that has the files.
     pub topic: String,
-    /// Their versions, in ascending order.
+    /// The files' versions, in ascending order.
     pub offsets: Vec<Offset>,
 }
 
@@ -273,31 +275,31 @@ impl Request for ReadSmall {
 }
 
 impl ReadSmall {
-    /// The largest such file.
+    /// The size of the largest file that this request returns.
     pub const BYTES_MAX: u64 = 64 << 10;
 }
 
-/// Deletes or erases a name. The answer is none if it has no file.
+/// Deletes or erases the file with a name. The answer is `None` if there is no such file.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Remove {
-    /// Its topic.
+    /// The topic that has the file.
     pub topic: String,
-    /// The name.
+    /// The file's name.
     pub name: String,
-    /// The reason, for an erasure.
+    /// The reason for erasing the file, or `None` to only delete it.
     pub erase: Option<String>,
 }
 
 /// See [`Erased`](waybill_broker::files::Erased).
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Removed {
-    /// The versions and uploads that have gone.
+    /// The number of versions and uploads that were removed.
     pub versions: usize,
-    /// Those that may have the name, and are still there.
+    /// The number of versions and uploads that may have the name, but remain because their names cannot be read now.
     pub unknown: usize,
 }
 
-/// JSON, followed at once by bytes.
+/// Serialises `head` as JSON, and appends the contents without a separator.
 pub fn pack(head: &impl Serialize, contents: &[Bytes]) -> Bytes {
     let mut packed = serde_json::to_vec(head).expect("all keys are strings");
     packed.reserve(contents.iter().map(Bytes::len).sum());

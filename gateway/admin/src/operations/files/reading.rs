@@ -1,4 +1,4 @@
-//! The requests that look at a topic of files.
+//! The handlers that find, list, read and watch the files of a topic.
 
 use super::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Find, List, Listed, Read, ReadSmall, Row, Version, Watch, pack};
 use crate::dispatch::Call;
@@ -48,7 +48,8 @@ pub(in crate::operations) async fn list(call: Call, List { topic, prefix, after 
 pub(in crate::operations) async fn read(mut call: Call) -> Reply {
     let Read { topic, offset, from } = call.json().await?;
     let mut content = call.files(&topic).await?.version(offset).await?.read(from..u64::MAX);
-    // A command whose transfer broke asks for the rest, and so learns the reason.
+    // Read the first piece before responding, so that an error gets a status and a text. A command whose transfer broke
+    // asks for the rest, and learns the reason that way.
     let first = content.try_next().await?;
     typed(BYTES, Body::from_stream(stream::iter(first.map(Ok)).chain(content)))
 }
@@ -83,13 +84,13 @@ pub(in crate::operations) async fn watch(call: Call, Watch { topic, offsets }: W
     let topic = call.files(&topic).await?;
     let deadline = Instant::now() + WATCH_FOR;
     let mut fates = Vec::new();
-    // Another node may have taken the files.
+    // Catch up first, since the files may have been sent through another node.
     topic.settle().await?;
     for mut file in join_all(offsets.into_iter().map(|offset| topic.version(offset))).await {
         fates.push(loop {
             match file.as_mut().map_err(|error| error.clone()).and_then(fate) {
                 Ok(Fate::Awaits(_)) if Instant::now() < deadline => sleep(WATCH_EVERY).await,
-                // A grant may be on its way to the system ledger.
+                // Nobody may read the file yet, but a grant may be on its way to the system ledger.
                 Ok(Fate::Received(by)) if by.is_empty() && Instant::now() < deadline => sleep(WATCH_EVERY).await,
                 Err(FileError::NoFile) => break Fate::Failed("it was rejected or erased, or has expired".into()),
                 fate => break fate?,

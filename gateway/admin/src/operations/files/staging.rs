@@ -1,4 +1,6 @@
-//! Makes files appear in a given order. Their chunks travel side by side, and their manifests are then submitted one by one.
+//! Makes files appear in a topic in a given order.
+//!
+//! The files' chunks are written concurrently, and their manifests are then submitted one by one.
 
 use super::sending::sent;
 use super::{BYTES_AT_ONCE, Complete, FILES_AT_ONCE, Put, Sent, Stage, Submitted, unpack};
@@ -16,7 +18,7 @@ use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::digest::Hasher;
 use waybill_types::{Offset, OrgId};
 
-/// The most JSON in a [`Put`]. Escapes can double a name.
+/// The size limit of the JSON in a [`Put`]. Escapes can double the length of a name.
 const HEAD_BYTES_MAX: usize = 3 * NAME_BYTES_MAX * FILES_AT_ONCE;
 
 /// Resolves when the ledger has decided on each file of a request.
@@ -46,7 +48,7 @@ pub(in crate::operations) async fn submit(call: Call) -> Reply {
     typed(JSON, Body::from_stream(stream::once(body)))
 }
 
-/// Leaves files with the connection, in place of any earlier ones, and returns this node's id.
+/// Stores staged files with the connection, replacing any earlier ones, and returns this node's id.
 fn keep(call: &Call, staged: Vec<Staged>) -> Result<u64, Refused> {
     *call.login()?.uploads.staged.lock() = Some(staged);
     Ok(call.broker.ledgers.node.0.into())
@@ -62,7 +64,7 @@ async fn prepare_small(call: &mut Call) -> Result<Vec<Staged>, Refused> {
     if files.len() > FILES_AT_ONCE || total != Some(contents.len()) {
         return Err(malformed());
     }
-    // Before it is copied for each file.
+    // Check the metadata's size before it is copied for each file.
     waybill_ledger::manifest::check("-", &metadata).map_err(FileError::from)?;
 
     let topic = call.files(&topic).await?;
@@ -106,10 +108,10 @@ async fn prepare_one(
     Ok(Staged::Prepared(Box::new(writer.prepare(Commit::default()).await?)))
 }
 
-/// Returns when all manifests are queued.
+/// Submits the files' manifests in order. It returns once all are queued, with a future for their outcomes.
 async fn submit_in_order(tasks: &Tasks, staged: Vec<Staged>) -> Result<Outcomes, FileError> {
     let (queued, is_queued) = oneshot::channel();
-    // A job of its own: a connection that breaks must not abandon files whose manifests are on their way.
+    // Run this as a separate job, so that a broken connection does not abandon files whose manifests are on their way.
     let job = tasks.job("file-commit", async move {
         let mut pending = Vec::new();
         for file in staged {
@@ -136,7 +138,8 @@ async fn submit_in_order(tasks: &Tasks, staged: Vec<Staged>) -> Result<Outcomes,
     }
 }
 
-/// An error that may pass fails the whole request. The command repeats it, and files that have arrived are then unchanged.
+/// Moves a transient error to the outer result, so that it fails the whole request. The command then repeats the
+/// request, and files that have already arrived count as unchanged.
 fn unless_transient<T>(outcome: Result<T, FileError>) -> Result<Result<T, FileError>, FileError> {
     match outcome {
         Err(error @ (FileError::Unavailable(_) | FileError::NoUpload)) => Err(error),

@@ -1,4 +1,6 @@
-//! `/v1/hidden-members`, for `waybill network hide-members`: `GET` says what the decision would mean, and `POST` votes.
+//! The route `/v1/hidden-members`, which serves `waybill network hide-members`.
+//!
+//! `GET` explains what hiding the members would mean, and `POST` casts or withdraws our vote.
 
 use crate::dispatch::query::asks_for_json;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
@@ -33,7 +35,7 @@ impl Request for ShowHiding {
     }
 }
 
-/// Our organisation's vote that members do not see each other.
+/// Our organisation's vote to hide the members from each other.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Hiding {
@@ -45,25 +47,25 @@ pub struct Hiding {
 /// Why a vote was not cast or withdrawn.
 #[derive(Debug, thiserror::Error)]
 pub enum HidingError {
-    /// Our organisation is not one of these.
+    /// Our organisation is not in the core. The field names the organisations that are.
     #[error("only the core decides that: ask {0}")]
     NotCore(String),
     /// Some nodes have yet to be upgraded.
     #[error("members can be hidden from rules 0.4 on: see `waybill network rules`")]
     RulesTooOld,
-    /// There is no way back.
+    /// The members are already hidden, so the vote can no longer be withdrawn.
     #[error("the network hides its members, and that cannot be undone")]
     Decided,
-    /// The node would vote again at once.
+    /// The node is configured to hide members, so it would cast the withdrawn vote again at once.
     #[error("this node's configuration has hide.members = true: remove that, and restart it first")]
     Configured,
-    /// The system ledger has rejected it.
+    /// The system ledger has rejected the vote, because the network changed at the same time.
     #[error("the network has changed at the same time: try again")]
     Overtaken,
     /// The system ledger did not take it, or did not answer. After a timeout it may still take effect.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
-    /// This node is behind.
+    /// The vote is sequenced, but this node has not caught up with it.
     #[error("the vote is sequenced, but not yet visible on this node")]
     NotVisibleYet,
 }
@@ -83,7 +85,8 @@ impl AdminCommand for Hiding {
             }
             vote(&broker.ledgers, !self.withdraw).await?;
             let mut told = describe(&broker.ledgers.system());
-            // Changing that by itself would take names away from running consumers.
+            // Only advise the operator. Changing this setting automatically would take names away from running
+            // consumers.
             if !self.withdraw && *broker.naming.plain_names() == PlainNames::Unset {
                 told += "One partner's topic is listed here under its plain name, so a consumer with a pattern such as .*\\.invoices \
                          would miss it. Set plain.names.of.partners = [] in node.toml to list all under their full names.\n";

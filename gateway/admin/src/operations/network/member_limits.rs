@@ -1,4 +1,6 @@
-//! Members' limits, for `waybill network limit`: `GET /v1/member-limits?format=json` lists them, and `POST` says what we allow.
+//! The routes behind `waybill network limit`, which sets the limits of members.
+//!
+//! `GET /v1/member-limits?format=json` lists the limits, and `POST` states how much our organisation allows a member.
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Encoded, Format, Request, with_fields};
@@ -35,43 +37,43 @@ impl Request for ListLimits {
     }
 }
 
-/// What an operator of the core allows a member.
+/// The limit that an organisation of the core allows a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Limiting {
-    /// The member.
+    /// The name of the member organisation.
     pub member: String,
     /// `partitions`, `system-bytes` or `ledger-bytes`.
     pub measure: String,
-    /// `None` for the default.
+    /// The new limit, or `None` for the default.
     pub limit: Option<u64>,
 }
 
 /// Why a member's limit was not set.
 #[derive(Debug, thiserror::Error)]
 pub enum LimitingError {
-    /// The operator's mistake.
+    /// The member's name is not a valid name for an organisation.
     #[error(transparent)]
     InvalidOrganisation(#[from] InvalidOrganisation),
-    /// The operator has named something that has no limit. The text lists what has.
+    /// The operator has named an unknown measure. The text lists the known ones.
     #[error("{0}")]
     UnknownMeasure(&'static str),
     /// The operator has named an organisation that has no limits.
     #[error("{0} is not a member outside the core: `waybill network limit` lists those")]
     NotAMember(OrgId),
-    /// Our organisation is not one of these.
+    /// Our organisation is not in the core. The field lists the organisations that are.
     #[error("only the core sets limits: ask {}", .0.iter().map(OrgId::as_str).collect::<Vec<_>>().join(", "))]
     NotCore(Vec<OrgId>),
     /// Some nodes have yet to be upgraded.
     #[error("members have limits from rules 0.4 on: see `waybill network rules`")]
     RulesTooOld,
-    /// The system ledger has rejected it.
+    /// The system ledger has rejected the limit, because the network changed at the same time.
     #[error("the network has changed at the same time: try again")]
     Overtaken,
     /// The system ledger did not take it, or did not answer. After a timeout it may still take effect.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
-    /// This node is behind.
+    /// The change is sequenced, but this node has not caught up with it.
     #[error("the change is sequenced, but not yet visible on this node")]
     NotVisibleYet,
 }
@@ -128,7 +130,7 @@ struct Row {
     limit: Option<u64>,
 }
 
-/// What members use of their limits.
+/// Reports how much of their limits the members use.
 pub(in crate::operations) async fn tell(call: Call) -> Reply {
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     let all = member_limits::concerning(&call.ledgers().system(), &call.ledgers().org);

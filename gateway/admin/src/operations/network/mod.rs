@@ -1,5 +1,6 @@
-//! Network changes: lists those on the ledger, and accepts new ones from an operator. The submitter needs no
-//! authentication, since the organisations' roots have signed the changes.
+//! The route `/v1/network`, which lists the network's changes and accepts new ones.
+//!
+//! The submitter needs no authentication, since the organisations' roots have signed the changes.
 
 pub mod hiding;
 pub mod member_limits;
@@ -50,24 +51,25 @@ pub enum NetworkError {
     /// The change does not fit the network.
     #[error(transparent)]
     InvalidChange(#[from] ChangeError),
-    /// It dismisses the only nodes that have some batches, and the operator has not forced it.
+    /// The change would dismiss the only nodes that hold some batches, and the operator has not forced it.
     #[error("{}", describe_loss(.0))]
     WouldLoseBatches(Dismissal),
-    /// This node's storage has failed, and the operator has not forced the change.
+    /// A storage failure prevents this node from counting the batches that would be lost, and the operator has not
+    /// forced the change.
     #[error("this node cannot tell which batches only the leaving nodes have: {0}. Ask another node, or add --force")]
     Uncounted(String),
     /// This node's list of proposals has not taken the command.
     #[error(transparent)]
     Proposal(#[from] ProposalError),
-    /// It has all signatures, and the system ledger has not taken it.
+    /// The change has all its signatures, but the system ledger has not taken it.
     #[error(transparent)]
     NotOrdered(#[from] OrderError),
-    /// Its proposal has ended without effect.
+    /// The proposal was declined, or overtaken by another change.
     #[error("it was declined, or another change came first: see `waybill status`")]
     NotPassed,
 }
 
-/// Every change so far, with its signatures.
+/// Lists every change so far, with its signatures.
 pub(super) async fn tell(call: Call) -> Reply {
     typed(JSON, render_changes(&ledgered(call.ledgers()).await?))
 }
@@ -77,8 +79,8 @@ async fn ledgered(ledgers: &Ledgers) -> Result<Vec<NetworkChange>, Refused> {
     spawn_blocking("http-request", move || global.network_changes()).await?.map_err(Refused::internal)
 }
 
-/// Takes a list of changes, orders those that the ledger lacks, and responds once they are in force on this node. With
-/// `?force`, nodes are dismissed whatever is lost with them.
+/// Takes a list of changes, submits those that the ledger lacks, and responds once they are in force on this node. With
+/// `?force`, nodes are dismissed even if batches are lost with them.
 pub(super) async fn take(mut call: Call) -> Reply {
     let body = call.read(BODY_BYTES_MAX, "too many changes in one request").await?;
     let changes = parse_changes(&String::from_utf8_lossy(&body))
@@ -90,7 +92,8 @@ pub(super) async fn take(mut call: Call) -> Reply {
     }
     for change in changes.into_iter().skip(known.len()) {
         let org = change.part.org.id.clone();
-        // A hidden member's file may have others from before the decision.
+        // A hidden member skips other organisations' changes. Its file may contain some from before the members were
+        // hidden.
         if ledgers.consensus.is_hidden() && org != ledgers.org {
             continue;
         }

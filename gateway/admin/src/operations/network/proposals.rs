@@ -1,4 +1,6 @@
-//! `/v1/proposals`, for `waybill approve`, `role` and `remove`: changes of the network that wait for signatures.
+//! The route `/v1/proposals`, for changes of the network that still need signatures.
+//!
+//! It serves `waybill approve`, `waybill role` and `waybill remove`.
 
 use super::{NetworkError, check_nothing_is_lost, noted};
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request};
@@ -28,18 +30,18 @@ impl Question for ListProposals {
     type Answer = Vec<Proposed>;
 }
 
-/// A pending change, as a root needs it.
+/// A pending change, with everything that a root needs to sign it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Proposed {
-    /// Names it in a command.
+    /// The id by which commands refer to the proposal.
     pub id: Hex<Digest>,
     /// The change, with its signatures so far.
     pub change: Hex<NetworkChange>,
-    /// A node in it that needs a certificate.
+    /// The node that the change admits, if that node needs a certificate.
     pub admission: Option<Hex<Admission>>,
-    /// Whether this organisation's signature would bring it further.
+    /// Whether this organisation's signature would help the change to pass.
     pub needs_us: bool,
-    /// What it waits for.
+    /// What the change is waiting for, in words.
     pub waits_for: String,
 }
 
@@ -47,25 +49,25 @@ pub struct Proposed {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ProposalCommand {
-    /// Ask those who must sign it. It takes effect when they have.
+    /// Ask the organisations that must sign a change. It takes effect once they have signed.
     Propose {
         /// The change, with any signatures.
         change: Hex<NetworkChange>,
-        /// Dismiss nodes whatever is lost with them.
+        /// Whether to dismiss nodes even if batches are lost with them.
         force: bool,
     },
     /// Add this organisation's signature.
     Approve {
-        /// Which one.
+        /// The proposal's id.
         id: Hex<Digest>,
         /// The root's signature.
         consent: Hex<Signature>,
-        /// The certificate of the node that it admits, with the root's signature.
+        /// The certificate of the node that the change admits, with the root's signature.
         certificate: Option<Hex<(Bytes, Signature)>>,
     },
-    /// Refuse it, or withdraw it if this organisation has proposed it.
+    /// Refuse a change, or withdraw it if this organisation proposed it.
     Decline {
-        /// Which one.
+        /// The proposal's id.
         id: Hex<Digest>,
     },
 }
@@ -104,7 +106,7 @@ impl AdminCommand for ProposalCommand {
     }
 }
 
-/// Answers with what has become of the change.
+/// Applies the command, and describes the resulting state of the change.
 async fn apply(broker: Arc<Broker>, command: ProposalCommand) -> Result<String, NetworkError> {
     let proposals = &broker.proposals;
     let revision = broker.ledgers.consensus.roster().revision();

@@ -1,4 +1,7 @@
-//! Which rules the network follows, and which nodes hold newer ones back.
+//! The route `/v1/rules`, which serves `waybill network rules`.
+//!
+//! It shows which rules the network follows and which nodes hold back newer ones. An operator can also leave nodes that
+//! are down out of the vote.
 
 use crate::dispatch::{Call, Encoded, Format, Question, Request};
 use crate::reply::{Refused, Reply, json, text};
@@ -55,7 +58,7 @@ impl Request for LeaveOut {
 struct RulesReport {
     in_force: String,
     newest_known: String,
-    /// When newer rules stop waiting for members.
+    /// The time after which newer rules come into force without waiting for members.
     members_awaited_until: Option<String>,
     nodes: Vec<NodeRules>,
 }
@@ -66,7 +69,7 @@ struct NodeRules {
     organisation: String,
     core: bool,
     orders_system_ledger: bool,
-    /// `None` if this node has not heard from that one since it started.
+    /// The node's release, or `None` if we have not heard from that node since we started.
     release: Option<String>,
     knows_rules: Option<String>,
     connected: bool,

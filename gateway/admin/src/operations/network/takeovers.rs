@@ -1,5 +1,7 @@
-//! The two halves of `waybill network take-over`: the steps for the root to sign, and the signed steps. Those of
-//! `waybill network recreate` take the same way back.
+//! The routes behind `waybill network take-over` and `waybill network recreate`.
+//!
+//! The command first gets the steps for the root to sign, and then posts the signed steps. `recreate` gets its step
+//! from a route of its own, but posts it to the same route as `take-over`.
 
 use crate::dispatch::{Call, Encoded, Question, Request};
 use crate::reply::Refused;
@@ -67,9 +69,9 @@ impl Question for TakeOver {
 pub struct Planned {
     /// The topic's name.
     pub topic: String,
-    /// The partition.
+    /// The partition's index.
     pub partition: u32,
-    /// The encoded [`Takeover`] in hexadecimal, or why it cannot be taken over.
+    /// The encoded [`Takeover`] in hexadecimal, or why the partition cannot be taken over.
     pub step: Result<String, String>,
 }
 
@@ -89,10 +91,10 @@ impl Planned {
 /// Why a step that the operator or a node has sent cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
-    /// It is not the text that a node makes.
+    /// The text is not hexadecimal.
     #[error("a takeover's step is not hexadecimal")]
     NotHexadecimal,
-    /// Its bytes are no [`Takeover`].
+    /// The bytes do not decode as a [`Takeover`].
     #[error("a takeover's step is damaged: {0}")]
     Damaged(DecodeError),
     /// [`Founding::replicas`] cannot be decoded.
@@ -104,17 +106,18 @@ fn name_of(ledgers: &Ledgers, ledger: LedgerId) -> String {
     ledgers.system().topic(ledger.topic).map_or_else(|| ledger.topic.to_string(), |topic| topic.name.clone())
 }
 
-/// The step that re-creates the system ledger. It is also the file that goes from root to root.
+/// The step that re-creates the system ledger. The organisations also pass it around as a file, to collect their roots'
+/// signatures.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Founding {
     /// The encoded [`Takeover`] in hexadecimal.
     pub step: String,
-    /// The replicas that it replaces, likewise. They say whose roots must sign.
+    /// The replicas that the step replaces, also encoded in hexadecimal. They determine whose roots must sign.
     pub replicas: String,
 }
 
 impl Founding {
-    /// Decodes both.
+    /// Decodes the step and the replicas.
     pub fn decode(&self) -> Result<(Takeover, Membership), StepError> {
         let replicas = hex::decode(&self.replicas).and_then(|bytes| Membership::from_bytes(&bytes.into()).ok());
         Ok((Planned::decode(&self.step)?, replicas.ok_or(StepError::ReplicasDamaged)?))
@@ -128,7 +131,7 @@ pub(in crate::operations) async fn plan_founding(call: Call) -> Result<Founding,
     Ok(Founding { step: hex::encode(&step.to_bytes()), replicas: hex::encode(&node.system_replicas().to_bytes()) })
 }
 
-/// The organisations in the query.
+/// Parses the organisations in the query `without=ORG,ORG`.
 fn without(call: &Call) -> Result<BTreeSet<OrgId>, Refused> {
     let ledgers = call.ledgers();
     let query = call.query();

@@ -1,4 +1,6 @@
-//! `/v1/unpulled/ORG`, for `waybill remove`: the batches that would never arrive if an organisation left now.
+//! The route `/v1/unpulled/ORG`, which serves `waybill remove`.
+//!
+//! It lists the batches that would never arrive if the organisation left the network now.
 
 use crate::dispatch::query::only_format;
 use crate::dispatch::{Call, Encoded, Format, Request};

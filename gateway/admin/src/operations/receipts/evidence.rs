@@ -1,5 +1,8 @@
-//! `/v1/receipts/TOPIC/PARTITION/OFFSET?format=1|2|auto` is the receipt of one offset, and `/v1/receipts/TOPIC?partition=P&from=O&to=O&receiver=ORG`
-//! a bundle. `/v1/forks/TOPIC/PARTITION` is the proof of a fork.
+//! The routes that export receipts and proofs of forks.
+//!
+//! - `/v1/receipts/TOPIC/PARTITION/OFFSET?format=1|2|auto` returns the receipt of one offset.
+//! - `/v1/receipts/TOPIC?partition=P&from=O&to=O&receiver=ORG` returns a bundle.
+//! - `/v1/forks/TOPIC/PARTITION` returns the proof of a fork.
 
 use crate::dispatch::query::{number, pairs};
 use crate::dispatch::{Call, Encoded, Request};
@@ -14,7 +17,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::{LedgerId, Offset, OrgId, Rules};
 
-/// Sections that wait for a slow reader.
+/// The number of a bundle's sections that may queue up for a slow reader.
 const SECTIONS_WAITING: usize = 2;
 
 /// Exports the receipt of one offset, without content.
@@ -78,7 +81,7 @@ impl Request for OfFork {
     }
 }
 
-/// In format 1 unless the query asks for another.
+/// Exports the receipt of one offset, in format 1 unless the query asks for another.
 pub(in crate::operations) async fn of_offset(call: Call) -> Reply {
     let ledgers = call.ledgers();
     let topic = call.topic().unwrap_or_default();
@@ -154,7 +157,7 @@ fn selection(topic: String, query: &str) -> Result<Selection, String> {
     Ok(Selection { topic, partition, offsets: from..=to, receiver, only: None })
 }
 
-/// The first section determines the status. A later error aborts the response.
+/// Streams a bundle. The first section determines the HTTP status, so a later error can only abort the response.
 async fn bundle(ledgers: &Ledgers, selection: Selection) -> Reply {
     check_not_withheld(ledgers, &selection.topic, selection.partition)?;
     let global = ledgers.consensus.global().clone();

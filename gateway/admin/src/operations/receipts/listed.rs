@@ -1,4 +1,4 @@
-//! One receipt for the offsets that a search has found.
+//! Exports one receipt for all the offsets that a search has found.
 
 use serde::{Deserialize, Serialize};
 use waybill_ledger::global::GlobalLedger;
@@ -11,9 +11,10 @@ use waybill_types::{LedgerId, Offset, TopicId};
 /// The offsets that a receipt must cover.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Listed {
-    /// Each is a partition, a first and a last offset.
+    /// The ranges, each as a partition, a first offset and a last offset.
     pub ranges: Vec<(u32, Offset, Offset)>,
-    /// Whether it has their batches, whole. Otherwise it has the evidence of exactly these offsets.
+    /// Whether the receipt contains the whole batches of these offsets. Otherwise it has only the evidence, for exactly
+    /// these offsets.
     pub with_content: bool,
 }
 
@@ -40,7 +41,7 @@ impl Listed {
         if self.with_content {
             return export_content(global, (topic, &selection), Extent::WholeBatches, read_for_receipt, io);
         }
-        // The user's name for a topic may mean another one on the ledger.
+        // Select the topic by its id, since the user's name for it may mean another topic on the ledger.
         let name = selection.topic.clone();
         let selection = Selection { topic: topic.to_string(), ..selection };
         match export_bundle(global, &selection, |bytes| io.write(bytes)) {

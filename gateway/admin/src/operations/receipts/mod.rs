@@ -41,15 +41,15 @@ use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 const BINARY: &str = "application/octet-stream";
 const NO_FILE: &str = "there is no such file. If it was erased, `waybill payload erase --status` has its offset for `waybill receipt export`";
 
-/// Each export of records holds a thread and a few batches.
+/// Limits concurrent exports of records, since each one occupies a thread and holds a few batches in memory.
 static EXPORTS: Semaphore = Semaphore::const_new(8);
 
 /// Asks for records with their evidence. Needs `Read`, by the organisation's own ACLs.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OfRecords {
-    /// As the user's clients name it.
+    /// The topic, by the name that the user's clients use.
     pub topic: String,
-    /// All if none.
+    /// The partition, or `None` for all.
     pub partition: Option<u32>,
     /// The first and the last offset.
     pub offsets: (Offset, Offset),
@@ -57,7 +57,7 @@ pub struct OfRecords {
     pub receiver: Option<String>,
     /// Whether the other records of their batches may be included.
     pub whole_batches: bool,
-    /// Narrows it to what a search has found.
+    /// Narrows the export to the offsets that a search has found.
     #[serde(default)]
     pub only: Option<Listed>,
 }
@@ -65,11 +65,11 @@ pub struct OfRecords {
 /// Asks for the receipt of a file. Needs `Read`, or `Write` for the organisation's own files.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OfFile {
-    /// As the user's clients name it.
+    /// The topic, by the name that the user's clients use.
     pub topic: String,
-    /// The file.
+    /// The file's name.
     pub name: String,
-    /// Its version, unless it is the last that had the name.
+    /// The file's version, or `None` for the newest file with this name.
     pub offset: Option<Offset>,
     /// The only organisation whose deliveries are shown.
     pub receiver: Option<String>,
@@ -89,7 +89,8 @@ impl Request for OfFile {
     }
 }
 
-/// Asks for the genesis file with its founders' signatures and without changes, which a certificate carries. Needs `Describe`.
+/// Asks for the genesis file as a certificate carries it: with its founders' signatures, and without later changes.
+/// Needs `Describe`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SignedGenesis {
     /// The topic that the certificate is about.
@@ -100,19 +101,19 @@ impl Question for SignedGenesis {
     type Answer = String;
 }
 
-/// How an export has ended.
+/// The outcome of an export, which is the last part of the response.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Ending {
     /// The receipt is complete.
     Done {
-        /// What it has.
+        /// A summary of what the receipt contains.
         exported: Exported,
-        /// For a file that was dropped: why, and its manifest's offset. The receipt leaves that out.
+        /// If the file was dropped, the reason and the offset of its manifest. The receipt itself does not say so.
         dropped: Option<(String, Offset)>,
     },
-    /// Repeating the request may help.
+    /// The export has failed, but repeating the request may help.
     Unavailable(String),
-    /// It will not.
+    /// The export has failed, and repeating the request will not help.
     Refused(String),
 }
 
@@ -165,7 +166,7 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     let change = change.with("last", Some(to).filter(|to| *to < Offset::MAX)).with("whole_batches", whole_batches);
     let change = change.with("listed", only.as_ref().map(|only| only.ranges.len()));
     let missing = MissingEvidence::await_topic(&broker.ledgers.consensus, id, Awaited::Countersignature).await;
-    // Before any content leaves: whoever reads it may then cut the export off.
+    // Write the audit line before any content leaves, since the user could break off the export after reading it.
     session.begin(change).end_with(None);
     let global = broker.ledgers.consensus.global().clone();
     let (sender, steps) = mpsc::channel(1);
@@ -186,7 +187,8 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     Ok(missing.attach(typed(BINARY, Body::from_stream(pieces.map(Ok::<_, Infallible>)))?))
 }
 
-/// What the thread that reads the ledger asks of the response. It ends when the response is dropped.
+/// A request from the thread that reads the ledger to the response's stream. The thread ends when the response is
+/// dropped.
 enum Step {
     Open(u32, Vec<Offset>, oneshot::Sender<Result<Vec<Option<Opening>>, FileError>>),
     Send(Vec<u8>),
@@ -214,7 +216,8 @@ impl Export {
         }
     }
 
-    /// Authorises each time, so that a change of the ACLs or a revocation also reaches an export that is under way.
+    /// Opens batches for the receipt. Each call authorises again, so that a change of the ACLs or a revocation also
+    /// stops an export in progress.
     async fn open(&self, ledger: LedgerId, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, Failure> {
         let Export { broker, session, .. } = self;
         if session.evidence_topic(&self.topic, AclOperation::Read)?.topic.id != self.id {
@@ -227,7 +230,7 @@ impl Export {
     }
 }
 
-/// Says why an export has found nothing, if that is the partner's doing.
+/// Converts an export's error. If no content was found because we may not read the topic, the text says why.
 fn explained(broker: &Broker, id: TopicId, error: ExportError) -> FileError {
     let known = broker.ledgers.consensus.global().topic_by_id(id);
     let Some(known) = known.filter(|_| matches!(error, ExportError::NoContent)) else { return unexported(error) };

@@ -1,4 +1,6 @@
-//! The bytes of a file that the organisation has sent or signed for, which need no grant. They are framed like a receipt.
+//! Exports the bytes of a file that the organisation has sent or signed for.
+//!
+//! Such a file needs no grant. The response has the same framing as a receipt with content.
 
 use super::{BINARY, Ending, ending, piece};
 use crate::content::{TIMEOUT, charge_read, unread, unread_in};
@@ -22,11 +24,11 @@ use waybill_types::{LedgerId, Offset};
 /// Asks for our own copy of a file. Needs `Read`, by the organisation's own ACLs.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OwnCopy {
-    /// As the user's clients name it, or did.
+    /// The topic, by the name that the user's clients use or once used.
     pub topic: String,
-    /// The file.
+    /// The file's name.
     pub name: String,
-    /// Its version, unless it is the last of that name that we have.
+    /// The file's version, or `None` for the newest file of that name that we have.
     pub offset: Option<Offset>,
 }
 
@@ -46,7 +48,7 @@ pub(in crate::operations) async fn send_copy(mut call: Call) -> Reply {
         let done = sent.map(|()| Ending::Done { exported: Exported::default(), dropped: None });
         _ = sender.send(ending(done)).await;
     };
-    // The response drives the reading, which thus ends when the user has gone.
+    // The response's stream polls the reading, so the reading stops when the user disconnects.
     let sending = sending.into_stream().filter_map(|()| ready(None));
     let pieces = stream::select(stream::poll_fn(move |context| pieces.poll_recv(context)), sending);
     typed(BINARY, Body::from_stream(pieces.map(Ok::<Vec<u8>, Infallible>)))
@@ -73,10 +75,10 @@ async fn send(
     let batch = broker.ledgers.consensus.global().sent_at(ledger, entry.base_offset)?.ok_or_else(lacking)?;
     let mut content = Box::pin(OwnContent::open(exchange, ledger, &batch, &manifest)).await?.ok_or_else(lacking)?;
 
-    // Before any content leaves: whoever reads it may then cut the export off.
+    // Write the audit line before any content leaves, since the user could break off the export after reading it.
     session.begin(Change::export("file", "own-copy", &found.name).with("offset", batch.base_offset)).end_with(None);
     while !content.is_complete() {
-        // A change of the ACLs also reaches an export that is under way.
+        // Authorise again, so that a change of the ACLs also stops an export in progress.
         session.evidence_topic(topic, AclOperation::Read).map_err(unread)?;
         for bytes in Box::pin(content.next()).await?.ok_or_else(lacking)? {
             charge_read(broker, session, ledger.topic, bytes.len()).await;

@@ -1,11 +1,14 @@
-//! Checks a client's chain against revocation lists, with the verdict of `openssl verify -crl_check_all`.
+//! This module checks a client's chain against revocation lists, and reaches the same verdict as
+//! `openssl verify -crl_check_all`.
 //!
-//! webpki builds the chain. Its own check of lists does not fit: it ends a chain at the first CA that is in the trust store, although that
-//! CA may be revoked, and it finds a list by its issuer's name, which a renewed CA shares with its predecessor.
+//! webpki builds the chain, but its own revocation check is not suitable. It ends a chain at the first CA that is in
+//! the trust store, although that CA may be revoked. It also finds a list by its issuer's name, which a renewed CA
+//! shares with its predecessor.
 //!
 //! # Deliberate differences from OpenSSL
-//! - A CA whose issuer is not in the trust store is trusted by itself, as it is without lists.
-//! - A delta list is refused. Unless told otherwise, OpenSSL takes it for a complete one, and forgets earlier revocations.
+//! - A CA whose issuer is not in the trust store is trusted as a root, just as it is when there are no lists.
+//! - A delta list is refused. Unless told otherwise, OpenSSL mistakes it for a complete list, and forgets earlier
+//!   revocations.
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -24,9 +27,10 @@ use std::sync::Arc;
 use waybill_identity::tls_provider;
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
-/// The notice is a list's validity divided by this. It is short because some CAs publish the next list only just before it is due.
+/// The operator is warned before a list expires, by the list's period of validity divided by this number. The notice is
+/// short because some CAs publish the next list only just before it is due.
 const NOTICE_PARTS: u64 = 20;
-/// The same notice as for a listener's certificate.
+/// The longest notice before a list expires, which is the same as for a listener's certificate.
 const NOTICE_S_MAX: u64 = 14 * 24 * 60 * 60;
 
 /// The trust store and its lists.
@@ -39,12 +43,12 @@ pub(super) struct Revocations {
     /// The store's other CAs.
     intermediates: Vec<Certificate>,
     lists: Vec<List>,
-    /// Otherwise a list counts whatever its dates, only the client's own issuer needs one, and a CA of the store is trusted unless
-    /// it is revoked.
+    /// Whether the check is strict. If it is not, a list counts whatever its dates, only the client's own issuer needs
+    /// a list, and a CA in the store is trusted unless it is revoked.
     is_strict: bool,
 }
 
-/// Why a chain is refused. A text is the subject of a CA.
+/// Why a chain is refused. The string in a variant is the subject of the CA concerned.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Objection {
     #[error("the certificate is revoked")]
@@ -113,7 +117,8 @@ impl Revocations {
     fn with_lists(self, file: &[u8]) -> Result<Self, String> {
         let mut lists = parse_lists(file)?;
         if !self.is_strict {
-            // Of two lists from the same second, OpenSSL takes the first in the file, and release 0.3 the last.
+            // If two lists were issued in the same second, OpenSSL takes the first in the file, but release 0.3 takes
+            // the last. The lenient mode follows release 0.3.
             lists.reverse();
         }
         Ok(Revocations { lists, ..self })
@@ -140,7 +145,7 @@ impl Revocations {
         }
         for (depth, certificate) in chain.iter().enumerate() {
             let above = match &chain[depth + 1..] {
-                // A root is on its own list if it has been given up.
+                // Check a root against its own list, on which it appears if it has been retired.
                 [] if root.names_issuer(root) => &chain[depth..],
                 [] => continue,
                 above => above,
@@ -175,7 +180,8 @@ impl Revocations {
         renewals.min()
     }
 
-    /// What will keep clients out, or lets in more than the operator may think.
+    /// Returns warnings about anything that will keep clients out, or that lets in more clients than the operator may
+    /// think.
     pub fn warnings(&self, now: UnixTime) -> Vec<String> {
         let mut warnings = Vec::new();
         for authority in self.store() {
@@ -212,7 +218,7 @@ impl Revocations {
         warnings
     }
 
-    /// In the order of the anchors.
+    /// Returns the certificates of the trust store, in the same order as the anchors.
     fn store(&self) -> impl Iterator<Item = &Certificate> {
         self.roots.iter().chain(&self.intermediates)
     }
@@ -239,10 +245,11 @@ impl Revocations {
         }
     }
 
-    /// The first valid path, and its root. The store's CAs come before those that the client has sent, and a revoked CA is no reason to
-    /// look for another path: the client could have an older certificate for the same key.
+    /// Returns the first valid path, and its root. The store's CAs are preferred to those that the client has sent. A
+    /// revoked CA is not a reason to look for another path, because the client could present an older certificate for
+    /// the same key.
     ///
-    /// `anchors` is a slice of the store's.
+    /// `anchors` must be a slice of `self.anchors`.
     fn path(
         &self,
         anchors: &[TrustAnchor<'static>],

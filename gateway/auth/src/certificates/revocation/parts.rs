@@ -1,6 +1,8 @@
-//! The parts of certificates and revocation lists that decide about revocation (RFC 5280, sections 4.1 and 5.1).
+//! This module parses the parts of certificates and revocation lists that matter for revocation (RFC 5280, sections 4.1
+//! and 5.1).
 //!
-//! `x509_cert`'s own types refuse lists of version 1, which `openssl ca` writes by default, and serial numbers that some CAs issue.
+//! It does not use `x509_cert`'s own types. They refuse lists of version 1, which `openssl ca` writes by default, and
+//! serial numbers that some CAs issue.
 
 use crate::certificates::subject;
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
@@ -77,7 +79,8 @@ pub(super) struct List {
     signed: Vec<u8>,
     algorithm: Vec<u8>,
     signature: Vec<u8>,
-    /// The key that has verified it. A list can have megabytes, too many to hash for each handshake.
+    /// The key that has verified the list's signature. It is cached because a list can have megabytes, which is too
+    /// much to hash for each handshake.
     verified_by: OnceLock<SubjectPublicKeyInfoDer<'static>>,
 }
 
@@ -118,7 +121,8 @@ impl Certificate {
         })
     }
 
-    /// Whether it names this certificate as its issuer's, or another one for the same key. The signature is not checked.
+    /// Whether this certificate names `issuer`, or another certificate for the same key, as its issuer. The signature
+    /// is not checked.
     pub fn names_issuer(&self, issuer: &Certificate) -> bool {
         self.issuer == issuer.subject && self.signer.fits_key(issuer)
     }
@@ -228,7 +232,7 @@ impl List {
         (&self.issuer, &self.signer, &self.scope) == (&other.issuer, &other.signer, &other.scope)
     }
 
-    /// Whether the certificate would be on it, for whatever reason it were revoked (section 6.3.3, step b).
+    /// Whether the certificate would appear on this list if it were revoked, for any reason (section 6.3.3, step b).
     pub fn covers(&self, certificate: &Certificate) -> bool {
         let scope = &self.scope;
         let is_other_kind =

@@ -1,4 +1,5 @@
-//! A company's PKI, made with `openssl`. Each case is put to `openssl verify -crl_check_all` and to the node's check.
+//! These tests build a company's PKI with `openssl`. Each case is checked by both `openssl verify -crl_check_all` and
+//! the node.
 
 use super::super::trust::{self, ClientAuth, Settings, Trust};
 use super::*;

@@ -1,4 +1,5 @@
-//! Has the connector read the next payloads of a consumer that is behind, while its response is sent.
+//! This module asks the connector to read ahead for a consumer that is behind. The next payloads are then read while
+//! the current response is being sent.
 
 use super::{Exchange, has_records, prepare};
 use parking_lot::Mutex;
@@ -10,18 +11,21 @@ use waybill_node::ledgers::Partition;
 use waybill_storage::hint::Hint;
 use waybill_types::{LedgerId, Offset};
 
-/// How many responses are read ahead. With one, a quick consumer would ask for it before it is there.
+/// How many responses are read ahead. With only one, a quick consumer would ask for that response before it had been
+/// read.
 const RESPONSES: usize = 2;
-/// Consumers that have gone leave their cursors behind. Forgetting all costs each of the others one repeated read.
+/// The limit on cursors, which departed consumers leave behind. At the limit all are forgotten, which costs each
+/// remaining consumer one repeated read.
 const CURSORS_MAX: usize = 4096;
 
-/// How far each consumer is read ahead for, by the offset of its next fetch. A payload that was asked for twice could be read again
-/// after its consumer has taken it, and would then only take up room.
+/// How far the connector has read ahead for each consumer, keyed by the offset of the consumer's next fetch. This
+/// avoids asking for a payload twice: it could be read again after its consumer has taken it, and would then only waste
+/// memory.
 #[derive(Debug, Default)]
 pub struct Cursors(Mutex<HashMap<(LedgerId, Offset), Offset>>);
 
 impl Cursors {
-    /// The offsets that come into reach when these have been served.
+    /// Moves a consumer's cursor past `served`, and returns the further offsets that should now be read ahead.
     fn advance(&self, ledger: LedgerId, served: Range<Offset>, end: Offset) -> Range<Offset> {
         let mut cursors = self.0.lock();
         let from = cursors.remove(&(ledger, served.start)).unwrap_or(0).max(served.end);
@@ -36,7 +40,8 @@ impl Cursors {
     }
 }
 
-/// `served` are the batches of a response of up to `bytes_max`, which does not wait for this. The log ends at `end`.
+/// Starts reading ahead of a response, without delaying it. `served` holds the response's batches, `bytes_max` is its
+/// size limit, and the log ends at `end`.
 pub(super) fn read_after(
     exchange: &Exchange,
     partition: &Partition,
@@ -51,7 +56,7 @@ pub(super) fn read_after(
     let org = exchange.ledgers.org.clone();
     let count = RESPONSES * served.len() + 1;
     exchange.tasks.job("read-ahead", async move {
-        // The fetch that needs them reports a failure.
+        // A failure is left for the fetch that needs these entries to report.
         let Some(mut entries) =
             reader.pages(offsets.clone()).page_size(count).next_page().or_log("nothing is read ahead")
         else {

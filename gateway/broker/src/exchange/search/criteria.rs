@@ -1,4 +1,4 @@
-//! What a search looks for.
+//! This module defines what a search looks for, and tests records against it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,15 +14,16 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Criteria {
-    /// Its whole key. That of a file is its name.
+    /// The record's whole key. A file's key is its name.
     pub key: Option<Data>,
-    /// Names of headers that it has, each with its whole value unless any will do.
+    /// The headers that the record must have. Each has a name, and the whole value or `None` for any value.
     pub headers: Vec<(String, Option<Data>)>,
-    /// A part of its key, of its value, or of a header's value.
+    /// Bytes that must occur in the record's key, in its value, or in a header's value.
     pub text: Option<Data>,
-    /// The earliest time at which its batch was ordered, in milliseconds since 1970. Producers choose their records' own timestamps.
+    /// The earliest time at which the record's batch was sequenced, in milliseconds since 1970. The records' own
+    /// timestamps are not used, because producers choose them.
     pub since_ms: Option<u64>,
-    /// The latest.
+    /// The latest time at which the record's batch was sequenced, in milliseconds since 1970.
     pub until_ms: Option<u64>,
 }
 
@@ -59,12 +60,12 @@ impl Criteria {
         Ok(if text.contains(':') { time_ms } else { time_ms + DAY_MS - 1 })
     }
 
-    /// Whether none is given.
+    /// Whether no criterion is given.
     pub fn is_empty(&self) -> bool {
         self.kinds().is_empty()
     }
 
-    /// Says why these make no search, if they do not.
+    /// Checks that these criteria make a valid search, and says why if they do not.
     pub fn check(&self) -> Result<(), &'static str> {
         if self.is_empty() {
             return Err("say what to look for: a key, a header, a text or a time");
@@ -78,7 +79,8 @@ impl Criteria {
         Ok(())
     }
 
-    /// Which of them are given. The audit log gets no more than that, since erasure does not reach it.
+    /// Returns the kinds of criteria that are given. The audit log gets only the kinds and not the values, because
+    /// erasure does not reach that log.
     pub(super) fn kinds(&self) -> Vec<&'static str> {
         let all = [
             ("key", self.key.is_some()),
@@ -93,7 +95,7 @@ impl Criteria {
         (self.since_ms.unwrap_or(0)..=self.until_ms.unwrap_or(u64::MAX)).contains(&time_ms)
     }
 
-    /// The test of all but the time.
+    /// Returns a function that tests a record against every criterion except the time.
     pub(super) fn matcher(&self) -> impl Fn(&Record) -> bool {
         let finder = self.text.as_ref().map(|text| Finder::new(&text.0));
         move |record| {
@@ -113,7 +115,7 @@ impl Criteria {
 }
 
 impl Data {
-    /// Spaces are allowed, since the web page shows bytes with them.
+    /// Parses hexadecimal bytes. Spaces are allowed, because the web page shows bytes with spaces between them.
     pub fn from_hex(text: &str) -> Result<Self, &'static str> {
         let digits = text.split_whitespace().collect::<String>().to_ascii_lowercase();
         let bytes = hex::decode(digits.strip_prefix("0x").unwrap_or(&digits));

@@ -1,4 +1,5 @@
-//! One partition as a search reads it. As for [receipts](crate::exchange::disclose), our own copies come first and need no grant.
+//! This module lists and reads one partition's batches for a search. As for [receipts](crate::exchange::disclose), our
+//! own copies are tried first and need no grant.
 
 use super::{Matched, Omission, Reach, SearchError};
 use crate::exchange::Exchange;
@@ -43,19 +44,19 @@ pub(super) struct Listed {
 /// What a search can do with some offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// They have no record that it could want.
+    /// The offsets hold no record that the search could want.
     Empty,
     Omitted(Omission),
     /// We have sent the batch, or signed for it.
     Ours,
-    /// Reading it may pull it, and sign for it.
+    /// The batch may still be at its sender, so reading it may pull it and sign for it.
     AtSender,
 }
 
 pub(super) type Payload = Result<Canonical, Omission>;
 
 impl Listed {
-    /// Its entry, if it is to be read.
+    /// Returns the batch's entry, if the search is to read the batch.
     pub fn wanted(&self) -> Option<&Arc<BatchEntry>> {
         self.entry.as_ref().filter(|_| matches!(self.standing, Standing::Ours | Standing::AtSender))
     }
@@ -86,8 +87,8 @@ impl<'a> Log<'a> {
         executed.max(node.global().head(self.ledger).map_or(0, |tip| tip.next_offset))
     }
 
-    /// Whether this node has all batches that concern us, as far as it knows, or gets them in time. A learner is behind
-    /// for a moment at each new block.
+    /// Waits up to `patience` until this node has, as far as it knows, all batches that concern us. Returns whether it
+    /// has them. The wait is needed because a learner is briefly behind at each new block.
     pub async fn catches_up(&self, patience: Duration) -> bool {
         let is_current = match &self.replica {
             Some(replica) => {
@@ -116,11 +117,11 @@ impl<'a> Log<'a> {
         ledgers.all(|ledger| node.replica(ledger).is_none() && node.global().head(ledger).is_none())
     }
 
-    /// What begins these offsets, without a hole. It is never nothing.
+    /// Lists the batches and gaps at the start of `offsets`, as one contiguous run. The list is never empty.
     pub fn list(&self, offsets: Range<Offset>) -> Result<Vec<Listed>, SearchError> {
         let node = &self.exchange.ledgers.consensus;
         let deleted_before = self.deleted_before();
-        // From the log start on our replica has the entries, and it knows more of them.
+        // Stop at the log start offset. From there on the entries come from our replica, which knows more about them.
         let is_deleted = offsets.start < deleted_before;
         let end = if is_deleted { offsets.end.min(deleted_before) } else { offsets.end };
         let mut pages = own_batches::pages(node, self.ledger, offsets.start..end).page_size(ENTRIES_AT_ONCE);
@@ -134,7 +135,7 @@ impl<'a> Log<'a> {
         let mut listed = Vec::with_capacity(entries.len());
         let mut next = offsets.start;
         for entry in entries {
-            // The global ledger lists no markers.
+            // The global ledger lists no markers, so there can be gaps between its entries.
             listed.extend((entry.base_offset > next).then(|| hole(entry.base_offset)));
             next = entry.last_offset() + 1;
             let standing = self.standing(&entry, &erased, deleted_before)?;
@@ -182,7 +183,7 @@ impl<'a> Log<'a> {
         Ok(listed.iter().filter_map(Listed::wanted).zip(payloads).map(unpadded).collect())
     }
 
-    /// A batch, as yet without records.
+    /// Returns the description of a batch, with no records in it yet.
     pub fn describe(&self, entry: &BatchEntry) -> Matched {
         let note = match (entry.withheld, entry.dropped) {
             _ if entry.is_aborted() => Some("aborted transaction".into()),
@@ -308,7 +309,7 @@ impl<'a> Log<'a> {
         let batches = servable(self.exchange, partition, &entries, payloads, deadline).await.map_err(internal)?;
         let mut batches = batches.into_iter().zip(have_arrived).map(|outcome| match outcome {
             (Ok(batch), true) => Ok(batch),
-            // Consumers would skip it, and so get an empty batch.
+            // The payload did not arrive. `Ok` means that consumers would skip it, and get an empty batch in its place.
             (Ok(_), false) | (Err(Refusal::PayloadUnreachable | Refusal::StoreUnavailable), _) => {
                 Err(Omission::Unavailable)
             }

@@ -1,4 +1,4 @@
-//! What a search finds in one batch.
+//! This module collects the records that a search finds in one batch.
 
 use super::{Criteria, Data};
 use bytes::Bytes;
@@ -7,38 +7,39 @@ use waybill_ledger::receipt::Record;
 use waybill_protocol::batch::{Canonical, read_each};
 use waybill_types::Offset;
 
-/// The most that is given out of one matching record.
+/// The maximum number of bytes that are returned of one matching record.
 const RECORD_BYTES_MAX: usize = 1 << 20;
-/// The same for a neighbour, which only has to be recognised.
+/// The maximum number of bytes that are returned of a neighbouring record, which the user only needs to recognise.
 const NEIGHBOUR_BYTES_MAX: usize = 1 << 10;
 const NEIGHBOURS_MAX: usize = 100;
-/// What a record or a header counts for beside its bytes.
+/// The overhead that each record and each header is charged in addition to its bytes.
 const ITEM_BYTES: usize = 64;
 
-/// A batch with matching records. If a step ends within one, the next step has it again with the rest.
+/// A batch with matching records. If a step ends within a batch, the next step returns the batch again with the
+/// remaining matches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Matched {
-    /// Its partition.
+    /// The index of the batch's partition.
     pub partition: u32,
-    /// Its first offset.
+    /// The offset of the batch's first record.
     pub first: Offset,
-    /// Its last.
+    /// The offset of the batch's last record.
     pub last: Offset,
     /// The organisation that sent it.
     pub sender: String,
-    /// When it was ordered, in milliseconds since 1970.
+    /// When the batch was sequenced, in milliseconds since 1970.
     pub sent_ms: u64,
-    /// Why a `read_committed` consumer does not get it, if it does not.
+    /// The reason why a `read_committed` consumer does not get the batch, or `None` if it does.
     pub note: Option<String>,
     /// Whether it is the manifest of a file.
     pub is_file: bool,
-    /// Those that match.
+    /// The records that match.
     pub records: Vec<Found>,
-    /// How many of its records do not.
+    /// The number of the batch's records that do not match.
     pub others: u64,
-    /// The first of those, in a search for an erasure.
+    /// The first few records that do not match. They are listed only in a search for an erasure.
     pub neighbours: Vec<Found>,
-    /// What that erasure would do.
+    /// What erasing the matches would do. It is set only in a search for an erasure.
     pub reach: Option<Reach>,
 }
 
@@ -46,13 +47,13 @@ pub struct Matched {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reach {
-    /// We sent them, and they go everywhere.
+    /// We sent the records, so they are erased at every organisation.
     Records,
-    /// A partner sent them to our topic, so the whole batch goes everywhere.
+    /// A partner sent the records to our topic, so the whole batch is erased at every organisation.
     WholeBatch,
-    /// After a removal, our copies of the whole batch go, and nobody else's.
+    /// An organisation has been removed, so we can erase only our own copies, and only the whole batch.
     OwnCopy,
-    /// They are deleted, and their copies go without an erasure.
+    /// The records are already deleted, and their copies are removed without an erasure.
     Deleted,
     /// Only their sender or the topic's owner can erase them.
     Nothing,
@@ -61,28 +62,28 @@ pub enum Reach {
 /// A record, within a limit on its size.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Found {
-    /// Its offset.
+    /// The record's offset in its partition.
     pub offset: Offset,
     /// In milliseconds since 1970, by the producer's clock.
     pub timestamp_ms: i64,
-    /// Its key, unless that is null.
+    /// The record's key, or `None` if it is null.
     pub key: Option<Data>,
-    /// Its value, unless it is a tombstone.
+    /// The record's value, or `None` for a tombstone.
     pub value: Option<Data>,
     /// Names and values.
     pub headers: Vec<(Data, Option<Data>)>,
-    /// Whether these are only the beginning.
+    /// Whether the key, the value or the headers were truncated.
     pub shortened: bool,
 }
 
-/// How much a step may still give out.
+/// How many more matches and bytes a step may return.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
     pub matches: usize,
     pub bytes: usize,
 }
 
-/// One reading of a batch.
+/// The result of searching one batch.
 pub(super) struct Sifted {
     pub batch: Matched,
     pub compared: u64,
@@ -98,7 +99,7 @@ impl Room {
 }
 
 impl Matched {
-    /// Fills in the records from an offset on.
+    /// Compares the batch's records from the offset `from` on, and adds the matches for as long as there is room.
     pub(super) fn sift(
         self,
         payload: &Canonical,
@@ -143,7 +144,8 @@ impl Matched {
 }
 
 impl Found {
-    /// Copies, so that a large record's memory is freed. Also returns the size of the copy.
+    /// Copies up to `bytes_max` of a record, so that a large record's memory can be freed. Also returns the size of the
+    /// copy.
     fn of(record: &Record, bytes_max: usize) -> (Found, usize) {
         let mut left = bytes_max;
         let mut shortened = false;
@@ -151,7 +153,7 @@ impl Found {
             let kept = &bytes[..bytes.len().min(left)];
             shortened |= kept.len() < bytes.len();
             left -= kept.len();
-            // Text stays text where the limit falls within a character.
+            // If the limit falls within a UTF-8 character, cut before that character, so that text stays valid text.
             let is_cut = |error: &std::str::Utf8Error| kept.len() < bytes.len() && error.error_len().is_none();
             let length = str::from_utf8(kept).err().filter(is_cut).map_or(kept.len(), |error| error.valid_up_to());
             Data(Bytes::copy_from_slice(&kept[..length]))

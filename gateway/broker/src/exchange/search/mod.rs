@@ -1,7 +1,8 @@
-//! Searches all partitions of a topic. There is no index, since one would be a further copy that erasure has to reach.
+//! This module searches all partitions of a topic. There is no index, because an index would be one more copy that
+//! erasure has to reach.
 //!
-//! A search is a row of steps, each within limits on time, on what it reads and on what it returns. Every offset that a step
-//! passes is searched, or holds no record, or is counted in [`Progress::omitted`].
+//! A search is a series of steps. Each step is limited in its time, in what it reads and in what it returns. Every
+//! offset that a step passes has been searched, holds no record, or is counted in [`Progress::omitted`].
 
 mod criteria;
 mod log;
@@ -35,7 +36,7 @@ use waybill_protocol::batch::Canonical;
 use waybill_tasks::BoxFuture;
 use waybill_types::Offset;
 
-/// A step ends with the batch that passes one of these.
+/// A step ends with the batch that takes it past this time, or past one of the two limits below.
 const STEP_TIME: Duration = Duration::from_secs(2);
 const STEP_BYTES: u64 = 64 << 20;
 const STEP_ROOM: Room = Room { matches: 1000, bytes: 4 << 20 };
@@ -43,35 +44,36 @@ const STEP_ROOM: Room = Room { matches: 1000, bytes: 4 << 20 };
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 /// How long a step waits for batches that are read together.
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
-/// How much is read together, unless one batch is larger.
+/// How many bytes of batches are read together. A single larger batch is still read.
 const BYTES_AT_ONCE: u64 = 16 << 20;
 
-/// Asks for the next step of a search. Needs `Read`.
+/// A request for the next step of a search. The user needs `Read` on the topic.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Search {
-    /// As the user's clients name it.
+    /// The topic's name, as the user's clients know it.
     pub topic: String,
-    /// What it looks for.
+    /// What the search looks for.
     pub criteria: Criteria,
-    /// Batches of a lazy topic are pulled, and so signed for, if they were ordered by this time. Otherwise none is.
+    /// On a lazy topic, batches that were sequenced up to this time are pulled, and therefore signed for. With `None`,
+    /// no batch of a lazy topic is pulled.
     pub pull_until_ms: Option<u64>,
     /// Whether to say of each matching batch what an erasure would reach, and to list its other records.
     pub for_erasure: bool,
-    /// What the previous step has returned. None for the first.
+    /// The progress that the previous step returned, or `None` for the first step.
     pub after: Option<Progress>,
-    /// Lowers the step's limit on what it reads.
+    /// A lower limit than the default on the bytes that the step reads.
     pub bytes_max: Option<u64>,
-    /// Lowers its limit on matches.
+    /// A lower limit than the default on the matches that the step returns.
     pub matches_max: Option<u64>,
 }
 
 /// What one step has found.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Step {
-    /// In the order of partitions and offsets.
+    /// The batches with matches, sorted by partition and offset.
     pub batches: Vec<Matched>,
-    /// Of this step and all before it.
+    /// The combined progress of this step and all earlier steps.
     pub progress: Progress,
     /// The topic's owner.
     pub owner: String,
@@ -83,10 +85,10 @@ pub struct Step {
 /// Why a step has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum SearchError {
-    /// The client's request makes no search.
+    /// The client's request is not a valid search.
     #[error("{0}")]
     Invalid(&'static str),
-    /// The user may not read the topic, or there is none.
+    /// The user may not read the topic, or the topic does not exist.
     #[error("{0}")]
     Denied(String),
     /// The client has asked the wrong node.
@@ -108,7 +110,7 @@ struct Scan<'a> {
     progress: Progress,
     batches: Vec<Matched>,
     room: Room,
-    /// The value of [`Progress::bytes`] at which it ends.
+    /// The value of [`Progress::bytes`] at which the step ends.
     bytes_end: u64,
     deadline: Instant,
 }
@@ -142,8 +144,9 @@ impl Search {
             let mut begun = session.begin(change.with("pull", self.pull_until_ms.is_some()));
             let matches_max = self.matches_max.unwrap_or(u64::MAX).clamp(1, STEP_ROOM.matches as u64);
             if is_first_step {
-                // A batch counts as ours once our receipt is on the ledger. What stays outstanding needs no warning:
-                // the search reads such a batch as a consumer would, or reports it as omitted.
+                // Hurry our pending evidence, because a batch counts as ours only once our signature for it is on the
+                // ledger. Evidence that stays outstanding needs no warning: the search reads such a batch as a consumer
+                // would, or reports it as omitted.
                 let scope = Scope::Topic(topic.id);
                 let _ = hurrying::before_reading(&exchange.ledgers.consensus, &scope, Awaited::OwnEvidence).await;
             }
@@ -152,7 +155,7 @@ impl Search {
                 topic,
                 room: Room { matches: matches_max as usize, ..STEP_ROOM },
                 bytes_end: progress.bytes.saturating_add(self.bytes_max.unwrap_or(u64::MAX).clamp(1, STEP_BYTES)),
-                // The wait for evidence can take longer than a step, so it must not count.
+                // The step's time starts only here, because the wait for evidence can take longer than a whole step.
                 deadline: Instant::now() + STEP_TIME,
                 search: Arc::new(self),
                 progress,
@@ -182,7 +185,8 @@ impl Scan<'_> {
                     // A node that is far behind waits once, not for each partition.
                     let waited_for =
                         if self.progress.has_omitted(Omission::Behind) { Duration::ZERO } else { CATCH_UP_TIME };
-                    // Other searches go on while the replicas are away, but an erasure needs them anyway.
+                    // Only a search for an erasure asks the replicas to confirm that we are up to date. Other searches
+                    // should work while the replicas are unreachable, but an erasure needs them anyway.
                     let is_behind = !log.catches_up(waited_for).await
                         || self.search.for_erasure && !log.is_confirmed(waited_for).await;
                     let end = log.end();
@@ -211,7 +215,7 @@ impl Scan<'_> {
         self.room.is_full() || self.progress.bytes >= self.bytes_end || Instant::now() >= self.deadline
     }
 
-    /// Passes at least one of these offsets, and returns the next.
+    /// Searches or omits at least one of these offsets, and returns the offset at which to continue.
     async fn advance(&mut self, log: &Log<'_>, offsets: Range<Offset>) -> Result<Offset, SearchError> {
         let mut listed = log.list(offsets.clone())?;
         let bytes_max = BYTES_AT_ONCE.min(self.bytes_end - self.progress.bytes);
@@ -247,7 +251,7 @@ impl Scan<'_> {
         Ok(next)
     }
 
-    /// What this search does with a batch.
+    /// Decides whether this search reads, skips or omits a batch.
     fn decide(&self, batch: &Listed) -> Standing {
         let Some(entry) = &batch.entry else { return batch.standing };
         let is_lazy = holds::pulls_lazily(&self.exchange.ledgers.consensus, entry.ledger);
@@ -261,7 +265,8 @@ impl Scan<'_> {
         }
     }
 
-    /// Returns the end of `due`, or the first match for which there was no room.
+    /// Searches one batch's records within `due`. Returns the end of `due`, or the offset of the first match for which
+    /// the step had no room.
     async fn sift(
         &mut self,
         log: &Log<'_>,

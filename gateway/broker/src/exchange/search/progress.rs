@@ -1,4 +1,4 @@
-//! How far a search has looked, and what it has left out.
+//! This module tracks how far a search has looked, and what it has left out.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -10,19 +10,20 @@ use waybill_types::plural::{agreeing, count};
 /// All that the steps so far have covered. The next step starts from it, so the node keeps nothing in between.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The topic's id, since its name can come to mean another.
+    /// The topic's id. The name is not enough, because it can come to mean another topic between two steps.
     pub topic_id: String,
     /// How many partitions the topic has.
     pub partitions: u32,
-    /// Those before this one are done.
+    /// The partition that is being searched. All partitions before it are done.
     pub partition: u32,
-    /// What is left of that partition. Its end is fixed when the search gets there, or a busy one would never be done.
+    /// The offsets that are left to search in that partition. The end is fixed when the search reaches the partition,
+    /// because a busy partition would otherwise never be finished.
     pub remaining: Option<Range<Offset>>,
     /// How many records were compared.
     pub records: u64,
     /// The size of their batches, as they are stored.
     pub bytes: u64,
-    /// How many of them match.
+    /// The number of records that have matched.
     pub matches: u64,
     /// What was left out, with one item for each reason.
     pub omitted: Vec<Omitted>,
@@ -33,13 +34,13 @@ pub struct Progress {
 /// The offsets that were not searched for one reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Omitted {
-    /// Why.
+    /// Why the offsets were not searched.
     pub reason: Omission,
-    /// How many they are.
+    /// The number of omitted offsets.
     pub offsets: u64,
-    /// The partition of the first.
+    /// The partition of the first omitted offset.
     pub partition: u32,
-    /// The first.
+    /// The first omitted offset.
     pub offset: Offset,
 }
 
@@ -51,13 +52,13 @@ pub enum Omission {
     Deleted,
     /// They were never delivered to the organisation, and cannot be: it has no grant, they were refused, or their sender has left.
     NotOurs,
-    /// A lazy topic has left them at their sender.
+    /// The topic is lazy, and the batches are still at their sender.
     NotPulled,
-    /// Their sender, or our store, does not serve them now.
+    /// The batches' sender, or our own store, cannot serve them at the moment.
     Unavailable,
     /// A quarantine, a hold or a contract keeps them from us.
     Withheld,
-    /// They are lost or damaged, or their key is. A deletion that came after our grant had ended can look the same.
+    /// The batches or their key are lost or damaged. A deletion that came after our grant had ended can look the same.
     Unreadable,
     /// This node may not have the partition's ledger up to its end.
     Behind,
@@ -66,7 +67,7 @@ pub enum Omission {
 }
 
 impl Omission {
-    /// Whether a match may be there that the organisation has, or has a right to.
+    /// Whether the omitted offsets could hold a match that the organisation has, or has a right to.
     pub fn may_hide_matches(self) -> bool {
         !matches!(self, Omission::Deleted | Omission::NotOurs)
     }
@@ -78,7 +79,7 @@ impl Progress {
         self.partition >= self.partitions
     }
 
-    /// Whether there can be no other match.
+    /// Whether the search is finished and has omitted nothing that could hide a match.
     pub fn is_complete(&self) -> bool {
         self.is_finished() && !self.omitted.iter().any(|omitted| omitted.reason.may_hide_matches())
     }
@@ -88,7 +89,7 @@ impl Progress {
         self.omitted.iter().any(|omitted| omitted.reason == reason)
     }
 
-    /// An estimate, in which all partitions weigh the same.
+    /// Estimates how much of the search is done, giving all partitions the same weight.
     pub fn percent(&self) -> u64 {
         let within = self.remaining.as_ref().map_or(0.0, |left| left.start as f64 / left.end.max(1) as f64);
         (100.0 * (f64::from(self.partition) + within) / f64::from(self.partitions.max(1))) as u64

@@ -1,4 +1,4 @@
-//! Decides which of an organisation's nodes coordinates its groups.
+//! This module decides which of an organisation's nodes coordinates its groups.
 //!
 //! ```text
 //! the leader of the organisation's Raft group -> appoints a node that clients reach, on the organisation's ledger
@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A node that sees its own appointment has everything that earlier coordinators wrote, and the ledger refuses their
-//! later writes. So a coordinator that does not know yet that it was replaced can delay clients, but cannot corrupt
+//! later writes. So a coordinator that does not yet know that it was replaced can delay clients, but cannot corrupt
 //! anything.
 
 use super::ORGANISATION_TIMEOUT;
@@ -69,7 +69,7 @@ pub(super) async fn follow(
             continue;
         }
         tokio::select! {
-            // Each command that is applied here is a change, too.
+            // The status also changes with each command that this node applies, so a new appointment wakes the loop.
             changed = status.changed() => if changed.is_none() { return },
             Ok(()) = siblings.changed() => {}
             () = tokio::time::sleep(RETRY_PAUSE), if former.is_none() => {}

@@ -1,4 +1,4 @@
-//! Deletes unused groups and their offsets: Kafka's `offsets.retention.minutes` (KIP-211).
+//! This module deletes unused groups and their offsets, as Kafka's `offsets.retention.minutes` does (KIP-211).
 //!
 //! A group's retention period starts when its last member leaves, or at its last commit if that is later.
 
@@ -16,10 +16,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fate {
     Stays,
-    /// It was saved with members. Start its task, so that their sessions expire if they are gone.
+    /// The group was saved with members. Its task must be started, so that their sessions expire if they are gone.
     Wakes,
-    /// We do not know since when it is unused, so start counting now. Release 0.1 did not save that time, and for
-    /// clients that assign partitions themselves only commits are known.
+    /// We do not know since when the group has been unused, so its retention period starts now. Release 0.1 did not
+    /// save that time, and for clients that assign partitions themselves only commits are known.
     Begins,
     Expires,
 }
@@ -32,7 +32,7 @@ pub(super) fn fate(organisation: &Organisation, group: &str, now_ms: u64, retent
     }
     let saved = match saved.map(|saved| super::as_classic(&saved)).transpose() {
         Ok(saved) => saved,
-        // A later release has saved it.
+        // A later release has saved the group in a form that we cannot read.
         Err(_) => return Fate::Stays,
     };
     let last_commit_ms = organisation.committed_all(group).iter().map(|(.., committed)| committed.time_ms).max();
@@ -66,7 +66,7 @@ impl Coordinator {
         }
     }
 
-    /// Failures are retried at the next check.
+    /// Expires one group if it is due. A failure is retried at the next check.
     async fn look_after(&self, name: &str) {
         match fate(self.node.organisation(), name, self.node.time().removal_ms(), self.limits.offsets_retention_ms) {
             Fate::Stays => {}

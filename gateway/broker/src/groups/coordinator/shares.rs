@@ -1,4 +1,4 @@
-//! What the coordinator is asked about share groups.
+//! This module has the coordinator's operations on share groups.
 
 use super::task::{Answered, IfMissing, ShareRequest};
 use super::{Coordinator, Request, SavedMember};
@@ -63,7 +63,7 @@ impl Coordinator {
         Ok(self.change_shares(group, delete).await??)
     }
 
-    /// Runs `change` on a share group, with the time. Returns once the group is saved.
+    /// Runs `change` on a share group, passing it the current time. Returns once the group has been saved.
     pub(crate) async fn change_shares<T: Send + 'static>(
         &self,
         group: &str,
@@ -72,7 +72,7 @@ impl Coordinator {
         self.in_share_group(group, IfMissing::Refuse, Answered::OnceSaved, change).await
     }
 
-    /// The same for a change that a crash may undo. Returns at once.
+    /// Like `change_shares`, but returns without waiting for the group to be saved, so a crash may undo the change.
     pub(crate) async fn change_locks<T: Send + 'static>(
         &self,
         group: &str,
@@ -81,7 +81,8 @@ impl Coordinator {
         self.in_share_group(group, IfMissing::Refuse, Answered::AtOnce, change).await
     }
 
-    /// Fails if another node has been appointed meanwhile, which this one may not have heard yet.
+    /// Checks with the organisation's ledger that we are still the coordinator. Another node may have been appointed
+    /// without this one having heard of it yet.
     pub(crate) async fn confirm_appointment(&self) -> Result<(), Refusal> {
         if self.node.organisation_size() == 1 {
             return Ok(());

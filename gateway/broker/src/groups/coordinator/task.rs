@@ -1,4 +1,5 @@
-//! One group's task: its requests and timers, and what it writes to the organisation's ledger, in order.
+//! This module is the task of one group. It handles the group's requests and timers, and writes the group's changes to
+//! the organisation's ledger in order.
 
 mod consumers;
 mod shares;
@@ -31,7 +32,7 @@ use waybill_types::{Codec, LedgerId, Offset};
 
 /// How long a task without members lingers. A task takes kilobytes, and one request can name many groups.
 const VACANT_LINGER: Duration = Duration::from_millis(10);
-/// How long a task sleeps that has members or writes, but no timer.
+/// How long a task sleeps if it has members or pending writes, but no timer.
 const UNTIMED_SLEEP: Duration = Duration::from_secs(60);
 
 /// What happens when a write has been done, or has failed.
@@ -43,7 +44,7 @@ enum Then {
     },
     /// Send the replies to members of a consumer-protocol group.
     Replies(Vec<Reply>),
-    /// The same for a share group, which is now done with everything before `starts`.
+    /// Send the replies to members of a share group, which has now finished with every record before `starts`.
     Shares {
         replies: Vec<Reply>,
         starts: Vec<(LedgerId, Offset)>,
@@ -67,7 +68,7 @@ pub(super) struct GroupTask {
     /// The coordinator epoch in which the group was loaded. The task ends with that epoch.
     epoch: u64,
     coordinator_state: watch::Receiver<CoordinatorState>,
-    /// Empty while there are `consumers`.
+    /// The classic group. It is empty while `consumers` is set.
     group: Group,
     /// The group while it speaks the consumer protocol.
     consumers: Option<ConsumerGroup>,
@@ -100,7 +101,7 @@ pub(super) struct GroupTask {
 }
 
 impl GroupTask {
-    /// A group that is coordinated in this epoch.
+    /// Loads a group from the organisation's ledger, to be coordinated in this epoch.
     pub(super) fn new(coordinator: &Coordinator, name: &str, epoch: u64) -> Self {
         let limits = coordinator.limits;
         let now_ms = coordinator.clock.now_ms();
@@ -266,7 +267,8 @@ impl GroupTask {
         self.incarnation += 1;
     }
 
-    /// A group with this name may be created at once. Its generations are written after the deletion.
+    /// Deletes the group. A new group of the same name may be created at once, because its generations are written
+    /// after the deletion.
     fn delete(&mut self, answer: oneshot::Sender<Deleted>) {
         match if self.has_members_of_new_protocols() { Err(GroupError::NotEmpty) } else { self.group.delete() } {
             Ok(()) => {

@@ -1,4 +1,5 @@
-//! One partition at three gateways, in simulated time. Node 1 is preferred and has the replica.
+//! These tests follow one partition at three gateways, in simulated time. Node 1 is the preferred gateway and has the
+//! replica.
 
 use super::*;
 use waybill_types::TopicId;

@@ -1,4 +1,5 @@
-//! What Confluent's registry answers and Apicurio's cannot show, from a server with fixed answers: GUIDs, contexts, logins and faults.
+//! These tests use a server with fixed answers to imitate Confluent's registry. They cover what Apicurio's registry
+//! cannot show: GUIDs, contexts, logins and faults.
 
 use super::*;
 use hyper::service::service_fn;

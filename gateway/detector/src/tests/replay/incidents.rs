@@ -1,4 +1,6 @@
-//! What should be found. Each organisation has each kind twice, in sizes from faint to obvious, and never two at a time.
+//! This module generates the incidents that the detector should find.
+//!
+//! Each organisation has each kind of incident twice, in sizes from faint to obvious. Incidents never overlap.
 
 use super::traffic::Topic;
 use super::{DAY, Exchange, HOURS, LEARNING_HOURS, Random};

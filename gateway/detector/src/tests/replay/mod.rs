@@ -1,6 +1,7 @@
-//! Synthetic weeks of one organisation's exchange, with labelled incidents. One seed gives one organisation.
+//! This module generates synthetic weeks of one organisation's exchange, with labelled incidents.
 //!
-//! The shapes and sizes are invented, not fitted to a real exchange. The constants of the model were chosen on seeds below 30.
+//! Each seed gives one organisation. The shapes and sizes are invented, and not fitted to a real exchange. The
+//! constants of the model were chosen on seeds below 30.
 
 mod incidents;
 mod outcome;

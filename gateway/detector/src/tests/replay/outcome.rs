@@ -1,4 +1,4 @@
-//! Holds a model's alarms against the labels.
+//! This module scores a model's alarms against the labelled incidents.
 
 use super::{DAY, Exchange, HOURS, Incident, Kind, LEARNING_HOURS, WEEK};
 use std::collections::BTreeMap;

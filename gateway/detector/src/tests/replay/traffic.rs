@@ -1,4 +1,6 @@
-//! Harmless traffic. Every alarm on it is a false one, also on the restarts that read a whole topic again.
+//! This module generates harmless traffic.
+//!
+//! Every alarm on this traffic counts as false, even if it is caused by a restart that reads a whole topic again.
 
 use super::{DAY, Exchange, HOURS, LEARNING_HOURS, Random, WEEK};
 use crate::{Series, Signal, Subject, Tally};

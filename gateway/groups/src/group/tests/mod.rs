@@ -1,6 +1,7 @@
-//! Scripted tests of groups: one line per input, and one line per output that follows.
+//! These tests drive a classic group with scripts.
 //!
-//! A member called `a` is given an id that ends in a counter; `a` in a script stands for whatever id it has now.
+//! A script has one line per input, and one line for each output that follows. The group gives a member called `a` an
+//! id that ends in a counter, and `a` in a script stands for whatever id that member has now.
 
 mod random;
 mod rejoin;

@@ -1,5 +1,7 @@
-//! Randomised tests of a group. Whatever the clients, clock and store do, every request gets exactly one reply and the
-//! group's state stays consistent.
+//! These tests drive a classic group with random inputs.
+//!
+//! Whatever the clients, clock and store do, every request must get exactly one reply, and the group's state must stay
+//! consistent.
 
 use std::collections::BTreeSet;
 

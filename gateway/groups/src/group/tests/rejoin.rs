@@ -1,4 +1,4 @@
-//! Members that join again: unchanged, changed, twice, in the middle of a rebalance.
+//! These tests cover members that join again: unchanged, changed, twice, or in the middle of a rebalance.
 
 use super::*;
 

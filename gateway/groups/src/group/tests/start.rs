@@ -1,4 +1,6 @@
-//! First generations: one member, several, the initial delay, member ids handed out, protocols chosen.
+//! These tests cover a group's first generations.
+//!
+//! They include one member and several, the initial delay, the issuing of member ids, and the choice of a protocol.
 
 use super::*;
 

@@ -1,7 +1,9 @@
-//! What every request gets in every state: the table of Kafka's `GroupMetadataManager` (4.x, classic protocol).
+//! These tests check the answer to every request in every state of a group.
 //!
-//! The group has, where it has members, a leader `a` and a follower `b` in generation 2 (3 while the leader assigns); in
-//! `PreparingRebalance` a newcomer `n` has just begun the next. "waits" is no answer yet.
+//! The expected answers follow Kafka's `GroupMetadataManager` (4.x, classic protocol). In the states that have members,
+//! the group has a leader `a` and a follower `b` in generation 2, or in generation 3 while the leader assigns. In
+//! `PreparingRebalance`, a newcomer `n` has just started the next generation. "waits" means that there is no answer
+//! yet.
 
 use super::*;
 

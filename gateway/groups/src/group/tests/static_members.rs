@@ -1,4 +1,6 @@
-//! Static members (KIP-345, KIP-814): restarted without a rebalance, and fenced when duplicated.
+//! These tests cover static members (KIP-345, KIP-814).
+//!
+//! Such a member restarts without a rebalance, and is fenced when a second process uses its instance id.
 
 use super::*;
 

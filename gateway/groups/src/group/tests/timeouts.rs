@@ -1,4 +1,6 @@
-//! Members that fall silent: in a stable group, before joining, before syncing, on their first join.
+//! These tests cover members that fall silent.
+//!
+//! That can happen in a stable group, before a member rejoins, before it syncs, or during its first join.
 
 use super::*;
 

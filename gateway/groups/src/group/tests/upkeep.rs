@@ -1,4 +1,4 @@
-//! Leaving, committing, describing, deleting, unloading, restarting.
+//! These tests cover leaving and committing, and describing, deleting, unloading and restarting a group.
 
 use super::*;
 

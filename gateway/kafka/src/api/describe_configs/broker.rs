@@ -1,4 +1,6 @@
-//! The settings of this broker, under Kafka's names. A node takes them from its configuration file.
+//! This module describes this broker's settings under Kafka's names.
+//!
+//! A node takes these settings from its configuration file.
 
 use super::{Refused, Setting, Source};
 use crate::api::brokers;
@@ -20,7 +22,8 @@ use waybill_types::{NodeId, OrgId};
 pub const WITHOUT_EFFECT: [&str; 3] = ["log.flush.interval.messages", "log.flush.interval.ms", KERBEROS_RELOGIN];
 const KERBEROS_RELOGIN: &str = "sasl.kerberos.min.time.before.relogin";
 
-/// Resolves a broker id. An empty one means all brokers.
+/// Resolves a broker id to the resource that its settings are stored under. An empty id means all brokers, and the id
+/// of any other node is refused.
 pub fn resource(ledgers: &Ledgers, id: &str) -> Result<Configured, Failure> {
     let own = ledgers.node.0.to_string();
     if let Some((_, org)) = brokers::partner(ledgers, id) {
@@ -36,7 +39,8 @@ pub fn resource(ledgers: &Ledgers, id: &str) -> Result<Configured, Failure> {
     Ok(Configured::Broker((id == own).then_some(ledgers.node)))
 }
 
-/// Every setting of the broker with this id, or those that were given to all brokers.
+/// Returns every setting of the broker with this id. For an empty id, it returns only the settings that clients have
+/// set for all brokers.
 pub(super) fn describe(
     session: &Session,
     (ledgers, node): (&Ledgers, &Settings),

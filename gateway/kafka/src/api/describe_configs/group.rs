@@ -1,4 +1,4 @@
-//! The settings of a group.
+//! This module describes a group's settings, and the node's defaults and bounds for them.
 
 use super::{Refused, Setting, Source};
 use kafka_protocol::messages::GroupId;
@@ -34,7 +34,7 @@ pub(super) fn describe(
     Ok(shown.into())
 }
 
-/// The node's defaults for groups, and the bounds within which a group can have its own.
+/// Returns the node's defaults for group settings, and the bounds within which a group may override them.
 pub(super) fn of_node(limits: &Limits) -> Vec<Setting> {
     macro_rules! with_bounds {
         ($kind:literal, $name:literal, $bounded:expr) => {

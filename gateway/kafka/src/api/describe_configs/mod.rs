@@ -1,9 +1,11 @@
-//! DescribeConfigs, versions 1 to 4 (KIP-226, KIP-569): every setting of a topic, a group or this broker, with the
-//! source of its value.
+//! This module serves DescribeConfigs, versions 1 to 4 (KIP-226, KIP-569).
 //!
-//! A topic's settings are those that it was given; those of the broker are those the node was started with. Where a
-//! setting is best effort, or without effect here, its description says so, and so does the synonym
-//! `waybill.effect=none` once it is given. One that asks for more than we can do has the synonym `waybill.limit`.
+//! It reports every setting of a topic, a group or this broker, with the source of its value. A topic's values are the
+//! ones that it was given, and the broker's are the ones that the node was started with.
+//!
+//! If a setting is best effort or has no effect here, its description says so. Once a setting without effect has been
+//! given a value, it also has the synonym `waybill.effect=none`. A setting that asks for more than Waybill can do has
+//! the synonym `waybill.limit`.
 
 mod broker;
 mod group;
@@ -32,7 +34,8 @@ pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const GROUP: i8 = 32;
 
-/// How many groups one request gets described. Any name has settings, so a few bytes could otherwise ask for kilobytes.
+/// The maximum number of groups that one request may describe. Every group name has settings, even if no such group
+/// exists, so a few bytes of request could otherwise demand kilobytes of response.
 const GROUPS_MAX: usize = 20_000;
 
 /// The source of a value, with Kafka's numeric codes.
@@ -72,8 +75,9 @@ impl Setting {
         Setting { name, value, source, read_only: true, kind, documentation, synonyms }
     }
 
-    /// Says how far it is obeyed. `kafka-configs --describe` prints synonyms but no documentation, so the mark is a synonym. It
-    /// comes after the real default, which tools look for by its source.
+    /// Adds a synonym that tells the user how far the setting is obeyed. A synonym is used because
+    /// `kafka-configs --describe` prints synonyms but no documentation. It is placed after the real default, which
+    /// tools look up by its source.
     fn mark(&mut self, name: &'static str, value: String) {
         self.synonyms.push(Synonym { name, value, source: Source::Default });
     }
@@ -110,7 +114,7 @@ pub fn handle(
     mut request: DescribeConfigsRequest,
 ) -> Result<Response, EncodeError> {
     let resources = once(std::mem::take(&mut request.resources), |it| {
-        // A broker's id has many spellings.
+        // Compare broker ids as numbers, since one id can be spelled in many ways, such as `1` and `01`.
         let id = it.resource_name.parse::<i64>().ok().filter(|_| it.resource_type == BROKER);
         (
             it.resource_type,
@@ -146,7 +150,7 @@ pub fn handle(
     session.context.answer_each(Api::DescribeConfigs, results)
 }
 
-/// No keys means all of them.
+/// Returns whether the request asks for this setting. A resource without keys asks for all settings.
 fn is_wanted(resource: &DescribeConfigsResource, setting: &Setting) -> bool {
     let keys = resource.configuration_keys.as_deref().unwrap_or_default();
     keys.is_empty() || keys.iter().any(|key| key.as_str() == setting.name)

@@ -1,4 +1,4 @@
-//! The settings of a topic.
+//! This module describes a topic's settings for DescribeConfigs and for the response to CreateTopics.
 
 use super::{Refused, Setting, Source, Synonym};
 use waybill_broker::access::Session;

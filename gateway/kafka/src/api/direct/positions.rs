@@ -1,4 +1,6 @@
-//! Places in a partition as people name them, and their offsets by the code of ListOffsets.
+//! This module turns positions that people type, such as `earliest` or a time, into offsets.
+//!
+//! It looks them up with the handler of ListOffsets.
 
 use crate::api::list_offsets::{self, EARLIEST, LATEST, PAYLOAD_TIMEOUT};
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -14,14 +16,14 @@ use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::Offset;
 use waybill_types::calendar::parse_utc;
 
-/// Where a group or a consumer goes on.
+/// The place in a partition from which a group or a consumer continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Position {
     /// At this offset, or the nearest that exists.
     Offset(Offset),
-    /// At the first record of this time or later, in milliseconds since 1970; otherwise at the end. On a lazy topic, at
-    /// the start of its batch.
+    /// At the first record with this timestamp or a later one, in milliseconds since 1970, or at the end if there is no
+    /// such record. On a lazy topic, the position is the start of that record's batch.
     Time(i64),
 }
 
@@ -38,7 +40,7 @@ pub struct Located {
     pub end: Offset,
 }
 
-/// The text that is no [`Position`].
+/// The error for text that cannot be parsed as a [`Position`].
 #[derive(Debug, thiserror::Error)]
 #[error("“{0}” is not earliest, latest, an offset, or a time such as 2027-01-31T12:00Z")]
 pub struct InvalidPosition(String);
@@ -46,14 +48,14 @@ pub struct InvalidPosition(String);
 impl Position {
     /// The start of the log.
     pub const EARLIEST: Position = Position::Offset(0);
-    /// Its end.
+    /// The end of the log.
     pub const LATEST: Position = Position::Offset(Offset::MAX);
 }
 
 impl FromStr for Position {
     type Err = InvalidPosition;
 
-    /// Takes kcat's words for the two ends too.
+    /// Parses a position. kcat's words `beginning` and `end` are accepted as well as `earliest` and `latest`.
     fn from_str(typed: &str) -> Result<Self, InvalidPosition> {
         match (&*typed.to_lowercase(), typed.parse(), parse_utc(typed)) {
             ("earliest" | "beginning", ..) => Ok(Position::EARLIEST),
@@ -65,7 +67,7 @@ impl FromStr for Position {
     }
 }
 
-/// Finds a position in these partitions or, if none is named, in all.
+/// Resolves a position in the partitions `only`, or in all of the topic's partitions if that list is empty.
 pub(super) async fn locate(
     broker: &Broker,
     session: &Session,
@@ -86,7 +88,8 @@ pub(super) async fn locate(
         let end = list(LATEST).await?;
         let offset = match position {
             Position::Offset(offset) => Some(offset),
-            // Finding the record would pull its batch, and sign for it.
+            // Stop at the batch's first offset. Finding the exact record would pull the batch and sign for it, although
+            // no consumer has asked for it.
             Position::Time(ms) if named.topic.is_lazy() => {
                 let found = broker.exchange.partition(named, partition)?.replica.reader.entry_for_timestamp(ms);
                 found.map_err(internal)?.map(|entry| entry.base_offset)

@@ -1,5 +1,8 @@
-//! What a producer and a consumer do, for commands. Each step runs the code of Kafka's requests, with their permissions, names,
-//! quotas and lines in the audit log. Any node of the organisation serves any partition.
+//! This module produces and consumes records on behalf of commands.
+//!
+//! Each step runs the handler of the matching Kafka request, so permissions, topic names, quotas and the audit log work
+//! as they do for a Kafka client. Commands are never redirected to a leader: any node of the organisation serves any
+//! partition.
 
 use super::positions::{Located, Position, locate};
 use crate::api::{fetch, metadata, produce};
@@ -21,7 +24,8 @@ use waybill_protocol::fetch::encode::FetchedPartition;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::{Offset, TopicId};
 
-/// The versions whose behaviour commands get: the last with topics' names. Both know zstd.
+/// The versions of Produce and Fetch whose behaviour commands get. Each is the last version that identifies topics by
+/// name, and both support zstd.
 const PRODUCE_VERSION: i16 = 12;
 const FETCH_VERSION: i16 = 12;
 /// The Java producer's `request.timeout.ms`.
@@ -30,33 +34,34 @@ const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 const PARTITION_BYTES_MAX: i32 = 1 << 20;
 /// How long a reader waits for a topic or for records before it is told that there are none.
 const WAIT: Duration = Duration::from_secs(1);
-/// A topic that has just been created or granted takes a moment to start. For so long, that is no failure.
+/// How long retriable errors are retried when a topic is opened. A topic that has just been created or granted takes a
+/// moment to start.
 const START_WITHIN: Duration = Duration::from_secs(5);
 const START_POLL: Duration = Duration::from_millis(50);
 
 /// A topic to which the session may write, and a new idempotent producer.
 pub struct Writable {
-    /// It exists now.
+    /// The topic, which exists and is not merely awaited.
     pub topic: Authorised<NamedTopic>,
-    /// Its epoch is 0.
+    /// The id of the new producer, whose epoch is 0.
     pub producer_id: i64,
-    /// `max.message.bytes`.
+    /// The topic's `max.message.bytes`.
     pub batch_bytes_limit: u32,
 }
 
 /// A topic that the session may read.
 pub struct Readable {
-    /// It exists now.
+    /// The topic, which exists and is not merely awaited.
     pub topic: Authorised<NamedTopic>,
-    /// Where the consumer begins.
+    /// The position at which the consumer begins in each partition.
     pub partitions: Vec<Located>,
 }
 
-/// What the partitions of one request have answered.
+/// The results of one request, for each of its partitions.
 pub struct Outcomes<T> {
-    /// In the request's order.
+    /// One result per partition, in the request's order.
     pub partitions: Vec<T>,
-    /// How many the topic has now.
+    /// The number of partitions that the topic has now.
     pub partition_count: usize,
 }
 
@@ -77,7 +82,8 @@ pub fn why_unread(refusal: Refusal) -> &'static str {
     }
 }
 
-/// What a producer does before its first batch. A topic that does not exist is created, if the node and the ACLs allow that.
+/// Prepares a producer for its first batch: resolves the topic and allocates a producer id. A topic that does not exist
+/// is created, if the node and the ACLs allow that.
 pub fn open_to_write<'a>(
     broker: &'a Broker,
     session: &'a Session,
@@ -86,7 +92,7 @@ pub fn open_to_write<'a>(
     let topics = &broker.topics;
     let open = move || async move {
         let found = metadata::named(session, topics, name, topics.settings.auto_create_topics).await;
-        // Metadata has no reason for an unknown name, and the next step has.
+        // Metadata's error for an unknown name has no explanation. Ignore it, so that `writable` fails with one.
         if let Err(failure) = found
             && (failure.refusal, &failure.reason) != (Refusal::UnknownTopicOrPartition, &None)
         {
@@ -125,8 +131,11 @@ pub fn write<'a>(
     })
 }
 
-/// What a consumer does before its first fetch, in these partitions or in all. `None` if there is no such topic yet: as with
-/// `allow.auto.create.topics=false`, asking leaves no empty one behind.
+/// Prepares a consumer for its first fetch by resolving its position in the partitions `only`, or in all if that list
+/// is empty.
+///
+/// Returns `None` if there is no such topic yet. As with `allow.auto.create.topics=false`, asking does not leave an
+/// empty topic behind.
 pub fn open_to_read<'a>(
     broker: &'a Broker,
     session: &'a Session,
@@ -142,7 +151,7 @@ pub fn open_to_read<'a>(
             Err(failure) if !is_unknown(&failure) => return Err(failure),
             _ => {
                 let arrived = || session.names().find(name).ok().filter(|topic| !topic.is_awaited()).map(drop);
-                // The consumer asks again either way.
+                // The result of the wait does not matter, because the consumer asks again in either case.
                 let _ = broker.ledgers.wait_for(Instant::now() + WAIT, arrived).await;
                 return Ok(None);
             }
@@ -176,7 +185,7 @@ pub fn read<'a>(
             .with_max_wait_ms(WAIT.as_millis() as i32);
         let (topics, throttle_time) =
             fetch::gather(session, &broker.events, &broker.exchange, &broker.quotas, request, stop).await;
-        // The name may have changed its meaning during the wait.
+        // The name may have come to mean another topic during the wait.
         let named = same_topic(broker, session, (name, id), AclOperation::Read)?;
         sleep(throttle_time).await;
         let partitions = topics.into_iter().flat_map(|topic| topic.partitions).collect();
@@ -184,7 +193,8 @@ pub fn read<'a>(
     })
 }
 
-/// Offsets and sequence numbers belong to one topic, so a command must not go on with another of the same name.
+/// Resolves a name, and checks that it still means the topic `id`. Offsets and sequence numbers belong to one topic, so
+/// a command must not continue with another topic of the same name.
 fn same_topic(
     broker: &Broker,
     session: &Session,
@@ -197,7 +207,7 @@ fn same_topic(
         Err(failure) if !is_unknown(&failure) => Err(failure),
         _ if broker.ledgers.system().is_deleted(id) => gone("has been deleted"),
         Ok(named) if !named.is_awaited() => gone("is now another topic than when the command began"),
-        // The command may come from a node that is further ahead.
+        // The command may have opened the topic at a node that is further ahead than this one.
         _ => Err(Failure::new(Refusal::GatewayBehind, format!("this node does not know topic '{name}' now"))),
     }
 }
@@ -212,7 +222,7 @@ async fn once_started<T, F: Future<Output = Result<T, Failure>>>(attempt: impl F
     }
 }
 
-/// The session of one Produce or Fetch request, which the detector counts.
+/// Returns a session for one Produce or Fetch request of this version, and counts the request for the detector.
 fn as_request(session: &Session, version: i16) -> Session {
     session.count(None, Signal::Requests, 1);
     let mut session = session.clone();

@@ -1,9 +1,16 @@
-//! Fetch, versions 4 to 18: waits up to `max_wait_ms` for `min_bytes`, then returns what is available.
+//! This module serves Fetch, versions 4 to 18.
 //!
-//! - The first batch is returned whole, whatever the limits (KIP-74). An offset inside a batch returns that batch.
-//! - Batches without records do not count towards `min_bytes`. After a response with only such batches kafka-go goes
-//!   back to offset 1, unless the response took `max_wait_ms`.
-//! - A node that is behind never reports an offset as out of range; see [`Refusal::GatewayBehind`].
+//! A fetch waits up to `max_wait_ms` for `min_bytes` to become available, and then returns what there is. It works in
+//! two steps. First it makes a *plan* from this node's ledgers, which know the size of every batch, and plans again
+//! whenever a partition changes. Once the plan is large enough or the time is up, it reads the payloads, which may mean
+//! pulling them from their senders.
+//!
+//! - The first batch is returned whole, even if it exceeds the byte limits (KIP-74). An offset inside a batch returns
+//!   that whole batch.
+//! - Batches without records do not count towards `min_bytes`. If a response has only such batches and arrives before
+//!   `max_wait_ms` has passed, kafka-go goes back to offset 1.
+//! - A node that is behind never reports an offset beyond its log's end as out of range; see
+//!   [`Refusal::GatewayBehind`].
 //! - Permission is checked for every batch at every fetch, so a revocation takes effect at once.
 
 mod plan;
@@ -38,15 +45,19 @@ use waybill_protocol::fetch::aborted;
 use waybill_protocol::fetch::encode::{self, Asked, FetchedPartition, FetchedTopic};
 use waybill_protocol::wire::response::Response;
 
-/// The longest a fetch waits for new batches.
+/// The longest time that a fetch waits for new batches, whatever its `max_wait_ms` says.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(300);
-/// How long a fetch may wait for another organisation's payload even if the client's limit is shorter, so that a client
-/// with `max_wait_ms = 0` still makes progress.
+/// The minimum time, from the start of a fetch, that it allows for pulling a payload from another organisation. It
+/// applies even if the client's limit is shorter, so that a client with `max_wait_ms = 0` still makes progress.
 pub(super) const PULL_WAIT_MIN: Duration = Duration::from_millis(500);
-/// Partitions of one fetch that are read concurrently, so that an unresponsive sender does not hold up all the others.
+/// How many partitions of one fetch are read concurrently, so that an unresponsive sender does not hold up all the
+/// others.
 pub(super) const READ_AT_ONCE: usize = 16;
 
-/// Waits for data, then builds the response.
+/// Serves a Fetch request from a Kafka client.
+///
+/// If the client uses a fetch session (KIP-227), its incremental request is first expanded into a full one, and
+/// partitions about which there is nothing new are dropped from the response.
 pub async fn handle(
     session: &Session,
     events: &Events,
@@ -65,7 +76,10 @@ pub async fn handle(
     Ok(encode::response(asked, session_id, topics, throttle_time))
 }
 
-/// Waits for data. Returns it, and for how long the client's quota throttles it.
+/// Waits for data and reads it. Returns the fetched topics, and the time for which the client's quota throttles it.
+///
+/// The wait ends when `min_bytes` have been read or `max_wait_ms` has passed. It ends early if the request names no
+/// partition, a partition has an error that waiting cannot cure, or the node is stopping.
 pub(super) async fn gather(
     session: &Session,
     events: &Events,
@@ -80,7 +94,7 @@ pub(super) async fn gather(
     }
     let started = Instant::now();
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
-    // Clients round their own deadline down to milliseconds.
+    // Wait one millisecond longer than asked, because clients round their own deadline down to milliseconds.
     let deadline = started + wait + wait.min(Duration::from_millis(1));
     // As in Kafka, never wait for more bytes than the response can carry.
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(plan::bytes_max(&request));
@@ -105,7 +119,8 @@ pub(super) async fn gather(
         if at_once || plan.bytes >= min_bytes || Instant::now() >= deadline {
             let mut answer = read(exchange, plan, deadline.max(started + PULL_WAIT_MIN)).await;
             if answer.bytes == 0 && stop.is_stopping() {
-                // A stopping node answers early, so it must not send empty batches alone.
+                // A stopping node answers before `max_wait_ms` has passed, so it must not send a response that has only
+                // batches without records: kafka-go would go back to offset 1.
                 answer
                     .topics
                     .iter_mut()
@@ -122,7 +137,7 @@ pub(super) async fn gather(
         tokio::select! {
             () = watched.next_change() => {}
             Some(()) = OptionFuture::from(new_events.as_mut().map(Changes::next)) => {}
-            // Report a topic's deletion at once.
+            // Plan again when the system ledger changes, so that a topic's deletion is reported at once.
             Ok(()) = system.changed() => {}
             () = tokio::time::sleep_until(deadline) => {}
             () = stop.stopping() => {}
@@ -130,7 +145,12 @@ pub(super) async fn gather(
     }
 }
 
-/// For how long what earlier fetches have found still counts. A distant sender's pulls must stay open until this one ends.
+/// Returns how long this connection may keep trusting that the partitions which its earlier fetches found idle are
+/// still idle.
+///
+/// A fetch skips an idle partition, so it neither authorises it again nor renews its open pulls. The time is therefore
+/// zero if the audit log counts each access. If any node is distant, it is shortened by this fetch's `wait`, so that
+/// pulls which an earlier fetch opened do not lapse before this fetch ends.
 fn idle_for(session: &Session, exchange: &Exchange, wait: Duration) -> Duration {
     match exchange.ledgers.consensus.longest_round_trip() {
         _ if session.counts_access() => Duration::ZERO,
@@ -139,7 +159,8 @@ fn idle_for(session: &Session, exchange: &Exchange, wait: Duration) -> Duration 
     }
 }
 
-/// Keeps pulls open for the partitions that the fetch may read.
+/// Opens pulls in advance for the coming batches of the planned partitions, and keeps them open while the result is
+/// held. It does nothing if all nodes are near, since ordinary pulls are then nearly as quick.
 fn await_batches(exchange: &Exchange, plan: &Plan) -> Vec<Awaited> {
     if exchange.ledgers.consensus.longest_round_trip() < FAR {
         return Vec::new();
@@ -159,14 +180,17 @@ async fn open_events(events: &Events, request: &FetchRequest) -> Result<(), Refu
 
 struct Answer {
     topics: Vec<FetchedTopic>,
-    /// The size of the batches that have records.
+    /// The total size in bytes of the batches that have records. It is compared with `min_bytes` and charged to the
+    /// client's quota.
     bytes: usize,
-    /// The size of all batches, for each topic that has any.
+    /// The size in bytes of all batches, with or without records, for each topic that has any. The detector counts
+    /// these.
     read: BTreeMap<TopicId, u64>,
     refused: bool,
 }
 
-/// Reads the payloads of a plan, several partitions at a time.
+/// Reads the payloads of a plan, several partitions at a time. `deadline` limits the wait for payloads that must be
+/// pulled.
 async fn read(exchange: &Exchange, plan: Plan, deadline: Instant) -> Answer {
     let topics = Vec::with_capacity(plan.topics.len());
     let mut answer = Answer { topics, bytes: 0, read: BTreeMap::new(), refused: plan.refused };
@@ -198,7 +222,8 @@ async fn read(exchange: &Exchange, plan: Plan, deadline: Instant) -> Answer {
         let fetched = &mut answer.topics[topic_index].partitions[index];
         match batches {
             Ok(batches) => fetched.batches = batches,
-            // Not an error for the client: it retries, and meanwhile gets other partitions' data.
+            // An unreachable payload is not reported as an error. The client gets no batches for this partition and
+            // asks again, and it still gets the other partitions' data.
             Err(Refusal::PayloadUnreachable) => {}
             Err(refusal) => fetched.refusal = Some(refusal),
         }

@@ -1,5 +1,8 @@
-//! Plans a Fetch response from this node's ledgers, which know every batch's size. Payloads are read only once the plan
-//! is worth sending, and partitions are then read independently.
+//! This module plans a Fetch response without reading any payload.
+//!
+//! This node's ledgers know the size of every batch, so they suffice to decide which batches fit and whether
+//! `min_bytes` is reached. Payloads are read only once the plan is worth sending. The plan gives each partition its
+//! share of the bytes, so the partitions can then be read independently.
 
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, TopicName};
@@ -21,32 +24,35 @@ use waybill_protocol::error::Refusal;
 use waybill_protocol::fetch::encode::Ends;
 use waybill_types::{Offset, TopicId};
 
-/// The first version whose clients are sure to know zstd.
+/// The first version of Fetch whose clients are sure to support zstd.
 const ZSTD_SINCE: i16 = 10;
-/// The most that one response carries, whatever the client asks for.
+/// The maximum size in bytes of the batches in one response, whatever the client asks for. Only an oversized first
+/// batch may exceed it.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// How many entries are looked up at a time. Clients fetch 1 MiB by default, and Java's batches have a little less than 16 KiB.
+/// How many ledger entries are looked up at a time. One look-up usually fills a fetch, since clients fetch 1 MiB by
+/// default and the Java producer's batches are a little under 16 KiB.
 const ENTRIES_AT_ONCE: usize = 80;
 
-/// The contents of one response.
+/// What one response will contain: for each partition, either the batches to read or an error.
 pub(super) struct Plan {
     pub(super) topics: Vec<PlannedTopic>,
     pub(super) isolation: Isolation,
-    /// The total size of the planned batches.
+    /// The total size of the planned batches, in bytes.
     pub(super) bytes: usize,
-    /// Whether a partition has a permanent error, which is returned without waiting.
+    /// Whether any partition has an error that waiting cannot cure, in which case the response is sent at once.
     pub(super) refused: bool,
 }
 
 pub(super) struct PlannedTopic {
     pub(super) name: TopicName,
     pub(super) id: Uuid,
-    /// `None` if it is refused, or all its partitions are idle.
+    /// The topic's id on the ledger, which can differ from the `id` that the client uses. It is `None` if the topic was
+    /// refused, or was not resolved because all its partitions are idle.
     pub(super) real_id: Option<TopicId>,
     pub(super) partitions: Vec<PlannedPartition>,
 }
 
-/// A partition that may be read, or why it may not.
+/// One requested partition, with either what was found in it or the reason why it cannot be read.
 pub(super) struct PlannedPartition {
     pub(super) index: i32,
     pub(super) found: Result<Found, Refusal>,
@@ -55,15 +61,18 @@ pub(super) struct PlannedPartition {
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) ends: Ends,
-    /// The whole batches that fit. `None` for an awaited topic, and for a partition that is known to be idle.
+    /// The partition and the range of whole batches to read from it. It is `None` for an awaited topic, for the event
+    /// log, and for a partition that is known to be idle.
     pub(super) batches: Option<(Partition, Wanted)>,
-    /// For the event log, which is in memory, the batch itself.
+    /// The batch to return if the topic is the event log. That log is in memory, so its batch is built during planning.
     pub(super) events: Option<Stamped>,
 }
 
 impl Found {
-    /// Whether a further fetch at this offset has nothing to do until the ledger changes. One at a distant sender of a lazy topic must
-    /// keep its pull open.
+    /// Returns whether later fetches at this offset may skip the partition until its ledger changes.
+    ///
+    /// That is so if the offset is at the high watermark. The exception is a lazy topic when some node is distant:
+    /// there the open pull lapses soon after a fetch, so every fetch must renew it.
     fn stays_empty(&self, exchange: &Exchange, offset: Offset) -> bool {
         let node = &exchange.ledgers.consensus;
         self.batches.as_ref().is_some_and(|(Partition { replica, .. }, _)| {
@@ -73,13 +82,18 @@ impl Found {
     }
 }
 
-/// The response's size limit. Only its first batch may exceed it.
+/// Returns the response's size limit in bytes. Only the response's first batch may exceed it.
 pub(super) fn bytes_max(request: &FetchRequest) -> usize {
     limit(request.max_bytes).min(RESPONSE_BYTES_MAX)
 }
 
 impl Plan {
-    /// Goes through the partitions in the client's order until the response is full.
+    /// Plans a response by going through the partitions in the client's order, giving each the bytes that are still
+    /// left.
+    ///
+    /// Partitions that `watched` knows to be idle are answered from there, without resolving or authorising their
+    /// topic. Every other partition of an ordinary topic is added to `watched`, so that the fetch wakes up when it
+    /// changes.
     pub(super) fn make(
         session: &Session,
         exchange: &Exchange,
@@ -95,7 +109,8 @@ impl Plan {
             let resolve = || {
                 let known = session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read);
                 let is_outdated = known.as_ref().is_ok_and(|it| session.context.placeholders.is_outdated(it, topic));
-                // After this error every client renews its metadata, and so finds the other partitions.
+                // The client still fetches with the metadata of an awaited topic, which a real topic has replaced.
+                // NOT_LEADER_OR_FOLLOWER makes every client refresh its metadata, and thus find the other partitions.
                 if is_outdated { Err(Refusal::NotLeader) } else { known.map_err(|failure| failure.refusal) }
             };
             let partitions = topic.partitions.iter().map(|wanted| {
@@ -137,14 +152,14 @@ impl Plan {
         plan
     }
 
-    /// Whether no partition was asked for at all.
+    /// Returns whether the request names no partition at all.
     pub(super) fn is_empty(&self) -> bool {
         self.topics.iter().all(|topic| topic.partitions.is_empty())
     }
 }
 
-/// Whether waiting may help. Such an error is returned only when the wait is over, or the client would retry in a tight
-/// loop.
+/// Returns whether waiting may cure this error. Such an error does not end a fetch's wait, because the client would
+/// otherwise retry in a tight loop.
 pub fn is_transient(refusal: Refusal) -> bool {
     matches!(
         refusal,
@@ -152,12 +167,13 @@ pub fn is_transient(refusal: Refusal) -> bool {
     )
 }
 
-/// A client's byte limit. A negative one counts as zero.
+/// Converts a client's byte limit. A negative limit counts as zero.
 fn limit(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
-/// The result for an awaited topic, which is empty.
+/// Plans a partition of an awaited topic. Such a topic has not been created or shared yet, so it is empty and only
+/// offset 0 is valid.
 fn nothing_yet(topic: &NamedTopic, wanted: &FetchPartition) -> Result<Found, Refusal> {
     match wanted.fetch_offset {
         _ if !topic.has(wanted.partition) => Err(Refusal::UnknownTopicOrPartition),
@@ -192,7 +208,8 @@ fn find(
     exchange.check_readable(&partition)?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     let reader = &partition.replica.reader;
-    // Read before the high watermark, which they must not pass.
+    // The ledger advances while we read it. Read these offsets before the high watermark, so that none of them can
+    // exceed it.
     let end = isolation.end(reader);
     let last_stable_offset = reader.last_stable_offset();
     let log_start_offset = reader.log_start_offset();
@@ -206,7 +223,8 @@ fn find(
         return Err(if is_mistaken { Refusal::OffsetOutOfRange } else { Refusal::GatewayBehind });
     }
     if wanted.fetch_offset == high_watermark && partition.has_halted() {
-        // Nothing more will come from this node.
+        // Our replica has halted and the consumer has read all that it executed, so nothing more will come from this
+        // node.
         return Err(Refusal::StoreUnavailable);
     }
     if session.context.version < ZSTD_SINCE && is_zstd(&partition) {
@@ -221,7 +239,8 @@ fn find(
     })
 }
 
-/// The bytes and the number of the batches from an offset on that fit; the first one is always included if `first_whole` says so.
+/// Returns the total size in bytes and the number of the batches in `offsets` that fit into `bytes_max`. With
+/// `first_whole`, the first batch is included even if it does not fit.
 fn fitting(
     partition: &Partition,
     Wanted { offsets, bytes_max, first_whole, .. }: Wanted,

@@ -1,4 +1,7 @@
-//! Waits for the batches of a request, and says what has become of each.
+//! This module is the second phase of Produce: it waits for the queued batches and builds the response.
+//!
+//! Each batch is either acknowledged with its offset, once this node has executed its block, or refused with an error
+//! code and an explanation.
 
 use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{
@@ -24,20 +27,22 @@ use waybill_types::{Height, Outcome, Rejection};
 
 /// The first version whose response names invalid records and reasons (KIP-467).
 const RECORD_ERRORS_SINCE: i16 = 8;
-/// The messages in one response. Further refusals have only their codes.
+/// The maximum size in bytes of the error messages in one response. Refusals beyond it carry only their error codes.
 const EXPLAINED_BYTES_MAX: usize = 1 << 20;
-/// About what naming one invalid record takes.
+/// The approximate number of bytes that reporting one invalid record adds to a response.
 const FAULT_BYTES: usize = 128;
 
-/// An accepted batch, and what its acknowledgement needs besides the offset.
+/// A batch that has passed the gateway's checks and is queued, with what is needed to acknowledge it.
 pub(super) struct Taken {
     pub publication: Publication,
     pub partition: Partition,
-    /// It is ordered in a later block than this.
+    /// The height that our replica had executed when the batch was queued. The batch is sequenced in a later block, so
+    /// the search for a contract's reason for denying it starts here.
     pub after: Height,
 }
 
-/// The wait for the batches of one request.
+/// What is needed to wait for the batches of one request: the check that a partition still has a quorum, the time when
+/// the batches were queued, and the deadline for the response.
 pub(super) struct Waiting {
     pub quorums: Arc<Quorums>,
     pub taken_at: Instant,
@@ -81,7 +86,8 @@ impl Refused {
         Refused { refusal, reason: Some(reason.into().into()), faults: Vec::new() }
     }
 
-    /// As in Kafka, an invalid timestamp takes precedence over a missing key.
+    /// Refuses a batch because of these invalid records. As in Kafka, an invalid timestamp takes precedence over a
+    /// missing key in the error code.
     pub fn for_records(faults: Vec<Fault>) -> Self {
         let late = faults.iter().any(|fault| matches!(fault.kind, FaultKind::Timestamp(_)));
         let refusal = if late { Refusal::InvalidTimestamp } else { Refusal::InvalidRecord };
@@ -93,7 +99,10 @@ impl Refused {
 
 pub(super) type Answers = Vec<(TopicProduceResponse, Vec<(i32, Result<Box<Taken>, Refused>)>)>;
 
-/// Waits for every batch's outcome and builds the response, or `None` for acks=0.
+/// Waits for every batch's outcome and builds the response.
+///
+/// With acks=0 there is no response. It then returns `None` if all batches succeeded, and otherwise an error that
+/// closes the connection.
 pub(super) async fn finish(
     context: Context,
     acks: i16,
@@ -133,7 +142,7 @@ pub(super) async fn finish(
     Ok(Some(context.answer(Api::Produce, &body)?))
 }
 
-/// Waits for one batch's outcome. The response lacks the partition's index.
+/// Waits for one batch's outcome, and counts a refusal in the metrics. The caller must fill in the partition's index.
 pub(super) async fn outcome(
     taken: Result<Box<Taken>, Refused>,
     waiting: &Waiting,
@@ -158,7 +167,8 @@ async fn acknowledged(taken: Taken, waiting: &Waiting) -> Result<PartitionProduc
     node.load().note_use(ledger, Some(waiting.taken_at.into_std()));
     let (executed, commitment) =
         executed.map_err(|error| Refused::because(Refusal::RequestTimedOut, error.to_string()))??;
-    // The topic's ordering may have changed since the batch was taken.
+    // The topic's ordering may have changed since the batch was queued. Do not acknowledge the batch until the
+    // partition's replicas are as strong as that ordering demands.
     if !ordering::is_in_force(node, &partition.replica)
         && let Err(reason) = Box::pin(ordering::await_in_force(node, &partition.replica, waiting.deadline)).await
     {
@@ -179,12 +189,14 @@ async fn acknowledged(taken: Taken, waiting: &Waiting) -> Result<PartitionProduc
                 .with_log_append_time_ms(append_time_ms)
                 .with_log_start_offset(reader.log_start_offset()))
         }
-        // The batch before it may still be under way at the old leader. If that is acknowledged first, this code would end a transaction.
+        // The leader has just moved, so the producer's previous batch may still be in flight at the old leader. If that
+        // batch is acknowledged first, OUT_OF_ORDER_SEQUENCE_NUMBER would make the client abort its transaction. Return
+        // an error that it retries instead.
         Err(Refusal::OutOfOrderSequence) if leaders::has_just_moved(node, ledger) => {
             Err(Refused::because(Refusal::NotLeader, "the partition has just moved"))
         }
         Err(refusal) if executed.outcome == Outcome::Rejected(Rejection::ContractDenied) => {
-            // The outcome has no text, so look up the contract's reason.
+            // A rejection carries no text, so look up the reason that the contract gave.
             let reason = Box::pin(contracts::denial(&partition, after, commitment)).await;
             Err(Refused::because(refusal, reason))
         }

@@ -1,12 +1,19 @@
-//! Produce, versions 3 to 13; 0 to 2 are advertised for librdkafka's sake and refused per partition.
+//! This module serves Produce, versions 3 to 13.
+//!
+//! Versions 0 to 2 are advertised for librdkafka's sake, and each partition of such a request is refused.
+//!
+//! A request has two phases. `begin` authorises and checks each batch, and queues it with its partition's publisher,
+//! which stores the payload and submits the `Send` entry. It returns a future that waits for the outcomes and builds
+//! the response. A connection begins its requests one after the other, which fixes the order of their batches, but it
+//! may have many of those futures pending.
 //!
 //! Partitions are independent: refusing one does not affect the others. For any `acks` but 0, the response waits until
-//! our own replica has executed each accepted batch, and with `acks=all` a batch is first copied to our other nodes.
-//! With `acks=0` there is no response, and a failure closes the
-//! connection.
+//! our own replica has executed each accepted batch. With `acks=all`, a batch is first copied to our organisation's
+//! other nodes. With `acks=0` there is no response, so a failure is signalled by closing the connection.
 //!
-//! Responses leave a connection in order, so a partition that cannot answer must not make the request wait: it is refused at
-//! once if it has [no quorum](waybill_node::health::Quorums), and otherwise before the client gives up.
+//! Responses leave a connection in order, so one stalled partition must not make a request wait for long. A partition
+//! is refused at once if it has [no quorum](waybill_node::health::Quorums), and otherwise shortly before the client's
+//! time-out.
 
 mod answer;
 mod records;
@@ -54,18 +61,24 @@ const ZSTD_SINCE: i16 = 7;
 /// The first version in which writing to a partition adds it to the producer's transaction (KIP-890).
 const JOINS_TXN_SINCE: i16 = 12;
 
-/// Bounds on the client's time-out.
+/// The lower and upper bounds to which the client's time-out is clamped.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
-/// How long checking and queueing may take whatever the time-out. Otherwise a client that names none could never write.
+/// The minimum time that a request gets for checking and queueing its batches, however short its time-out is. Otherwise
+/// a client that sends a time-out of 0 could never write.
 const TAKE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// How long a request waits for its producer's first batches. Nothing else on its connection moves meanwhile.
+/// How long a request may wait for its producer's first batches to be sequenced. The limit is short because the
+/// connection does nothing else during this wait.
 const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
-/// Queues each batch for its partition. Waits for memory, and for the records to be checked.
+/// Checks each batch of a request and queues it for its partition. Returns a future that waits for the batches'
+/// outcomes and builds the response.
+///
+/// This function itself waits while the records are checked and while the node's memory budget has no room for a batch,
+/// which applies back-pressure to the client. It does not wait for the queued batches to be sequenced.
 pub async fn begin(
     session: Session,
     topics: &Topics,
@@ -79,7 +92,8 @@ pub async fn begin(
     Box::pin(finish(context, acks, answers, waiting))
 }
 
-/// The whole of a request for a caller that does not speak Kafka's protocol: each batch's offset, in the request's order.
+/// Runs both phases of a request for a caller that does not speak Kafka's protocol. Returns each batch's base offset or
+/// failure, in the request's order.
 pub(super) async fn offsets(
     session: &Session,
     topics: &Topics,
@@ -165,12 +179,14 @@ async fn queue(
     (answers, Waiting { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline })
 }
 
-/// A slice of the request would keep all its records in memory until they are ordered.
+/// Copies a string out of the request's frame. A slice would keep the whole frame, with all its records, in memory
+/// until the batches are sequenced.
 fn detached(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Refuses each batch of a request that was too large to read. Its records are left out.
+/// Refuses each partition of a request that was too large to read into memory. `request` was decoded without its
+/// records.
 pub fn refuse_oversized(
     context: Context,
     exchange: &Exchange,
@@ -189,7 +205,8 @@ pub fn refuse_oversized(
     Box::pin(finish(context, request.acks, topics.collect::<Answers>(), waiting))
 }
 
-/// A little less than the client's time-out. The Java client drops the connection at the very same time.
+/// Returns the time within which the request must be answered, which is a little less than the client's time-out. The
+/// Java client drops the connection as soon as its time-out expires, so it would miss an error that was sent only then.
 fn answer_within(timeout_ms: i32) -> Duration {
     let timeout = Duration::from_millis(timeout_ms.max(0) as u64).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
     timeout - (timeout / 10).min(Duration::from_secs(1))
@@ -205,7 +222,8 @@ fn refusal_of_all(context: &Context, request: &ProduceRequest) -> Option<Refusal
     }
 }
 
-/// The transaction of a request. The coordinator is asked once for all its partitions.
+/// The transaction that a request's batches belong to. The coordinator is asked once for all of the request's
+/// partitions, and its answer is kept in `admitted`.
 struct RequestTxn<'a> {
     txns: &'a Arc<TxnCoordinator>,
     id: Option<TransactionalId>,
@@ -220,13 +238,16 @@ impl RequestTxn<'_> {
         }
         let id = session.txn_id(self.id.as_ref().ok_or(Refusal::TxnIdDenied)?, AclOperation::Write)?;
         let joins = session.context.version >= JOINS_TXN_SINCE;
-        // Boxed, so that requests without a transaction do not carry its size.
+        // This future is large. It is boxed so that requests without a transaction do not pay for its size.
         let number = Box::pin(self.txns.admit(&id, producer, &self.partitions, joins)).await;
         self.admitted.insert((producer, number)).1
     }
 }
 
-/// The topic that the client writes to. One that was only awaited is created.
+/// Resolves the topic that the client writes to, and checks that the client may write to it.
+///
+/// A topic that is only awaited, because a Metadata request has asked for it, is created now. If the name means a
+/// partner's topic and is not bound yet, it is bound to that topic.
 pub(super) async fn writable(
     session: &Session,
     topics: &Topics,
@@ -241,14 +262,15 @@ pub(super) async fn writable(
             placeholders.note_refused_write(awaited.name.clone());
         }
     })?;
-    // Otherwise it would send every key to partition 0 for minutes.
+    // The producer may still have the metadata of the awaited topic, with a single partition. This error makes it
+    // refresh its metadata. Otherwise it would send every key to partition 0 for minutes.
     if placeholders.is_write_outdated(&topic) {
         return Err(Failure::new(Refusal::NotLeader, "the topic has been granted, and has further partitions"));
     }
     if topic.is_unbound() {
-        // Later writes then go to the same topic, whatever partners share meanwhile.
+        // Bind the name, so that later writes go to the same topic even if partners share other topics under that name.
         topics.naming.bind_names(std::iter::once(&*topic)).await;
-        // Another of our gateways may have been first.
+        // Resolve the name again, because another of our gateways may have bound it first.
         topic = session.topic_by_name_or_id(name, id, AclOperation::Write)?;
     }
     topics.created(session, topic, AclOperation::Write).await
@@ -269,11 +291,13 @@ async fn take(
     if !session.trades() {
         return Err(Refused::because(Refusal::TopicDenied, format!("{org} has no connector: it only witnesses")));
     }
-    // A producer that wants no answer would not send the batch again.
+    // Redirect the producer if another gateway leads the partition. A producer with acks=0 is not redirected, because
+    // it gets no response and would not send the batch again.
     if acks != 0 && session.follows_leaders() {
         exchange.redirects.check(partition.replica.ledger, &context.listener, Traffic::Produce)?;
     }
-    // Noted on arrival too, or a partition would look idle while this node is too slow to answer.
+    // Note the use on arrival as well as on acknowledgement. Otherwise the partition would look idle while this node is
+    // too slow to answer.
     exchange.ledgers.consensus.load().note_use(partition.replica.ledger, None);
     if config.has_files {
         let reason =
@@ -299,7 +323,7 @@ async fn take(
         Box::pin(await_first(&partition, first.clone(), (producer.id, org), arrived_at + FIRST_BATCH_TIMEOUT)).await?;
         exchange.starts.on_known(*key);
     }
-    // The topic's rules for records apply to what `transform` leaves.
+    // Run the topic's contract first, because the topic's rules for records apply to the output of its `transform`.
     let (canonical, declaration) = match partition.replica.reader.contract() {
         None => (canonical, None),
         Some(module) => {
@@ -354,7 +378,8 @@ async fn await_first(
     };
     match timeout_at(deadline, fate.wait_for(|fate| *fate == Fate::Ordered)).await {
         Ok(Ok(_)) => Ok(()),
-        // Its retry may have gone to another gateway.
+        // The first batch was not sequenced through this gateway, but the ledger knows the producer: the retry of that
+        // batch may have gone to another gateway.
         Ok(Err(_)) if is_known() => Ok(()),
         _ => Err(Refused::because(Refusal::QuorumUnavailable, "the producer's first batch is not sequenced yet")),
     }

@@ -1,8 +1,9 @@
-//! Makes a producer's batch what the topic stores, as Kafka's `LogValidator` does.
+//! This module validates a producer's batch and converts it to the form that the topic stores.
 //!
-//! Each batch is decompressed once to check that its records are readable, since consumers would get stuck on it otherwise. If a
-//! record breaks one of the topic's rules, the whole batch is refused and the response names the record. Most batches then stay
-//! as they are.
+//! It does the work of Kafka's `LogValidator`. Each batch is decompressed once to check that its records are readable,
+//! since consumers would otherwise get stuck on it. If a record breaks one of the topic's rules, the whole batch is
+//! refused and the response names the record. Most batches are then stored unchanged, but some are renumbered or
+//! recompressed with the topic's codec.
 
 use super::answer::Refused;
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use waybill_types::Rules;
 use waybill_types::entry::Config;
 use waybill_types::sealing::SEAL_BYTES;
 
-/// The largest zstd window that release 0.2 reads.
+/// The largest zstd window, in bytes, that a node of release 0.2 can read.
 const OLD_WINDOW_BYTES_MAX: u64 = 32 << 20;
 
-/// What a partition demands of a batch now.
+/// The requirements that a batch must meet to be written to a partition at this moment.
 pub(super) struct Admission {
     config: Arc<Config>,
     network_rules: Rules,
@@ -43,7 +44,10 @@ impl Admission {
         if bytes <= self.bytes_max() { Ok(()) } else { Err(self.too_large(&format!("a batch of {bytes} bytes"))) }
     }
 
-    /// Returns the batch to store.
+    /// Checks the batch's records, and returns the batch to store.
+    ///
+    /// The records are renumbered if their offsets are not consecutive, and recompressed if the topic's
+    /// `compression.type` names another codec.
     pub async fn admit(self, mut batch: Canonical) -> Result<Canonical, Refused> {
         if batch.header().is_log_append_time() {
             if self.config.log_append_time {
@@ -71,7 +75,8 @@ impl Admission {
         Ok(batch.dated(checked.max_timestamp_ms))
     }
 
-    /// Refuses what the partition's state machine would refuse without a reason, and what a partner's node could not read.
+    /// Refuses two kinds of batch early. One is a batch that the partition's state machine would reject, since that
+    /// could not tell the producer why. The other is a batch that a partner's node could not read.
     fn check_network_rules(&self, batch: &Canonical, checked: &Checked) -> Result<(), Refused> {
         let ahead_ms = checked.max_timestamp_ms.saturating_sub(self.now_ms);
         let is_bound = !self.config.log_append_time && self.config.timestamp_after_ms_max.is_none();
@@ -96,7 +101,8 @@ impl Admission {
     }
 
     fn bytes_max(&self) -> u32 {
-        // Release 0.2 counts the seal.
+        // Release 0.2 counts the bytes that sealing adds towards its limit, so leave room for them while the network's
+        // rules are that old.
         let is_counted = self.config.conditions.sealing.is_some() && !self.network_rules.know_large_batches();
         let carried = settings::batch_bytes_max(self.network_rules) - if is_counted { SEAL_BYTES } else { 0 };
         self.config.batch_bytes_limit.min(carried)

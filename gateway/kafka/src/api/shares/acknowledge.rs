@@ -1,4 +1,7 @@
-//! ShareAcknowledge, versions 1 and 2, and the acknowledgements that ShareFetch carries. They are durable when they are confirmed.
+//! This module serves ShareAcknowledge, versions 1 and 2.
+//!
+//! It also applies the acknowledgements that a ShareFetch request carries. Acknowledgements are durable by the time
+//! that the response confirms them.
 
 use super::{error, member};
 use kafka_protocol::messages::share_acknowledge_response::{
@@ -23,7 +26,7 @@ const RENEWALS_SINCE: i16 = 2;
 pub(super) struct Sent<'a> {
     pub first: Offset,
     pub last: Offset,
-    /// One for all offsets, or one for each.
+    /// The acknowledgement types: either a single type for all offsets, or one type for each offset.
     pub types: &'a [i8],
 }
 
@@ -86,7 +89,7 @@ async fn answer(
     Ok(response)
 }
 
-/// Checks each partition's acknowledgements, and has the coordinator apply those that pass.
+/// Checks each partition's acknowledgements, and asks the coordinator to apply the valid ones.
 pub(super) async fn apply(
     session: &Session,
     shares: &Shares,
@@ -135,7 +138,7 @@ fn ledger(session: &Session, (topic, index): Key) -> Result<LedgerId, Failure> {
     }
 }
 
-/// Joins neighbours of the same type.
+/// Validates one partition's acknowledgements, and merges adjacent offsets of the same type into runs.
 fn runs(batches: &[Sent], may_renew: bool) -> Result<Vec<Acknowledgement>, &'static str> {
     let mut runs = Vec::<Acknowledgement>::new();
     for Sent { first, last, types } in batches {

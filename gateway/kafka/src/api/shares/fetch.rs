@@ -1,8 +1,11 @@
-//! ShareFetch, versions 1 and 2: applies acknowledgements, then waits up to `max_wait_ms` for records to acquire.
+//! This module serves ShareFetch, versions 1 and 2.
+//!
+//! A request first applies its acknowledgements, and then waits up to `max_wait_ms` for records to acquire.
 //!
 //! - Permission is checked before records are acquired, and again for every batch, as in Fetch.
-//! - Records that cannot be read now are given back, and that does not count as a delivery. Where waiting may help, the partition
-//!   has no error: members would only ask for metadata.
+//! - Acquired records that cannot be read now are given back to the coordinator, which does not count that as a
+//!   delivery. If waiting may help, the partition is reported without an error, because an error would only make
+//!   members refresh their metadata.
 
 use super::acknowledge::{self, Results, Sent};
 use super::{error, member};
@@ -36,14 +39,16 @@ use waybill_protocol::wire::versions::Api;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::LedgerId;
 
-/// `share.acquire.mode=record_limit`.
+/// The value on the wire of `share.acquire.mode=record_limit`.
 const RECORD_LIMIT: i8 = 1;
-/// A fetch looks again after this long, since no ledger shows the records that another has given back.
+/// How often a waiting fetch asks the coordinator again. It has to poll, because no ledger shows the records that
+/// another fetch has given back.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The first pause while the coordinator's node is behind this one. Each further one is twice as long.
 const BEHIND_PAUSE: Duration = Duration::from_millis(2);
 
-/// Answers, and mutes the connection if the client is over its quota.
+/// Serves a ShareFetch request. If the client is over its quota, the response carries a throttle time, which mutes the
+/// connection.
 pub async fn handle(
     session: &Session,
     broker: &Broker,
@@ -61,7 +66,7 @@ pub async fn handle(
     Ok(response)
 }
 
-/// The response, and the size of its batches.
+/// Builds the response, and returns it with the total size of its batches in bytes.
 async fn answer(
     session: &Session,
     broker: &Broker,
@@ -77,7 +82,7 @@ async fn answer(
     if epoch == OPENING
         && let Err(refusal) = shares.open_session(&member, &session.context.lifetime)
     {
-        // As in Kafka, or the client would ask again at once.
+        // Wait out `max_wait_ms` before refusing, as Kafka does. Otherwise the client would ask again at once.
         tokio::select! {
             () = sleep_until(deadline) => {}
             () = stop.stopping() => {}
@@ -94,7 +99,8 @@ async fn answer(
     }
     let mut delivered = BTreeMap::new();
     if !keys.is_empty() && !request.is_renew_ack {
-        // Each partition is the first to get the budget in turn.
+        // Rotate the partitions with each request, so that they take turns at having the first claim on the response's
+        // budget.
         let first = epoch as usize % keys.len();
         keys.rotate_left(first);
         let fetch = Fetch { session, broker, member: &member, request, deadline, delivered: BTreeMap::new() };
@@ -158,7 +164,7 @@ impl Fetch<'_> {
         let mut changes = Changes::of(ledgers);
         let mut behind_pause = BEHIND_PAUSE;
         loop {
-            // Noted before the look, so that no change is missed.
+            // Read the revisions before looking at the partitions, so that a change during the look is not missed.
             let revisions = || (ledgers.organisation().share_version(group), ledgers.organisation().access_revision());
             let seen = revisions();
             let isolation = Isolation::of(self.broker.groups.share_settings(group).reads_committed.into());
@@ -189,7 +195,8 @@ impl Fetch<'_> {
         }
     }
 
-    /// The partitions that can be read, and waits that end when one of them has changed. Notes the errors of the others.
+    /// Returns the partitions that can be read, and futures that each complete when one of those partitions executes a
+    /// block. The errors of the other partitions are recorded in `delivered`.
     async fn look(
         &mut self,
         keys: &[Key],
@@ -260,8 +267,8 @@ impl Fetch<'_> {
     /// Acquires records and reads them. Returns whether the coordinator is behind.
     async fn acquire(&mut self, mut readable: Vec<Readable>, isolation: Isolation) -> bool {
         let Broker { shares, exchange, groups, .. } = self.broker;
-        // The coordinator is not asked about partitions in which the group is done with everything. A new session always asks,
-        // so that a group whose offsets an operator has set records its topics' partition counts.
+        // Do not ask the coordinator about partitions in which the group has finished every record. A new session
+        // always asks, so that a group whose offsets an operator has set still records its topics' partition counts.
         let is_opening = self.request.share_session_epoch == OPENING;
         readable.retain(|Readable { wanted, .. }| {
             let committed = groups.ledger().committed(&self.member.group, wanted.ledger.topic, wanted.ledger.partition);
@@ -274,7 +281,8 @@ impl Fetch<'_> {
         let Ok(acquisition) = shares.acquire(self.member, self.demand(&readable, isolation)).await else {
             return false;
         };
-        // The records must arrive with most of their locks' time left.
+        // Limit the read to a quarter of the lock duration, so that the member receives the records with most of their
+        // locks' time left.
         let patience = Duration::from_millis(groups.share_settings(&self.member.group).lock_duration_ms / 4);
         let deadline = self.deadline.min(Instant::now() + patience).max(Instant::now() + PULL_WAIT_MIN);
         let acquired = readable.into_iter().zip(acquisition.partitions).filter(|(_, acquired)| !acquired.is_empty());
@@ -291,7 +299,7 @@ impl Fetch<'_> {
             if !delivery.acquired.is_empty() {
                 let bytes = delivery.batches.iter().map(Stamped::size_bytes).sum::<usize>();
                 self.session.count(Some(wanted.ledger.topic), Signal::ReadBytes, bytes as u64);
-                // The next fetch meets the error again.
+                // Deliver what was read without the error. The next fetch will meet the error again.
                 self.delivered.insert(key, Delivery { refusal: None, ..delivery });
             } else if delivery.refusal.is_some() {
                 self.delivered.insert(key, delivery);
@@ -319,7 +327,8 @@ impl Fetch<'_> {
     }
 }
 
-/// Whether the member is told. An offset is out of range if retention has passed it during the read.
+/// Returns whether this error is reported to the member. An offset out of range is not reported, since it only means
+/// that retention has passed the offset during the read.
 fn is_reported(refusal: Refusal) -> bool {
     !is_transient(refusal) && !matches!(refusal, Refusal::PayloadUnreachable | Refusal::OffsetOutOfRange)
 }

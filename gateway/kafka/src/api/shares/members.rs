@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat and ShareGroupDescribe, version 1.
+//! This module serves ShareGroupHeartbeat and ShareGroupDescribe, version 1.
 
 use super::{error, explained, member};
 use crate::api::consumer_groups::{by_topic, may_describe};
@@ -56,7 +56,8 @@ async fn answer(
     let note = NoteTopics { committed_as, ..topics::subscribed(session, &member.group, names()) };
     let told =
         groups.share_beat(&member.group, beat, Box::new(session.clone())).await.map_err(|refusal| match refusal {
-            // The group was deleted while the member was away, or a restore has lost it. Clients join again only after this error.
+            // The group was deleted while the member was away, or a restore has lost it. Report an unknown member,
+            // since that is the error after which clients join again.
             Refusal::UnknownGroup if request.member_epoch > JOINING => Refusal::Group(GroupError::UnknownMember).into(),
             refusal => explained(refusal, &member.group),
         })?;

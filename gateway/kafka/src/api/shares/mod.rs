@@ -14,15 +14,15 @@ use waybill_ledger::organisation::{AclOperation, GROUP_NAME_BYTES_MAX};
 use waybill_node::names::NamedTopic;
 use waybill_protocol::error::{Failure, Refusal};
 
-/// As in Kafka: the length of a UUID.
+/// The maximum length of a member id, which as in Kafka is the length of a UUID in text form.
 const MEMBER_ID_BYTES_MAX: usize = 36;
 
-/// The sender of a member's request, if it may read with the group.
+/// Identifies the member that sent a request, after checking its ids and that the client may read with the group.
 fn member(session: &Session, group: Option<&GroupId>, id: Option<&StrBytes>) -> Result<Member, Failure> {
     let invalid = |reason| Failure::new(Refusal::InvalidRequest, reason);
     let group = group.filter(|group| (1..=GROUP_NAME_BYTES_MAX).contains(&group.len()));
     let group = group.ok_or_else(|| invalid("the group id must have 1 to 1,024 bytes"))?;
-    // Copied, so that a session does not keep the request's frame alive.
+    // The name is copied, so that a share session does not keep the request's frame alive.
     let group = session.group(&GroupId(group.to_string().into()), AclOperation::Read)?;
     let id = id.filter(|id| (1..=MEMBER_ID_BYTES_MAX).contains(&id.len()));
     let id = id.ok_or_else(|| invalid("the member id must have 1 to 36 bytes"))?;

@@ -1,4 +1,7 @@
-//! DescribeShareGroupOffsets, versions 0 and 1, and AlterShareGroupOffsets and DeleteShareGroupOffsets, version 0.
+//! This module serves the requests that describe, alter and delete a share group's offsets.
+//!
+//! Those are DescribeShareGroupOffsets, versions 0 and 1, and AlterShareGroupOffsets and DeleteShareGroupOffsets,
+//! version 0.
 
 use super::{error, explained};
 use crate::api::together::{once, partitions_once};
@@ -29,7 +32,7 @@ const LOGGED_OFFSETS_MAX: usize = 100;
 
 type DescribedTopic = described::DescribeShareGroupOffsetsResponseTopic;
 
-/// Each group's start offsets and lag. Those of a partition that it has not read are -1.
+/// Returns each group's start offsets and lag. Both are -1 for a partition that the group has not read.
 pub async fn describe(
     session: &Session,
     ledgers: &Ledgers,

@@ -1,4 +1,6 @@
-//! Sets up a new connection: the TLS handshake and authentication, if its listener requires them.
+//! This module sets up a new connection before its first request.
+//!
+//! It performs the TLS handshake and authenticates the client, if the listener requires them.
 
 use super::{Connection, Incoming, Times};
 use crate::api::versions;
@@ -62,7 +64,8 @@ pub(crate) async fn drive(
     }
 }
 
-/// Makes the handshake, and serves the client for as long as its certificate, or the lack of one, is accepted.
+/// Performs the TLS handshake, and then serves the client for as long as its certificate, or the lack of one, remains
+/// acceptable.
 async fn serve_tls(
     broker: Arc<Broker>,
     mut caller: Caller,
@@ -121,7 +124,7 @@ impl Drop for Counted {
     }
 }
 
-/// Waits for a step before the first request. `None` if the node stops.
+/// Waits until the deadline for one step of a connection's set-up. Returns `None` if the node stops first.
 async fn within<T>(
     deadline: Instant,
     stop: Tasks,
@@ -172,7 +175,8 @@ where
         let end = connection.session_end();
         let Connection { incoming, writer, stop, .. } = connection;
         let (reader, share) = incoming.into_parts();
-        // HTTP has no way to log in again, so the command connects anew.
+        // HTTP has no way to log in again, so close the connection when the SASL session ends. The command then
+        // connects anew.
         let ended = async {
             match end {
                 Some(end) => tokio::time::sleep_until(end).await,

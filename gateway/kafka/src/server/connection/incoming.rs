@@ -1,4 +1,6 @@
-//! Reads a client's frames. A large frame is read only once the node's budget has room for it.
+//! This module reads a client's frames from its socket.
+//!
+//! A large frame is read only once the node's memory budget has room for it.
 
 use bytes::{BufMut, Bytes};
 use std::time::Duration;
@@ -8,7 +10,7 @@ use waybill_protocol::wire::frame::{Cutter, FRAME_BYTES_LIMIT, Place, Share};
 use waybill_protocol::wire::request::without_records;
 use waybill_protocol::wire::versions::Api;
 
-/// How long after an oversized length we wait to see whether a request follows, or just noise.
+/// How long to wait for an API key after an oversized length, to tell a real request from noise.
 const API_KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The read half of a connection.
@@ -27,9 +29,11 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
         Incoming { reader, cutter: Cutter::new(FRAME_BYTES_LIMIT), share, place: None }
     }
 
-    /// The next frame, with its reservation if it is large. `None` when the client has closed the connection.
-    /// Cancel-safe, though a frame that was waiting for budget goes to the back of the queue. That happens at most once
-    /// per in-flight request.
+    /// Reads the next frame, with its memory reservation if the frame is large. Returns `None` when the client has
+    /// closed the connection.
+    ///
+    /// It is cancel-safe, though a frame that was waiting for memory goes to the back of the queue. That happens at
+    /// most once per in-flight request.
     pub(crate) async fn next(&mut self) -> Result<Option<(Bytes, Option<Place>)>, ConnectionError> {
         let Incoming { reader, cutter, share, place } = self;
         if let Some(place) = place {
@@ -62,12 +66,14 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
         }
     }
 
-    /// For another protocol. What the client has sent without waiting for the handover's response is lost.
+    /// Gives up the socket's read half and the memory share, for use with another protocol. Any bytes that the client
+    /// has sent without waiting for the handover's response are lost.
     pub(crate) fn into_parts(self) -> (R, Share) {
         (self.reader, self.share)
     }
 
-    /// After a frame was too large: reads it [without its records](without_records), if it is a Produce request.
+    /// Reads a frame that was too large [without its records](without_records), so that it can be refused. Returns
+    /// `None` unless it is a Produce request.
     pub(crate) async fn oversized_produce(&mut self, frame_bytes: usize) -> Option<Bytes> {
         let arrived = self.cutter.take_oversized();
         let mut frame = BufReader::new(AsyncReadExt::chain(&arrived[..], &mut self.reader).take(frame_bytes as u64));

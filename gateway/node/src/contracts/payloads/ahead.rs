@@ -1,5 +1,7 @@
-//! Checks partners' batches as they arrive, so that refusals are ledgered without a consumer. What this misses is checked when fetched,
-//! as is everything on a topic that we do not pull ahead.
+//! Checks partners' batches as they arrive, so that refusals reach the ledger even without a consumer.
+//!
+//! A batch that this worker misses is checked when a consumer fetches it. So is every batch of a topic that we do not
+//! pull ahead.
 
 use super::Checker;
 use crate::delivery::unsigned::first_unacknowledged;
@@ -23,7 +25,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// How long to wait for a payload, and how often to retry missed ones.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MISSED_MAX: usize = 1024;
-/// Batches that may have been received, but not checked, when a node stopped.
+/// How many of the last acknowledged batches are checked again at a start. The node may have stopped between receiving
+/// and checking them.
 const RECHECKED_BATCHES: usize = 64;
 
 /// Whether the system ledger binds a contract to this replica's topic.

@@ -1,4 +1,6 @@
-//! The hooks that see payloads. A sender runs `transform` and `check` before it commits to a batch; receivers run `check` again.
+//! Runs the hooks of a contract that see payloads.
+//!
+//! A sender runs `transform` and `check` before it commits to a batch. Each reader runs `check` again.
 
 mod ahead;
 mod receiving;
@@ -33,7 +35,7 @@ impl Violation {
     }
 }
 
-/// Adds what it uses to `fuel`.
+/// Runs a contract's `check` on every record of a batch, and adds the fuel that it uses to `fuel`.
 fn check(module: &Module, batch: &Canonical, fuel: &mut u64) -> Result<(), Violation> {
     let mut pass = module.check();
     batch::inspect(batch, |index, mut record| step(&mut pass, index, &mut record, fuel))

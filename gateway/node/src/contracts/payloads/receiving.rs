@@ -1,4 +1,4 @@
-//! The receiver's side: runs the `check` that a partner declared, and ledgers a refusal if the batch fails it.
+//! Runs the `check` that a partner has declared for a batch, and records a refusal on the ledger if the batch fails.
 
 use super::turns::{Share, in_turn};
 use super::{Violation, check};
@@ -26,7 +26,7 @@ const VERDICTS_MAX: usize = 28_000;
 const MODULES_MAX: usize = 16;
 /// Refusals being submitted to ledgers. Any beyond this limit are submitted when their batch is read again.
 const REFUSING_MAX: usize = 4096;
-/// The head start of the node that looks after a partition, so that its siblings do not ledger the same refusal.
+/// The head start of the node that looks after a partition, so that our other nodes do not submit the same refusal.
 const HEAD_START: Duration = Duration::from_secs(3);
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -41,7 +41,7 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// One for each node.
+    /// Creates the checker, of which a node has only one.
     pub fn new(node: Node) -> Arc<Self> {
         let (verdicts, modules, refusing, logged) = Default::default();
         Arc::new(Checker { node, verdicts, modules, refusing, logged })
@@ -71,7 +71,8 @@ impl Checker {
         Ok(passes)
     }
 
-    /// The module whose `check` the batch has to pass, if any. Our own gateways have checked ours.
+    /// Returns the module whose `check` the batch has to pass, if any. Our own batches need none, because our gateways
+    /// have checked them.
     pub(super) async fn module_for(self: &Arc<Self>, entry: &BatchEntry) -> Result<Option<Module>, Refusal> {
         let declared = entry.send.declaration.as_ref().filter(|_| entry.sender != *self.node.org());
         let Some((runtime, hash)) = declared.map(|declared| (declared.runtime, declared.module)) else {
@@ -105,7 +106,8 @@ impl Checker {
         modules.truncate(MODULES_MAX);
     }
 
-    /// Remembers the verdict itself, so that a check that outlasts one fetch serves the next.
+    /// Runs the check, and caches the verdict. Caching happens here so that a check which outlasts one fetch still
+    /// serves the next.
     fn judge(&self, module: &Module, entry: &BatchEntry, payload: Commitment, batch: &Canonical) -> bool {
         let key = (entry.ledger, entry.base_offset, payload);
         if let Some(passes) = self.verdicts.lock().get(&key) {
@@ -130,7 +132,7 @@ impl Checker {
             "a partner's batch fails the contract's check, and is not delivered");
     }
 
-    /// Puts on the ledger that the organisation refuses a batch, unless that is there.
+    /// Records on the ledger that the organisation refuses a batch, unless the ledger already says so.
     pub fn refuse(self: &Arc<Self>, ledger: LedgerId, offset: Offset) {
         let mut refusing = self.refusing.lock();
         if refusing.len() < REFUSING_MAX && refusing.insert((ledger, offset)) {

@@ -1,4 +1,6 @@
-//! The sender's side. What `transform` removes exists only in the request's memory.
+//! Runs a contract's `transform` and `check` on a batch that one of our producers sends.
+//!
+//! Anything that `transform` removes exists only in the memory of the request.
 
 use super::turns::{Share, in_turn};
 use super::{Violation, check, step};
@@ -29,7 +31,8 @@ impl Declared {
     }
 }
 
-/// Runs `transform` and `check`. Returns the batch to store, and what to declare about it. `count` tells the detector.
+/// Runs `transform` and `check`, and returns the batch to store and what to declare about it. `count` reports fuel and
+/// refusals to the detector.
 pub async fn prepare(
     ledgers: &Ledgers,
     denials: &Denials,
@@ -53,7 +56,7 @@ pub async fn prepare(
     let prepared = in_turn(Share::of(partition.topic.id, &partition.topic.owner, &ledgers.org), work).await?;
     let series = |signal| Series { subject: Subject::Topic, topic: Some(partition.topic.id), signal };
     let (output, declared, fuel) = prepared.map_err(|(hook, violation)| {
-        // `transform` sees what it is meant to mask, so only the producer gets its reason.
+        // `transform` sees the data that it is meant to mask, so only the producer gets its reason.
         let reason = if hook == Hook::Transform { violation.redacted() } else { violation.to_string() };
         denials.add(partition, hook, reason, ledgers.now_ms());
         count(series(Signal::ContractRefusals), Tally::of(1));
@@ -99,7 +102,10 @@ impl Input {
         Input { committer, key: hmac::Key::new(hmac::HMAC_SHA256, secret) }
     }
 
-    /// The payload's commitment is unique and on the ledger, so equal inputs look different and the sender need not store the salt.
+    /// Completes the hash with a salt derived from the payload's commitment.
+    ///
+    /// That commitment is unique and on the ledger, so equal inputs look different, and the sender need not store the
+    /// salt.
     fn commit(self, payload: Commitment) -> Commitment {
         // Group names are hashed with the same key. They are UTF-8, and this prefix is not, so the two cannot collide.
         let tag = hmac::sign(&self.key, &[&b"\xffinput"[..], &payload.0.0].concat());

@@ -1,7 +1,7 @@
-//! Shares the threads that run contracts on payloads, so that slow ones leave room for the others.
+//! Shares out the threads that run contracts on payloads, so that slow contracts leave room for the others.
 //!
-//! A partner chooses its contracts, its batches and how many topics it has. So it gets one share however many those are, and all partners
-//! together leave half of the threads to our own work.
+//! A partner chooses its own contracts, batches and number of topics, so it gets one share however many it has. All
+//! partners together leave half of the threads to our own work.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ static THREADS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new((*THREADS_
 static PARTNERS_THREADS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new((*THREADS_PER_SHARE * 2).max(4)));
 static BUSY: Mutex<BTreeMap<Share, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
 
-/// Whose threads some work takes.
+/// The share of threads against which some work counts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Share {
     OwnTopic(TopicId),
@@ -28,7 +28,7 @@ pub(super) enum Share {
 }
 
 impl Share {
-    /// That of the topic's owner, which has chosen the contract.
+    /// Returns the share for a topic. Work counts against the topic's owner, because the owner has chosen the contract.
     pub fn of(topic: TopicId, owner: &OrgId, us: &OrgId) -> Self {
         if owner == us { Share::OwnTopic(topic) } else { Share::Partner(owner.clone()) }
     }

@@ -1,4 +1,4 @@
-//! The supervisor with stand-ins for replicas, under a paused clock.
+//! Tests the supervisor with stand-ins for replicas, under a paused clock.
 
 use super::*;
 use parking_lot::Mutex;

@@ -1,4 +1,4 @@
-//! Reads a partition's batches with their records, in order and in bounded pieces.
+//! Reads a partition's batches with their records for the cleaner, in order and a bounded amount at a time.
 
 use super::{CleanError, Log};
 use crate::payloads::{at_once, canonical};
@@ -18,7 +18,7 @@ use waybill_storage::hint::Hint;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Height, NodeId, Offset};
 
-/// Keys that the cleaner holds at a time, in 25 to 45 MB. Kafka's takes 128 MB.
+/// The most keys that the cleaner holds at a time. They take 25 to 45 MB, where Kafka's cleaner takes 128 MB.
 pub(super) const KEYS_MAX: usize = 800_000;
 /// Entries that are looked up at a time.
 pub(super) const ENTRIES_AT_ONCE: usize = 256;
@@ -41,11 +41,12 @@ impl KeyId {
 /// A batch as our consumers would get it.
 pub(super) struct Opened {
     pub entry: Arc<BatchEntry>,
-    /// `None` if it is unavailable now, or we may not read it.
+    /// The records, or `None` if the batch is unavailable now or we may not read it.
     pub batch: Option<Canonical>,
-    /// Whether the payload that the ledger names is gone from all our nodes. `batch` is then an earlier one, if any.
+    /// Whether the payload that the ledger names is gone from all our nodes. `batch` is then an earlier payload, if
+    /// there is one.
     pub is_lost: bool,
-    /// Whether it is a partner's, and `batch` is from before its last rewrite.
+    /// Whether the batch is a partner's, and `batch` is a payload from before its last rewrite.
     pub is_earlier: bool,
 }
 
@@ -89,7 +90,7 @@ pub(super) struct Batches<'a, Wanted> {
     away: HashSet<NodeId>,
     /// How long to wait for the batches that are read together.
     timeout: Duration,
-    /// If set, a rewrite of these batches ends when there is an erasure after this block.
+    /// If set, a rewrite of these batches fails as soon as there is an erasure after this height.
     pub erased_through: Option<Height>,
 }
 
@@ -118,7 +119,7 @@ impl<'a> Log<'a> {
             .is_some_and(|holdings| holdings[0].has_current || holdings[0].former.is_some())
     }
 
-    /// None if our organisation may not have the batch.
+    /// Returns the permit to read a batch, or `None` if our organisation may not have it.
     pub(super) fn permit(self, entry: &Arc<BatchEntry>) -> Option<ReadPermit> {
         authorise_sender(self.replica.reader.config()?.as_ref(), self.node.org(), entry).ok()
     }

@@ -1,14 +1,14 @@
-//! Checks that a partner's rewrite removed only records that it may remove. Without this check a sender could alter
-//! what it has sent.
+//! Checks that a partner's rewrite removed only records that the partner may remove.
 //!
-//! A new payload must be our copy minus some records. For each key it is enough to justify the last removed record,
-//! since that also justifies the earlier ones. A removal is justified if:
+//! Without this check a sender could alter what it has sent. A new payload must be our copy minus some records. For
+//! each key it is enough to justify the last removed record, since that also justifies the earlier ones. A removal is
+//! justified if:
 //! - the sender has erased the record, or it is before the log start; or
 //! - its transaction is aborted; or
 //! - the log has a later committed record with the same key; or
 //! - it is an expired tombstone, and the log has no earlier record with that key; or
-//! - the later record may be one that this node can no longer see: it was erased after the rewrite, or its batch was rewritten before
-//!   this node had a copy.
+//! - a later record may have existed that this node can no longer see, because it was erased after the rewrite, or its
+//!   batch was rewritten before this node had a copy.
 
 use super::batches::{KEYS_MAX, KeyId, Opened, offset_of};
 use std::collections::{BTreeMap, HashMap};
@@ -30,16 +30,17 @@ pub(super) enum Verdict {
     Refuse,
 }
 
-/// Checks batches together: [`compare`](Self::compare) each in the order of offsets, [`read`](Self::read) the log, take the
-/// [`verdicts`](Self::verdicts).
+/// Checks several batches together. The caller first passes each to [`compare`](Self::compare), in the order of
+/// offsets, then passes the log to [`read`](Self::read), and finally takes the [`verdicts`](Self::verdicts).
 #[derive(Default)]
 pub(super) struct Check {
     pub erasures: Erasures,
-    /// Erasures before this offset are dropped.
+    /// The log start offset. The state machine has dropped the erasures before it.
     pub log_start: Offset,
-    /// Partners' batches that were read in a payload that has been replaced, and that were not compared.
+    /// The partners' batches that the walk over the log read in a replaced payload, and that were not among those
+    /// compared.
     pub read_earlier: Vec<Arc<BatchEntry>>,
-    /// Tombstones ordered by this time have expired. `None` if the topic is not compacted now.
+    /// Tombstones sequenced by this time have expired. `None` if the topic is not compacted now.
     expired_ms: Option<u64>,
     batches: BTreeMap<Offset, (Arc<BatchEntry>, Verdict)>,
     /// The keys whose last removed record is not justified yet.
@@ -56,7 +57,7 @@ pub(super) struct Check {
 struct Removed {
     offset: Offset,
     is_tombstone: bool,
-    /// Records of the key that were read in the log, less those that are removed.
+    /// The number of the key's records that were read in the log, minus the number that the rewrites remove.
     surviving: i32,
     /// The sender knew of the erasures up to this block when it removed the record.
     erased_through: Height,
@@ -144,7 +145,7 @@ impl Check {
         !self.open.is_empty()
     }
 
-    /// `others_wait` says that other rewrites have still to be looked at.
+    /// Returns the verdict on each compared batch. `others_wait` says that other rewrites have not been checked yet.
     pub fn verdicts(mut self, others_wait: bool) -> impl Iterator<Item = (Arc<BatchEntry>, Verdict)> {
         let mut drop_tombstones = Vec::new();
         // For each block with an erasure, the highest offset that it or a later one has erased.

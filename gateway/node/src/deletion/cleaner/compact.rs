@@ -1,4 +1,4 @@
-//! One pass of compaction over our own batches.
+//! Runs one pass of compaction over our own batches.
 //!
 //! A record is removed when we can read a later record with its key, from any sender. A tombstone is removed when it is
 //! old enough and no longer needed. Removing it too early would make the deleted value the key's latest again.
@@ -23,7 +23,7 @@ struct Latest {
 }
 
 impl Latest {
-    /// False if there is no room for more.
+    /// Indexes the keys of a batch. Returns false if the index is full.
     fn add(&mut self, opened: &Opened) -> bool {
         let entry = &opened.entry;
         if self.offsets.len() >= KEYS_MAX {
@@ -54,7 +54,8 @@ impl Log<'_> {
         // Expired tombstones are only collected here. They are removed below, after the values that they delete.
         let state = (offsets, Offsets::new());
         let mut ours = self.batches(0..done.end, is_ours);
-        // A record that is erased from now on supersedes nothing, and a reader could no longer see that it had.
+        // A new erasure must end the pass: the erased record supersedes nothing, and a reader could no longer see that
+        // it once did.
         ours.erased_through = Some(erasures.newest());
         let replaced = self.rewrite(ours, state, move |(latest, tombstones), key, offset, has_value| {
             let is_replaced = latest.get(&key).is_some_and(|last| *last > offset);
@@ -101,7 +102,8 @@ impl Log<'_> {
         Ok(found.await?.0)
     }
 
-    /// Those of these tombstones that have nothing left to delete.
+    /// Returns the tombstones that have no earlier record left to delete, and that every reader who needs them has
+    /// received.
     async fn unneeded(self, tombstones: Offsets) -> Result<Offsets, CleanError> {
         let tombstones = self.received_by_all(tombstones).await?;
         let end = tombstones.values().max().map_or(0, |last| last + 1);

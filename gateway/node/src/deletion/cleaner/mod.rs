@@ -1,22 +1,21 @@
-//! The cleaner removes records from batches: those that compaction does not keep, and those that their sender has
-//! erased.
+//! The cleaner removes records from batches when compaction drops them or their sender erases them.
 //!
 //! ```text
 //! sender     compact, erase -> rewrite: new payloads in our nodes' outboxes, their commitments on the ledger
 //! everyone   replace: pull the new payloads -> check -> remove the old copies
 //! ```
 //!
-//! Each organisation rewrites only its own batches, so none waits for another. The cleaner runs wherever a connector
-//! does, and the [reconciler](crate::reconcile) calls `replace`.
+//! Each organisation rewrites only its own batches, so no organisation waits for another. The cleaner runs on every
+//! node that has a connector, and the [reconciler](crate::reconcile) calls `replace`.
 //!
 //! | module | does |
 //! |---|---|
 //! | [`schedule`] | says when a partition is compacted, and how far |
 //! | [`batches`] | reads a partition's batches with their records |
-//! | [`compact`] | finds our records that later ones have replaced |
+//! | [`compact`] | finds our records that later records have superseded |
 //! | [`rewrite`] | rewrites our batches |
 //! | [`replace`] | replaces copies of rewritten batches |
-//! | [`check`] | decides whether a partner has removed only what it may |
+//! | [`check`] | decides whether a partner has removed only records that it may remove |
 
 mod batches;
 mod check;
@@ -48,7 +47,7 @@ use waybill_types::{Height, LedgerId, NodeId, Offset, Outcome, codec_struct};
 
 /// How often to check for erasures.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The longest pause before another attempt at erased records, and at a pass of compaction.
+/// The longest pauses before the cleaner retries the removal of erased records, and a pass of compaction.
 const ERASING_RETRY_MAX: Duration = Duration::from_secs(10);
 const COMPACTING_RETRY_MAX: Duration = Duration::from_secs(300);
 
@@ -75,13 +74,14 @@ pub(crate) enum CleanError {
     Interrupted(#[from] waybill_tasks::Failed),
 }
 
-/// Batches of ours whose current payloads are lost, while this node has earlier ones. The cleaner puts those on the ledger in their
-/// place. Clones share them.
+/// Our batches whose current payloads are lost, but of which this node has an earlier payload.
+///
+/// The cleaner puts the earlier payloads on the ledger in place of the lost ones. Clones share the set.
 #[derive(Clone, Default)]
 pub struct Outdated(Arc<Mutex<HashMap<LedgerId, BTreeSet<Offset>>>>);
 
 impl Outdated {
-    /// Takes the batches' first offsets.
+    /// Adds batches, each identified by its first offset.
     pub(crate) fn add(&self, ledger: LedgerId, batches: impl Iterator<Item = Offset>) {
         batches.for_each(|batch| _ = self.0.lock().entry(ledger).or_default().insert(batch));
     }
@@ -126,7 +126,7 @@ pub(crate) struct Log<'a> {
 /// The cleaner's in-memory state for a partition.
 #[derive(Default)]
 struct State {
-    /// The newest erasure when our batches were last searched for erased records.
+    /// The height of the newest erasure at the time when our batches were last searched for erased records.
     erased_through: Height,
     next_compaction: Option<Instant>,
     failing: Retry,
@@ -181,7 +181,7 @@ impl Log<'_> {
         self.finish_rewrite().await?;
         let outdated = self.outdated.0.lock().remove(&self.replica.ledger);
         if let Some(outdated) = outdated {
-            // Earlier payloads have records that compaction had removed.
+            // Compact everything again, because earlier payloads have records that compaction had removed.
             compacted.begin_anew();
             self.rewrite_outdated(outdated).await?;
         }
@@ -193,7 +193,7 @@ impl Log<'_> {
             state.erased_through = newest;
         }
         let Some(settings) = self.compaction().filter(|_| state.next_compaction <= Some(began)) else { return Ok(()) };
-        // Compaction goes by the age of batches and tombstones.
+        // Compaction depends on the age of batches and tombstones, so it waits until the time is certain.
         let Some(now_ms) = self.node.time().certain_ms() else { return Ok(()) };
         let retries = !state.compacting.is_waiting();
         let archived = unarchived::content_mark(self.node, self.replica.ledger);

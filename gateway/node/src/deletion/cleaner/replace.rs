@@ -1,8 +1,10 @@
-//! Replaces our copies of rewritten batches. A copy of a partner's batch is removed only if the new payload passes the
-//! [check](super::check). Otherwise our consumers keep getting the old copy.
+//! Replaces our copies of rewritten batches.
 //!
-//! On a lazy topic, or beyond its sender's budget, the new payload is not pulled, so there is nothing to check. The copy is removed, as if we had never
-//! pulled it.
+//! A copy of a partner's batch is removed only if the new payload passes the [check](super::check). Otherwise our
+//! consumers keep getting the old copy.
+//!
+//! On a lazy topic, or beyond the sender's budget, the new payload is not pulled, so there is nothing to check. The old
+//! copy is then removed, as if we had never pulled it.
 
 use super::batches::{ENTRIES_AT_ONCE, TIMEOUT};
 use super::check::{Check, Verdict};
@@ -28,20 +30,20 @@ use waybill_types::{NodeId, Offset, Rules, Salt, codec_struct};
 /// The longest pause before postponed batches are tried again.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// How far a partition's rewritten batches are replaced here.
+/// This node's progress in replacing its copies of a partition's rewritten batches.
 #[derive(Default)]
 pub(crate) struct Replacements {
-    /// `None` until it is read.
+    /// The stored cursor, or `None` until it has been read from disk.
     cursor: Option<Cursor>,
     retry: Retry,
 }
 
-/// If this is lost, the work is repeated.
+/// The durable progress of replacing. If it is lost, the work is repeated.
 #[derive(Clone, Default, PartialEq)]
 struct Cursor {
     /// Batches named by rewrites before this leaf are either replaced here or `waiting`.
     next_leaf: u64,
-    /// By first offset, with how many of their rewrites were dealt with before.
+    /// The postponed batches by their first offsets, each with the number of its rewrites that were dealt with earlier.
     waiting: BTreeMap<Offset, u32>,
     /// See [`Check::new`]. It lasts until no rewrite is left to check.
     unseen_until: Offset,
@@ -55,14 +57,15 @@ struct Replacing<'a> {
     log: Log<'a>,
     cursor: &'a Cursor,
     keeps_erased: bool,
-    /// Its next offset is lowered to the first batch that waits for it.
+    /// How far the receipt archives have come. The walk lowers its `next_offset` to the first batch that must wait for
+    /// them.
     archived: Option<Mark>,
     check: Check,
     /// Connectors that did not answer in time: they are not asked again.
     away: HashSet<NodeId>,
     /// The salts of the new payloads that the check has got so far, by their batches' first offsets.
     salts: BTreeMap<Offset, Salt>,
-    /// The batches of this walk, as in [`Cursor::waiting`].
+    /// The batches of this walk, in the form of [`Cursor::waiting`].
     waiting: BTreeMap<Offset, u32>,
     postponed: Vec<Offset>,
     refused: Vec<Offset>,
@@ -72,9 +75,11 @@ struct Replacing<'a> {
 type Held = (Arc<BatchEntry>, Holding);
 
 impl Log<'_> {
-    /// Replaces our copies of the batches that were rewritten since the last call, and of those that had to wait. True if none is
-    /// left. With `keeps_erased`, copies that have erased records stay in the stores. Other copies of partners' batches stay until
-    /// the receipt archives have them, which are at `archived`.
+    /// Replaces our copies of the batches that were rewritten since the last call, or were postponed. Returns true if
+    /// none is left.
+    ///
+    /// With `keeps_erased`, copies that have erased records stay in the stores. Other copies of partners' batches stay
+    /// until the receipt archives have written them. `archived` says how far the archives have come.
     pub(crate) async fn replace_copies(
         self,
         state: &mut Replacements,
@@ -95,7 +100,7 @@ impl Log<'_> {
         let _turn = turns.acquire().await;
         let began = Instant::now();
         let (named, next_leaf) = reader.rewritten_since(cursor.next_leaf)?;
-        // A pull of an earlier payload may be about to store it.
+        // Let running pulls finish first, since one may be about to store an earlier payload.
         self.connector.settle().await?;
         let offsets: BTreeSet<_> = named.keys().chain(cursor.waiting.keys()).copied().collect();
         let mut waiting = BTreeMap::new();
@@ -105,7 +110,8 @@ impl Log<'_> {
                 let new = named.get(&entry.base_offset).copied().unwrap_or(0);
                 let dealt_with = cursor.waiting.get(&entry.base_offset).copied();
                 let dealt_with = dealt_with.unwrap_or((entry.former().len() as u32).saturating_sub(new));
-                // Of our own batches only the current payloads are read.
+                // Note where records were removed unseen. That includes our own batches, since the check reads only
+                // their current payloads.
                 if entry.sender == *self.node.org() || holding.former.is_none_or(|oldest| oldest > dealt_with as usize)
                 {
                     cursor.unseen_until = cursor.unseen_until.max(entry.last_offset());
@@ -155,8 +161,10 @@ impl Log<'_> {
         Ok(is_done)
     }
 
-    /// Those of the rewritten batches whose earlier payloads have been replaced here. A store that has one was put back to an earlier
-    /// state. `None` while a rewrite has yet to be looked at.
+    /// Filters rewritten batches down to those whose earlier payloads this node has already replaced.
+    ///
+    /// A store that still has such a payload was rolled back to an earlier state. Returns `None` while a rewrite has
+    /// not been looked at yet.
     pub(crate) fn replaced(
         self,
         mut batches: Vec<Arc<BatchEntry>>,
@@ -196,7 +204,7 @@ impl Replacing<'_> {
         let is_lazy = holds::pulls_lazily(log.node, log.replica.ledger);
         let erasures = log.erasures()?;
         for (entry, holding) in held {
-            // An erasure never waits.
+            // A batch with an erasure never waits for the archive.
             let has_erasure = erasures.newest_in(&entry) > 0;
             if self.waits_for_archive(&entry)? && !has_erasure {
                 self.postponed.push(entry.base_offset);
@@ -223,8 +231,8 @@ impl Replacing<'_> {
         self.compare(partners).await
     }
 
-    /// Whether a receipt archive may still need our copy of a partner's batch. All later ones then wait too, so that no tombstone goes
-    /// before its value.
+    /// Whether a receipt archive may still need our copy of a partner's batch. All later batches then wait too, so that
+    /// no tombstone is removed before its value.
     fn waits_for_archive(&mut self, entry: &BatchEntry) -> Result<bool, CleanError> {
         let node = self.log.node;
         let Some(archived) = self.archived.as_mut().filter(|_| entry.sender != *node.org()) else { return Ok(false) };
@@ -236,7 +244,8 @@ impl Replacing<'_> {
         Ok(entry.base_offset >= archived.next_offset)
     }
 
-    /// Pulls the new payloads of partners' batches, and passes them to the check with our copies. Each comes with our copy's place.
+    /// Pulls the new payloads of partners' batches, and passes them to the check with our copies. Each permit comes
+    /// with the position of our copy among the batch's replaced payloads.
     async fn compare(&mut self, batches: Vec<(ReadPermit, usize)>) -> Result<(), CleanError> {
         let Log { connector, replica, .. } = self.log;
         let (permits, places): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
@@ -254,8 +263,8 @@ impl Replacing<'_> {
                     self.remove_former(vec![entry.clone()]).await?;
                     self.postponed.push(entry.base_offset);
                 }
-                // A copy without its key hides the new payload, and no consumer here has seen it. Only the sender could
-                // say that the key is gone, and it may be down.
+                // Our copy lacks its key, so no consumer here has seen it, and it only hides the new payload. We remove
+                // it without asking: only the sender could confirm that the key is gone, and it may be down.
                 Err(_) if self.lacks_only_earlier_key(entry).await? => {
                     self.remove_former(vec![entry.clone()]).await?;
                     self.postponed.push(entry.base_offset);
@@ -269,7 +278,7 @@ impl Replacing<'_> {
             }
         }
         let mut check = std::mem::take(&mut self.check);
-        // Read after the entries: it has every erasure that their rewrites follow.
+        // Read the erasures after the entries, so that they include every erasure that the rewrites carry out.
         check.erasures = replica.reader.erasures();
         check.log_start = replica.reader.log_start_offset();
         let comparing = spawn_blocking("cleaner", move || {
@@ -305,7 +314,8 @@ impl Replacing<'_> {
             }
         }
         let mut accepted = Vec::new();
-        // What was erased or rewritten while the log was read may be missing from it.
+        // Records that were erased or rewritten during the walk may have been missed, so the verdicts need the newest
+        // erasures.
         check.erasures = log.replica.reader.erasures();
         let others_wait = !self.postponed.is_empty() || log.replica.reader.rewritten_below() > self.cursor.next_leaf;
         for (entry, verdict) in check.verdicts(others_wait) {
@@ -329,9 +339,11 @@ impl Replacing<'_> {
         Ok(())
     }
 
-    /// Signs for the checked rewrites among these stored ones, since what we signed before can no longer be shown. That
-    /// comes before their earlier copies go, so that a crash repeats it. It does not wait for the ledger, and so
-    /// neither does an erasure.
+    /// Signs for the stored batches whose rewrites were checked, because our earlier signatures are for payloads that
+    /// can no longer be shown.
+    ///
+    /// This comes before the earlier copies are removed, so that it is repeated after a crash. It does not wait for the
+    /// ledger, and so does not hold up an erasure.
     async fn sign_again(&mut self, stored: &[Arc<BatchEntry>]) -> Result<(), CleanError> {
         let with_salt = |entry: &Arc<BatchEntry>| Some((entry.clone(), self.salts.remove(&entry.base_offset)?));
         let checked: Vec<_> = stored.iter().filter_map(with_salt).collect();
@@ -347,8 +359,9 @@ impl Replacing<'_> {
         let mut is_stored = true;
         let holdings = self.log.connector.holdings(&entries).await?;
         for (entry, holding) in entries.into_iter().zip(holdings) {
-            // In order, so that a tombstone is not removed before the value that it deletes. Earlier copies of our own
-            // batches are served only if there is nothing else.
+            // Stop at the first partner's batch that is not stored, so that a tombstone is not removed before the value
+            // that it deletes. Our own batches need no such order: their earlier copies are served only if there is
+            // nothing else.
             is_stored = (is_stored || entry.sender == *self.log.node.org()) && holding.is_whole();
             if is_stored {
                 stored.push(entry);

@@ -1,5 +1,6 @@
-//! Rewrites our own batches: stores payloads with fewer records on enough of our nodes, and then puts their commitments
-//! on the ledger.
+//! Rewrites our own batches without their erased or superseded records.
+//!
+//! The new payloads are stored on enough of our nodes first, and only then do their commitments go on the ledger.
 
 use super::batches::{Batches, KeyId, Opened, offset_of};
 use super::{CleanError, Log};
@@ -16,8 +17,10 @@ use waybill_tasks::spawn_blocking;
 use waybill_types::{Height, LedgerEntry, Offset, Outcome};
 
 impl Log<'_> {
-    /// Rewrites our batches that still have erased records. False while any is left, also if another of our nodes should do it: that
-    /// one may be dismissed first.
+    /// Rewrites our batches that still have erased records, and returns whether it found none.
+    ///
+    /// Batches that another of our nodes should rewrite count too, because that node may be dismissed before it does
+    /// so.
     pub(super) async fn rewrite_erased(self) -> Result<bool, CleanError> {
         let erasures = self.erasures()?;
         let is_complete = AtomicBool::new(true);
@@ -50,9 +53,11 @@ impl Log<'_> {
         self.rewrite(self.batches(*first..last + 1, is_due).awaiting_searches(), (), |(), _, _, _| false).await
     }
 
-    /// Removes from these batches the erased records, the aborted ones of a compacted topic, the superseded ones of an earlier payload,
-    /// and those selected by `goes`. That function gets `state`, a record's key and offset, and whether it has a value.
-    /// Returns the state.
+    /// Rewrites batches without the records that must go, and returns the final `state`.
+    ///
+    /// It removes erased records, aborted records of a compacted topic, superseded records of an earlier payload, and
+    /// the records that `goes` selects. `goes` is called with `state`, a record's key and offset, and whether the
+    /// record has a value.
     pub(super) async fn rewrite<S: Send + 'static>(
         self,
         mut batches: Batches<'_, impl Fn(&BatchEntry) -> bool>,
@@ -110,7 +115,8 @@ impl Log<'_> {
         batches: Vec<(Arc<BatchEntry>, Vec<Bytes>)>,
     ) -> Result<(), CleanError> {
         let proposal = self.connector.propose_rewrite(self.replica.ledger);
-        // An erasure waits only for the proposals that began before it, so a later one must not store its records.
+        // An erasure waits only for the proposals that began before it, so a later proposal must not store the erased
+        // records.
         let erasures = self.erasures()?;
         if batches.iter().any(|(entry, _)| erasures.newest_in(entry) > erased_through) {
             return Err(CleanError::Erased);
@@ -123,7 +129,7 @@ impl Log<'_> {
     /// rewrite is sequenced twice.
     pub(super) async fn finish_rewrite(self) -> Result<(), CleanError> {
         let Some(pending) = self.connector.pending_rewrite(self.replica.ledger) else { return Ok(()) };
-        // Without any batch, our other nodes still need a block to learn that the copies which they have got are
+        // Even an empty rewrite needs a block, from which our other nodes learn that the copies sent to them are
         // unused.
         let entry = if pending.batches.is_empty() { no_op() } else { LedgerEntry::Rewrite(pending.clone()) };
         let outcome = order(self.replica, entry).await.map_err(CleanError::NotOrdered)?;
@@ -155,7 +161,7 @@ fn thinned(
     mut goes: impl FnMut(&WholeRecord) -> bool,
 ) -> Result<Option<Canonical>, RecordsError> {
     Ok(match without(&batch, |record| erasures.covers_record(entry, record.offset_delta) || goes(record))? {
-        // It will replace the only copy, so verify the recompressed batch by reading it back.
+        // The result will replace the only copy, so verify the recompressed batch by reading it back.
         Some(thinned) => taken_out(&batch, &thinned)?.map(|_| thinned),
         // Compaction already removed the erased records, but only a rewrite tells the others so.
         None => (is_lost || erasures.await_rewrite(entry)).then_some(batch),

@@ -1,8 +1,8 @@
-//! When a partition is compacted, and how far: Kafka's settings of the log cleaner.
+//! Decides when a partition is compacted, and how far, from the settings of Kafka's log cleaner.
 //!
-//! Kafka leaves the active segment alone. Our partitions have no segments, so we leave the tail within `segment.ms` and
-//! `segment.bytes` alone. Once that is old, it supersedes earlier records, but the last batch keeps its tombstones: applications
-//! that restore a table wait for the last offset.
+//! Kafka leaves the active segment alone. Our partitions have no segments, so we leave alone the tail within
+//! `segment.ms` and `segment.bytes`. Once the tail is old enough, it supersedes earlier records too. The last batch
+//! always keeps its tombstones, because applications that restore a table wait for the last offset.
 
 use crate::policy::settings::Compaction;
 use waybill_ledger::partition::{ReadError, Reader};
@@ -41,7 +41,7 @@ pub(super) struct Pass {
 /// What a pass has achieved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Done {
-    /// Less than the pass's end if there were too many keys.
+    /// The offset that the pass reached. It is less than the planned end if there were too many keys.
     pub end: Offset,
     /// Where a later pass has to begin, if batches could not be read or tombstones had to stay.
     pub redo_from: Option<Offset>,

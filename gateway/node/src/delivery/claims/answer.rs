@@ -1,4 +1,4 @@
-//! A sender's reply to a claim of non-delivery.
+//! Puts a sender's answer to a claim of non-delivery on the ledger.
 
 use crate::ledgers::order;
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
@@ -15,19 +15,19 @@ pub enum AnswerError {
         Answer::TEXT_BYTES_MAX
     )]
     InvalidText,
-    /// The operator's range begins at this offset, and is empty.
+    /// The operator's range is empty. The field is its first offset.
     #[error("the first offset, {0}, is above the last")]
     InvalidRange(Offset),
     /// This reader has no claim on this offset.
     #[error("{0} has not claimed offset {1}: see `waybill delivery status`")]
     NotClaimed(OrgId, Offset),
-    /// Another organisation than ours has sent this offset.
+    /// This offset was sent by another organisation, not by ours.
     #[error("{0} has not sent offset {1}: only its sender can answer")]
     NotSender(OrgId, Offset),
-    /// The ledger checks have rejected it.
+    /// The ledger checks have rejected the answer.
     #[error("the partition's ledger refused it: {0:?}")]
     Rejected(Outcome),
-    /// The ledger may still execute it.
+    /// The partition's replicas did not answer. The ledger may still execute the entry.
     #[error("the partition's cluster does not answer: try again")]
     NotOrdered(#[from] SubmitError),
     /// Our disk has failed.

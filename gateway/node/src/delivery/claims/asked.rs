@@ -1,7 +1,7 @@
-//! Deadlines on lazy topics, where a reader is owed only what its consumers have asked for.
+//! Enforces delivery deadlines on lazy topics, where a reader is owed only what its consumers ask for.
 //!
-//! The gateway at which a consumer waits puts the demand on the ledger. The node that looks after the partition finds it there, pulls
-//! these batches once more after the deadline, and claims those that still fail.
+//! The gateway at which a consumer waits puts the demand on the ledger. The node that looks after the partition finds
+//! the demand there, pulls the batches once more after the deadline, and claims those that still fail.
 
 use super::demanding::{AGE_MIN_MS, TIMEOUT, next_demand, overdue};
 use super::{Next, Watch, WatchError, is_senders_fault};
@@ -17,7 +17,7 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_types::conditions::Sealing;
 use waybill_types::{LedgerEntry, LedgerId, Offset};
 
-/// How many waiting positions are timed. Further ones wait for room.
+/// The most positions at which waits are timed. Further positions are not timed until there is room.
 const POSITIONS_MAX: usize = 4096;
 /// After this long a position is timed anew.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
@@ -78,7 +78,8 @@ impl Unserved {
     }
 }
 
-/// For each of our demands, by its first offset and time, the offset before which nothing is owed any more.
+/// Maps each of our demands, identified by its first offset and its time, to the offset before which nothing is owed
+/// any more.
 #[derive(Default)]
 pub(super) struct Settled(Mutex<BTreeMap<(Offset, u64), Offset>>);
 
@@ -114,7 +115,10 @@ impl Watch {
         Ok(then)
     }
 
-    /// Once a topic is no longer `key-on-receipt`, a receipt bars the claim for a missing key. Repeating it would fill the ledger.
+    /// Whether our own receipt bars a claim at this offset.
+    ///
+    /// Once a topic is no longer `key-on-receipt`, a receipt bars the claim for a missing key. Repeating that claim
+    /// would only fill the ledger.
     fn is_barred(&self, offset: Offset) -> Result<bool, WatchError> {
         let reader = &self.replica.reader;
         let sealing = reader.config().and_then(|config| config.conditions.sealing);

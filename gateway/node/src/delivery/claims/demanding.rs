@@ -1,5 +1,7 @@
-//! The reader's side, on topics with a deadline: keeps pulling the oldest missing batches, demands them, and claims those that are still
-//! missing after the deadline. Demands and claims are read back from the ledger, so another node can take over at any point.
+//! This is the reader's side of a topic with a delivery deadline.
+//!
+//! The node keeps pulling the oldest missing batches, demands them, and claims those that are still missing after the
+//! deadline. Demands and claims are read back from the ledger, so another node can take over at any point.
 
 use super::skip::{has_left, is_served_once_received};
 use super::{Next, READING, Watch, WatchError, is_senders_fault};
@@ -20,7 +22,7 @@ use waybill_types::access::PartnerOperation;
 use waybill_types::claims::{Demand, NotServed};
 use waybill_types::{LedgerEntry, Offset, Outcome, Rejection};
 
-/// Younger batches are left to the prefetch.
+/// The age from which a missing batch is pulled here. Younger batches are left to the prefetch.
 pub(super) const AGE_MIN_MS: u64 = 1000;
 /// How long to wait for a pull. It exceeds the longest pause between a pull's attempts, so a sender that has just
 /// recovered is tried before a claim is made.
@@ -42,7 +44,7 @@ impl Watch {
         {
             return Ok(Next::AfterABlock);
         }
-        // Taken before the pull: a claim rests on an attempt that began after the deadline.
+        // Read the clock before the pull, because a claim must rest on an attempt that began after the deadline.
         let now_ms = self.node.clock().now_ms();
         if holds::pulls_lazily(&self.node, ledger) {
             return self.await_demanded(now_ms).await;
@@ -84,7 +86,8 @@ impl Watch {
                 missing.push((entry.base_offset.max(offsets.start), entry.last_offset()));
             }
         }
-        // A hold or a decline may have come during the pull. Only our own ledgers count: any sender could say that we are held.
+        // A hold or a decline may have come during the pull. Only our own ledgers count, since any sender could say
+        // that we are held.
         if holds::pauses_our_pulls(&self.node, &self.replica) || !participation::reads(&self.node, &self.replica) {
             missing.clear();
         }
@@ -104,7 +107,7 @@ impl Watch {
         let mut owed = Vec::new();
         let mut next = offsets.start;
         for entry in entries {
-            // A sender does not owe us what we have no room for.
+            // A sender does not owe us batches that we have no room for.
             let is_owed = || !has_left(&system, &entry.sender) && self.connector.tally().room(&entry.sender) > 0;
             if entry.last_offset() >= next && entry.sender != *org && is_owed() {
                 if let Some(last) = self.settled_through(&entry)? {
@@ -113,9 +116,9 @@ impl Watch {
                 }
                 match permissions.authorise(org, entry.ledger, entry.base_offset) {
                     Ok(permit) => owed.push(permit),
-                    // A marker, or deleted, erased or rejected.
+                    // The entry is a marker, or its batch was deleted, erased or rejected.
                     Err(Refusal::NoBatch | Refusal::Gone) => {}
-                    // We may not have it now. Our consumers stop here, too.
+                    // We are not allowed to read the batch at present. Our consumers stop here too.
                     Err(_) => break,
                 }
             }
@@ -141,7 +144,7 @@ impl Watch {
         }))
     }
 
-    /// The batches that are unavailable, each with the reason.
+    /// Pulls the owed batches, and returns those that are unavailable, each with the reason.
     async fn pull(&self, owed: &[ReadPermit]) -> Vec<(Arc<BatchEntry>, DeliverError)> {
         if owed.is_empty() {
             return Vec::new();
@@ -181,7 +184,7 @@ impl Watch {
     }
 }
 
-/// Claims for those of the missing batches whose demand is overdue.
+/// Builds the claims for the missing batches whose demand is overdue.
 pub(super) fn overdue(demands: &[NotServed], missing: &[(Offset, Offset)], now_ms: u64) -> Vec<NotServed> {
     let mut claims = Vec::new();
     for run in missing.chunk_by(|(_, last), (next, _)| last + 1 == *next) {

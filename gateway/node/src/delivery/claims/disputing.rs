@@ -1,6 +1,7 @@
-//! The sender's side: checks each `Receive` for our batches, and tells the operator of claims against them.
+//! Checks each `Receive` for our batches, and tells the operator of claims against those batches.
 //!
-//! A receipt is disputed only if it is certainly false. The node that holds our first batch in its range is the one to check it.
+//! A receipt is disputed only if it is certainly false. It is checked by the node that holds the first of our batches
+//! in its range.
 
 use super::{Next, READING, Watch, WatchError};
 use crate::ledgers::order;
@@ -86,7 +87,7 @@ impl Watch {
     async fn is_true(&self, receiver: &OrgId, receive: &Receive, entries: &[Arc<BatchEntry>]) -> Option<bool> {
         let reader = &self.replica.reader;
         let org = self.node.org();
-        // Checked after reading the entries, since they may have been deleted meanwhile.
+        // Check this after the entries were read, since the batches may have been deleted in between.
         if receive.first < reader.log_start_offset() || reader.erasures().touch(receive.first, receive.last) {
             return None;
         }

@@ -1,5 +1,7 @@
-//! Failed deliveries. As a reader, a node demands missing batches and claims that they were not served. As a sender, it
-//! disputes false receipts. Both run beside the connector, which can tell a partner's fault from our own.
+//! Handles failed deliveries.
+//!
+//! As a reader, a node demands missing batches and claims that they were not served. As a sender, it disputes false
+//! receipts. Both run in the connector's process, because the connector can tell a partner's fault from our own.
 
 pub mod answer;
 mod asked;
@@ -20,7 +22,7 @@ use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::partition::ReadError;
 use waybill_types::Rules;
 
-/// The minimum interval between checks of a partition. An idle one with nothing missing is not checked at all.
+/// The minimum interval between checks of a partition. An idle partition with nothing missing is not checked at all.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -86,7 +88,8 @@ impl Watch {
     }
 }
 
-/// A sender that claims a rewrite is at fault too, since a real one reaches our ledger within moments.
+/// Whether a failed pull is the sender's fault. That includes a sender which only claims a rewrite, since a real
+/// rewrite reaches our ledger within moments.
 fn is_senders_fault(error: &DeliverError) -> bool {
     matches!(error, DeliverError::Pull(_) | DeliverError::Late { .. })
 }

@@ -1,5 +1,7 @@
-//! Decides which missing batches our consumers skip: those that have left with their sender before we had them, those that we have lost
-//! and given up and, if our organisation chose so for the topic, those that it has claimed as not served.
+//! Decides which missing batches our consumers skip.
+//!
+//! They skip batches whose sender left the network before we had them, and batches that we have lost and given up. If
+//! our organisation has chosen so for the topic, they also skip batches that it has claimed as not served.
 
 use crate::choices;
 use crate::ledgers::Ledgers;
@@ -25,7 +27,7 @@ pub fn is_chosen(ledgers: &Ledgers, topic: TopicId) -> bool {
     settings.iter().any(|(name, value)| (name.as_str(), value.as_str()) == SKIP)
 }
 
-/// Makes that choice for all our nodes.
+/// Sets for all our nodes whether consumers skip the batches that we have claimed on a topic.
 pub async fn choose(ledgers: &Ledgers, topic: TopicId, skip: bool) -> Result<(), Refusal> {
     choices::set(ledgers, topic, SKIP.0, skip.then(|| SKIP.1.into())).await
 }
@@ -46,7 +48,8 @@ pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Arc<BatchEntry>, error
         let wants = Wants::of(node, &replica, std::slice::from_ref(entry)).or_log(NOT_SKIPPED);
         wants.is_some_and(|wants| wants.want(entry) == Want::IfAny)
     };
-    // A time-out may only mean that our inbox is slow. What we have lost may be in a backup, so consumers wait for the operator.
+    // A time-out does not count, since it may only mean that our inbox is slow. Nor does a batch that we have lost: it
+    // may be in a backup, so consumers wait for the operator.
     let is_orphaned = matches!(error, DeliverError::Pull(PullError::NoConnector { .. } | PullError::PeerLost { .. }))
         && has_left(&system, &entry.sender)
         && (is_unserved() || is_no_loss());
@@ -68,7 +71,8 @@ pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Arc<BatchEntry>, error
     true
 }
 
-/// An organisation that our copy of the system ledger has never heard of has just joined.
+/// Whether an organisation has left the network. One that our copy of the system ledger has never heard of has not
+/// left, but has just joined.
 pub(super) fn has_left(system: &SystemState, org: &OrgId) -> bool {
     let roster = system.roster();
     roster.nodes_of(org).is_empty() && roster.organisations_ever().any(|known| known == org)

@@ -1,6 +1,7 @@
-//! Generated histories of acme's network. After each step, every name's writes must go where acme's users meant them to.
+//! Generates histories of acme's network, and checks after each step that every name's writes go where acme's users
+//! meant them to.
 //!
-//! [`Intent`] remembers only what acme has done and seen, and asks neither the rules nor the organisation's ledger.
+//! [`Intent`] remembers only what acme has done and seen, and asks neither the rules nor the organisation ledger.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,4 +1,6 @@
-//! What names mean to acme's clients, with globex and initech as partners in the core. The others can join as members.
+//! Tests what names mean to acme's clients.
+//!
+//! Globex and initech are acme's partners in the core. Other organisations can join as members.
 
 mod histories;
 mod writes;

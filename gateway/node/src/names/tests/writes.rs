@@ -1,4 +1,6 @@
-//! Writes and CreateTopics without `plain.names.of.partners`. Globex is in the core, and hooli is a member that acme has invited.
+//! Tests writes and CreateTopics when `plain.names.of.partners` is not set.
+//!
+//! Globex is in the core, and hooli is a member that acme has invited.
 
 use super::*;
 

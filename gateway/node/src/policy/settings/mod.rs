@@ -1,7 +1,8 @@
-//! Kafka's topic settings: every key of Kafka 4, with its type, its default here, and its effect in Waybill.
+//! Defines every topic setting of Kafka 4, with its type, its default here, and its effect in Waybill.
 //!
-//! CreateTopics validates settings against the [table](TOPIC_SETTINGS), and DescribeConfigs shows it. They are stored as Kafka
-//! would describe them, so that ledgers and older releases need not know Java's ways of writing a number. Each setting is one of:
+//! CreateTopics validates settings against the [table](TOPIC_SETTINGS), and DescribeConfigs shows it. Values are stored
+//! as Kafka would describe them, so that ledgers and older releases need not know Java's ways of writing a number. Each
+//! setting is one of:
 //! - obeyed;
 //! - refused by name, if ignoring it would mislead;
 //! - best effort: accepted because existing tools set it, stored and shown, and described as such.
@@ -25,7 +26,7 @@ use waybill_types::access::PartnerOperation;
 use waybill_types::entry::Retention;
 use waybill_types::holds::HoldScope;
 
-/// How a message ends that refuses something for the sake of nodes that run release 0.2.
+/// The end of an error message that refuses something because some nodes still run release 0.2.
 pub const NEEDS_THIRD_RULES: &str = "needs rules 0.3: see `waybill network rules`";
 /// The setting for the largest batch.
 pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
@@ -41,9 +42,9 @@ pub const MIN_INSYNC: &str = "min.insync.replicas";
 const MIN_INSYNC_MEANT: &str = "waybill.min.insync.replicas";
 /// Hidden from clients: see [`by_hand`](super::by_hand).
 pub const PLACED_BY_HAND: &str = "waybill.placed.by.hand";
-/// The setting for the subjects that a topic's keys may name schemas of.
+/// The setting for the subjects whose schemas a topic's keys may name.
 pub const KEY_SUBJECTS: &str = "waybill.schemas.key.subjects";
-/// The same for its values.
+/// The setting for the subjects whose schemas a topic's values may name.
 pub const VALUE_SUBJECTS: &str = "waybill.schemas.value.subjects";
 const PULL: &str = "waybill.pull";
 const HOLD_ON_ALERT: &str = "waybill.hold.on.alert";
@@ -99,7 +100,7 @@ pub fn stored(
     settings
 }
 
-/// Those of a topic's settings that its schema topic has too.
+/// Returns the settings that a topic's schema topic inherits from it.
 pub(super) fn inherited(settings: &[(String, String)]) -> Vec<(String, String)> {
     let names =
         [ORDERING, DEFAULT_ORDERING, MIN_INSYNC, MIN_INSYNC_MEANT, PULL, "waybill.sealing", "waybill.visibility"];

@@ -1,4 +1,4 @@
-//! Every topic setting: its type, its default here, the values that it takes, and its effect.
+//! Lists every topic setting with its type, its default here, its allowed values and its effect.
 
 use super::value::{Kind, Value};
 use super::{DEAD_LETTERS, HOLD_ON_ALERT, KEY_SUBJECTS, MAX_DECOMPRESSED_BYTES, PULL, VALUE_SUBJECTS};
@@ -12,7 +12,7 @@ pub struct TopicSetting {
     pub name: &'static str,
     /// The broker's key that gives the default, if there is one.
     pub broker_name: Option<&'static str>,
-    /// The type.
+    /// The type of the setting's value.
     pub kind: Kind,
     /// The default value.
     pub default: &'static str,
@@ -266,7 +266,7 @@ impl TopicSetting {
             (Value::Number(number), Allowed::AtLeast(least)) => *number >= least,
             (Value::Number(number), Allowed::Within(least, most)) => (least..=most).contains(number),
             (Value::Number(number), Allowed::GzipLevel) => *number == -1 || (1..=9).contains(number),
-            // Kafka only looks whether it is below or above.
+            // Kafka only checks whether the value is below or above the range, so NaN passes.
             (Value::Fraction(number), Allowed::Between(least, most)) => {
                 number.is_nan() || (least..=most).contains(number)
             }

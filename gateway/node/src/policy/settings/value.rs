@@ -1,4 +1,4 @@
-//! Reads and writes the values of settings as Kafka's `ConfigDef` does, which is as Java does.
+//! Parses and prints the values of settings as Kafka's `ConfigDef` does, which follows Java's rules.
 
 use std::fmt;
 

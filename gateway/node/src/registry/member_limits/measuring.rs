@@ -1,4 +1,6 @@
-//! In the core: tells the system ledger how much we hold of each member's ledgers, once that begins to matter.
+//! Reports to the system ledger how much a core node holds of each member's ledgers.
+//!
+//! Every report is a ledger entry, so one is made only when the amount has changed enough to matter.
 
 use super::LOOK_EVERY;
 use crate::ledgers::{Ledgers, ORDERED_WITHIN};
@@ -73,13 +75,13 @@ async fn measure(ledgers: &Ledgers, dir: &Path) -> Result<(), Box<dyn Error + Se
     Ok(())
 }
 
-/// What to say after `last`, if anything. `now` has what we hold, and the limit in force.
+/// Returns the measurement to report, if it differs enough from `last`. `now` has what we hold, and the limit in force.
 fn news(last: Option<&MeasureMember>, now: Usage, disk_bytes: u64) -> Option<MeasureMember> {
     // A member that is large when it is first measured, as at an upgrade, gets room to grow.
     let least_room = last.map_or(now.used.saturating_mul(2), |last| last.room_bytes);
     let room_bytes = least_room.max(disk_bytes / DISK_SHARES);
     let before = Usage { used: last.map_or(0, |last| last.held_bytes), ..now.clone() };
-    // By what is used too, or a tiny limit would make every block worth an entry.
+    // The step also grows with the usage, or a tiny limit would make every block worth an entry.
     let step = now.limit.min(room_bytes).max(before.used) / STEPS;
     let is_news = now.used.abs_diff(before.used) > step
         || now.is_over() != before.is_over()

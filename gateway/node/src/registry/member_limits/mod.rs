@@ -1,7 +1,8 @@
-//! Keeps members within what the core allows them. The system ledger has the limits, and refuses changes beyond them.
+//! Keeps members within what the core allows them.
 //!
-//! A gateway checks first, since a refused entry stays on the ledger too. The core measures what only it can know, and both sides get an
-//! alert before a limit is reached.
+//! The system ledger has the limits, and refuses changes beyond them. A gateway checks first, since even a refused
+//! entry stays on the ledger. The core measures the usage that only it can know, and both the core and the member get
+//! an alert before a limit is reached.
 
 mod measuring;
 
@@ -19,13 +20,13 @@ use waybill_types::entry::SystemChange;
 use waybill_types::limits::Measure;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Often enough to count as a repeat of the same alert.
+/// How often a lasting alert is raised again, which is often enough to count as a repeat of the same alert.
 const ALERT_AGAIN_AFTER: Duration = Duration::from_secs(3600);
 
 /// Refuses a change that the system ledger would refuse for a member's limit.
 pub(crate) fn check_change(ledgers: &Ledgers, change: &SystemChange) -> Result<(), Failure> {
     let Some(usage) = ledgers.system().exceeded_by(&ledgers.org, change) else { return Ok(()) };
-    // Topics are also published in the background, where nobody gets the error.
+    // Raise an alert too, since topics are also published in the background, where nobody sees the error.
     alert(ledgers, &usage);
     Err(Failure::new(Refusal::LimitReached, explain(&usage)))
 }

@@ -1,8 +1,8 @@
-//! The memory budget for large incoming frames, shared by all clients of a node, like Kafka's
+//! Limits the memory that large incoming frames use, across all clients of a node, like Kafka's
 //! `queued.max.request.bytes`.
 //!
-//! A frame that fits in a connection's first buffer needs no budget, so heartbeats always get through. A larger one
-//! waits, unread, until its whole size can be reserved. So two half-read frames never deadlock.
+//! A frame that fits in a connection's first buffer needs no budget, so heartbeats always get through. A larger frame
+//! waits, unread, until its whole size can be reserved, so two half-read frames never deadlock.
 //!
 //! One host gets at most half of the budget, so its unfinished frames cannot block other hosts. A stalled frame loses
 //! its reservation once another frame is waiting for the memory. Until then, clients may be as slow as they like.
@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 /// How long a frame may take for each of its [`STEPS`] parts while others wait for its memory.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Few enough that the largest frame passes at about 5 Mbit/s, and enough that a trickle cannot hold memory for
-/// minutes.
+/// The number of steps in which a frame must arrive. There are few enough that the largest frame passes at about 5
+/// Mbit/s, and each is large enough that a trickle cannot hold memory for minutes.
 const STEPS: usize = 16;
 
 /// The budget that all large frames of a node share.
@@ -63,7 +63,7 @@ impl Budget {
         Self::with_timeout(bytes, STEP_TIMEOUT)
     }
 
-    /// With a step time-out other than [`STEP_TIMEOUT`], for tests.
+    /// Creates a budget with a step time-out other than [`STEP_TIMEOUT`], for tests.
     pub fn with_timeout(bytes: usize, step_timeout: Duration) -> Arc<Self> {
         let host_bytes_max = (bytes / 2).clamp(1, u32::MAX as usize);
         Arc::new(Budget { all: Pool::new(bytes.max(1)), hosts: Mutex::default(), host_bytes_max, step_timeout })
@@ -78,10 +78,11 @@ impl Budget {
 }
 
 impl Share {
-    /// Waits until a frame of this size can be reserved. One larger than the host's half reserves that whole half.
+    /// Waits until a frame of this size can be reserved. A frame larger than the host's half of the budget reserves
+    /// that whole half.
     pub async fn room_for(&self, frame_bytes: usize) -> Place {
         let bytes = frame_bytes.clamp(1, self.budget.host_bytes_max) as u32;
-        // The host's pool first, so that a host never queues for more than its half of the shared one.
+        // Take from the host's pool first, so that a host never queues for more than its half of the shared pool.
         let of_host = self.pool.take(bytes).await;
         let of_all = self.budget.all.take(bytes).await;
         Place {
@@ -107,8 +108,8 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         let mut hosts = self.budget.hosts.lock();
-        // Drop our reference under the map's lock, so that two concurrent leavers do not each think that the other is
-        // staying.
+        // Drop our reference under the map's lock. Otherwise two connections that close at once could each see the
+        // other's reference, and leave the host in the map.
         drop(std::mem::replace(&mut self.pool, Arc::new(Pool::new(1))));
         if hosts.get(&self.host).is_some_and(|pool| Arc::strong_count(pool) == 1) {
             hosts.remove(&self.host);
@@ -125,7 +126,7 @@ impl Place {
         }
     }
 
-    /// Restarts the step timer. We were not reading from the client, which is not its fault.
+    /// Restarts the step timer after a pause in our reading, so that the pause does not count against the client.
     pub fn restart_timer(&mut self) {
         self.step_until = Instant::now() + self.step_timeout;
     }

@@ -1,4 +1,4 @@
-//! The request header: API key, version, correlation id and client id.
+//! Parses a request's header: its API key, version, correlation id and client id.
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;

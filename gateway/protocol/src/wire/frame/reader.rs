@@ -1,4 +1,4 @@
-//! Bounds-checked reading of Kafka's primitive types. This is the only way in which this crate reads a client's bytes
+//! Reads Kafka's primitive types, with bounds checks. This is the only way in which this crate reads a client's bytes
 //! before they are validated.
 
 use thiserror::Error;
@@ -11,9 +11,9 @@ pub enum ReadError {
     Truncated {
         /// Where the field starts.
         at: usize,
-        /// Its length in bytes.
+        /// The field's length in bytes.
         wanted: usize,
-        /// The bytes that are there.
+        /// The number of bytes that remain.
         left: usize,
     },
     /// A variable-length integer does not end within the bytes its type allows.

@@ -1,7 +1,7 @@
-//! Produce 0 to 2, which carry the message formats from before Kafka 0.11. They are advertised only so that librdkafka
-//! 2.0 compresses (KAFKA-18659). We decode just enough to refuse each partition, so a client that does use them gets a
-//! Kafka error and not a closed connection. `kafka-protocol` supports neither the request nor the response in these
-//! versions.
+//! Handles Produce 0 to 2, which carry the message formats from before Kafka 0.11. They are advertised only so that
+//! librdkafka 2.0 compresses (KAFKA-18659). We decode just enough to refuse each partition, so a client that does use
+//! them gets a Kafka error and not a closed connection. `kafka-protocol` supports neither the request nor the response
+//! in these versions.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::produce_request::TopicProduceData;

@@ -1,5 +1,5 @@
-//! Reads a Produce request that is too large to keep, so that its client can be told. Kafka just closes the connection, and
-//! clients then send the request again until their time is up.
+//! Reads a Produce request that is too large to keep, so that its client can be sent an error. Kafka just closes the
+//! connection, and clients then resend the request until they time out.
 
 use crate::wire::versions::{self, Api};
 use bytes::Bytes;
@@ -44,7 +44,7 @@ pub async fn without_records(from: impl AsyncRead + Unpin) -> io::Result<Bytes> 
     Ok(copy.kept.into())
 }
 
-/// Keeps what it reads.
+/// A reader that keeps a copy of the bytes that it reads.
 struct Copy<R> {
     from: R,
     kept: Vec<u8>,

@@ -20,8 +20,8 @@ use thiserror::Error;
 use crate::wire::frame::ReadError;
 use crate::wire::frame::reader::Reader;
 
-/// The most elements of arrays that one request may hold: more partitions than a Kafka cluster has. Each takes some hundred
-/// bytes while it is answered, also if it is only a partition's number.
+/// The most array elements that one request may hold, which is more than a Kafka cluster has partitions. Each element
+/// takes a few hundred bytes while it is answered, even if it is only a partition's number.
 pub const ELEMENTS_MAX: usize = 200_000;
 
 /// The longest string, as in Kafka.
@@ -45,7 +45,7 @@ pub enum ShapeError {
     Length {
         /// The claimed length.
         length: i32,
-        /// Its position.
+        /// The position of the length field.
         at: usize,
     },
     /// More than [`ELEMENTS_MAX`] elements.
@@ -57,7 +57,7 @@ pub enum ShapeError {
     /// More than [`NAMES_BYTES_MAX`] bytes of names.
     #[error("too many elements under names this long")]
     TooManyNames,
-    /// A known tag of another size than its type has.
+    /// A known tag whose size does not match its type.
     #[error("tag {0} has the wrong size")]
     TagSize(u32),
     /// More than [`TAGS_MAX`] tagged fields.
@@ -78,7 +78,8 @@ pub(super) enum Kind {
     Fixed(usize),
     /// A string, possibly null.
     Text,
-    /// A regular expression in a flexible version. One that is too long gets an answer.
+    /// A regular expression, in a flexible version. Its length is not limited here, so that the handler can answer an
+    /// overlong pattern with an error.
     Pattern,
     /// Bytes or records, possibly null.
     Blob,

@@ -1,7 +1,7 @@
-//! The layouts of the requests that are decoded, one table per API (see [`super::shape`]).
+//! Describes the layout of each request that is decoded, in one table per API (see [`super::shape`]).
 //!
-//! To add an API: a row in `versions`, a table here, a line in `requests!` of the parent module. The tests of the
-//! parent module then check the table against the decoder.
+//! To add an API, add a row in `versions`, a table here, and a line in the parent module's `requests!`. The parent
+//! module's tests then check the table against the decoder.
 
 use super::shape::{Field, blob, fixed, fixeds, optional, pattern, structs, tagged, text, texts};
 

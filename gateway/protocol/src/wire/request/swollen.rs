@@ -1,5 +1,5 @@
-//! Requests at their limits, written from the [shapes](super::shapes), so that no API and no array is forgotten. Only built with
-//! the `fuzzing` feature.
+//! Generates requests that reach the size limits. They are written from the [shapes](super::shapes), so that no API and
+//! no array is forgotten. The module is only built with the `fuzzing` feature.
 
 use super::shape::{Field, Kind, NAMES_BYTES_MAX};
 use super::shape_of;
@@ -12,15 +12,17 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub struct Filling<'a> {
     /// How many elements the swollen array has. Every other has one.
     pub elements: usize,
-    /// It has fewer if it would otherwise take more bytes than this, or pass the limit for names.
+    /// The swollen array gets fewer elements if it would otherwise take more bytes than this, or exceed the limit for
+    /// names.
     pub bytes_max: usize,
-    /// Every string.
+    /// The value of every string.
     pub name: &'a str,
-    /// Every id of a topic.
+    /// The value of every topic id.
     pub id: [u8; 16],
-    /// Every single byte: a flag, or the type of a resource.
+    /// The value of every one-byte field, such as a flag or the type of a resource.
     pub byte: u8,
-    /// Whether the elements differ: each has its number as its integers, and after its strings.
+    /// Whether the elements differ from each other. If so, each element's index is used for its integers and appended
+    /// to its strings.
     pub are_distinct: bool,
 }
 
@@ -42,7 +44,7 @@ struct Writer<'a> {
     filling: Filling<'a>,
     /// Which array is swollen, in the order in which they begin.
     swollen: usize,
-    /// How many have begun.
+    /// How many arrays have been started so far.
     arrays: usize,
 }
 
@@ -67,7 +69,8 @@ impl Writer<'_> {
     fn array(&mut self, outer: Option<usize>, element: impl Fn(&mut Self, Option<usize>)) {
         self.arrays += 1;
         if self.arrays - 1 != self.swollen {
-            // Inside the swollen array others are empty, which asks for everything or leaves room for more.
+            // Arrays nested in the swollen array are empty, which either asks for everything or leaves room for more
+            // elements.
             let count = usize::from(outer.is_none());
             self.length(count);
             return (0..count).for_each(|_| element(self, None));

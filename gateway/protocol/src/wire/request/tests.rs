@@ -1,8 +1,8 @@
-//! Tables against decoders, and decoders against hostile bytes.
+//! Tests the shape tables against the decoders, and the decoders against hostile bytes.
 //!
-//! A small generator writes random requests along the tables. That `kafka-protocol` reads each to its last byte and
-//! writes the very same bytes again proves that table and decoder agree about every field of every advertised
-//! version; the same requests, mutated, are the hostile input.
+//! A small generator writes random requests from the tables. `kafka-protocol` must read each request to its last byte
+//! and encode the very same bytes again, which proves that table and decoder agree about every field of every
+//! advertised version. The same requests, mutated, are the hostile input.
 
 use super::shape::{Field, Kind, ShapeError, check};
 use super::*;

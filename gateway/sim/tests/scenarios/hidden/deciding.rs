@@ -1,4 +1,4 @@
-//! A network that exists begins to hide its members, and members enter and leave its core.
+//! Tests an existing network that begins to hide its members, and members that enter and leave its core.
 
 use super::{exchange, hub, is_ignorant};
 use crate::common::{assert_has, audits_agree, is_healthy};

@@ -1,4 +1,6 @@
-//! Networks whose members do not see each other. acme is the buyer, and the others are its suppliers.
+//! Tests networks whose members do not see each other.
+//!
+//! Acme is the buyer, and the other organisations are its suppliers.
 
 mod deciding;
 mod recovery;

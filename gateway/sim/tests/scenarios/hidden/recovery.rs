@@ -1,4 +1,4 @@
-//! Lost and reset disks, at a hidden member and at a core of one node.
+//! Tests recovery from lost and reset disks, at a hidden member and at a core of one node.
 
 use super::{exchange, hub, is_ignorant};
 use crate::common::{GAP, assert_has, holds, is_healthy};

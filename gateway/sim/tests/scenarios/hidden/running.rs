@@ -1,4 +1,4 @@
-//! What the buyer's operator does: `apply`, `partner show` and feeds.
+//! Tests the daily work of the buyer's operator: `apply`, `partner show` and feeds.
 
 use super::{exchange, hub};
 use crate::common::{assert_has, assert_lacks, holds};

@@ -1,4 +1,4 @@
-//! What a supplier can find out about its competitor.
+//! Tests what a supplier can find out about its competitor.
 
 use super::{TOGETHER, exchange, hub, is_ignorant};
 use crate::common::{LAZY, SEALED, assert_has, assert_lacks, refused};

@@ -1,4 +1,4 @@
-//! A hidden member can do all that another can.
+//! Tests that a hidden member can do everything that an ordinary member can.
 
 use super::{exchange, hub, is_ignorant};
 use crate::common::{BY_NETWORK, BY_OWNER, assert_has, forgets, is_healthy};

@@ -1,4 +1,4 @@
-//! Appending and reading, normally and when the disk fails.
+//! These tests cover appending and reading, both normally and when the disk fails.
 
 use std::os::unix::fs::FileExt;
 use std::sync::Barrier;

@@ -1,5 +1,6 @@
-//! A failing disk, or a bug in the writer: the process aborts at once, logs the reason, and never reports the record as
-//! durable.
+//! These tests cover a failing disk and a bug in the writer.
+//!
+//! In either case the process must abort at once, log the reason, and never report the record as durable.
 
 use super::*;
 use crate::vital::child;

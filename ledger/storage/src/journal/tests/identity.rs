@@ -1,4 +1,4 @@
-//! A journal's id is unique, and stays the same for as long as the journal exists.
+//! These tests check that a journal's id is unique, and stays the same for as long as the journal exists.
 
 use super::*;
 

@@ -1,4 +1,6 @@
-//! Journals of independent records: segments may be missing or damaged, and can be removed in any order.
+//! These tests cover journals of independent records.
+//!
+//! The segments of such a journal may be missing or damaged, and can be removed in any order.
 
 use super::*;
 

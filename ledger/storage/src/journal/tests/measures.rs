@@ -1,4 +1,6 @@
-//! The journal's metrics, which dashboards and alerts rely on. They also show when it syncs.
+//! These tests cover the journal's metrics, which dashboards and alerts rely on.
+//!
+//! The metrics also show the tests when the journal syncs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

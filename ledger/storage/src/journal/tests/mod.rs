@@ -1,5 +1,7 @@
-//! The journal against real files. A crash is a copy of the directory taken while the journal runs, with some of what was not yet
-//! synced taken away: that is what a machine leaves behind.
+//! These tests run the journal against real files.
+//!
+//! They simulate a crash by copying the directory while the journal runs, and removing some of the data that was not
+//! yet synced. That is what a crashed machine leaves behind.
 
 mod append;
 mod failing;

@@ -1,5 +1,6 @@
-//! Random appends and crashes: all synced records survive, a prefix of the unsynced ones does, and nothing else ever
-//! appears.
+//! These tests apply random appends and crashes to a journal.
+//!
+//! All synced records must survive, a prefix of the unsynced ones may, and nothing else may ever appear.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,6 @@
-//! What a crash or a broken disk leaves: torn tails are cut off, corrupt middles are refused.
+//! These tests cover recovery from a crash or a broken disk.
+//!
+//! A torn tail must be cut off, and corruption in the middle must be refused.
 
 use super::*;
 

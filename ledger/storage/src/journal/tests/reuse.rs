@@ -1,4 +1,4 @@
-//! Removing segments and reusing their files.
+//! These tests cover the removal of segments and the reuse of their files.
 
 use super::*;
 

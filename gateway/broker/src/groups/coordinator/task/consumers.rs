@@ -1,6 +1,8 @@
-//! A group's task while the group speaks the consumer protocol, and its changes of protocol.
+//! This module is the part of a group's task that serves the consumer protocol, and converts the group to and from the
+//! classic protocol.
 //!
-//! The group is saved as a whole. Replies collect during a write, so many members that join at once share a few writes.
+//! The group is saved as a whole. Replies accumulate during a write, so many members that join at once share a few
+//! writes.
 
 use super::{GroupTask, Request, Then, reply};
 use std::collections::HashSet;
@@ -79,7 +81,8 @@ impl GroupTask {
         if !self.node.global().system().rules().know_consumer_groups() {
             return Err(Refusal::UnsupportedVersion);
         }
-        // Until a generation is saved, members have the assignments of the one before.
+        // Wait for the pending write. Until a generation is saved, members still have the previous generation's
+        // assignments.
         if !self.writing.is_empty() {
             return Err(Refusal::CoordinatorLoading);
         }

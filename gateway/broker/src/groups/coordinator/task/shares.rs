@@ -1,6 +1,7 @@
-//! A group's task while it is a share group.
+//! This module is the part of a group's task that serves a share group.
 //!
-//! A change takes effect at once, and its reply waits for the next write. So acknowledgements that arrive together share one.
+//! A change takes effect at once, but its reply waits for the next write. So acknowledgements that arrive together
+//! share one write.
 
 use super::{GroupTask, Reply, Request, Then, reply};
 use std::collections::BTreeSet;
@@ -90,7 +91,7 @@ impl GroupTask {
             if !self.node.global().system().rules().know_share_groups() {
                 return Err(Refusal::UnsupportedVersion);
             }
-            // A group of this name may be on its way to the ledger, or off it.
+            // A pending write may be creating or deleting a group of this name.
             if self.is_vacant() && !self.writing.is_empty() {
                 return Err(Refusal::CoordinatorLoading);
             }
