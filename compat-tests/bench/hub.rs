@@ -1,8 +1,9 @@
 //! What a buyer and its suppliers pay in a network that hides its members, for `docs/reference/sizing.md`.
 //!
-//! Each organisation is a process. The buyer owns three topics for each supplier, and the supplier two. A record has gone each way.
-//! Thirty suppliers run: the twenty first, and the ten newest, which are the ones that are measured. There are two networks, one with a
-//! tenth of the suppliers. They are measured in turns, since the speed of a shared machine drifts.
+//! Each organisation is a process. The buyer owns three topics for each supplier, and the supplier two. A record has
+//! gone each way. Thirty suppliers run: the twenty first, and the ten newest, which are the ones that are measured.
+//! There are two networks, one with a tenth of the suppliers. They are measured in turns, since the speed of a shared
+//! machine drifts.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;

@@ -39,8 +39,8 @@ pub struct Target<'a> {
     pub partitions: i32,
 }
 
-/// Counts acknowledged records, and keeps the first failure. A panic in a report would abort the process and leave the brokers
-/// running, since a producer reports again while it is dropped.
+/// Counts acknowledged records, and keeps the first failure. A panic in a report would abort the process and leave the
+/// brokers running, since a producer reports again while it is dropped.
 #[derive(Default)]
 struct Acknowledged {
     records: AtomicU64,
@@ -70,8 +70,8 @@ impl ProducerContext for Acknowledged {
     }
 }
 
-/// Produces as fast as acknowledgements come, and counts those between the end of the warm-up and the end. The partitions get a
-/// full batch each in turn, so that batches are as large with many as with one.
+/// Produces as fast as acknowledgements come, and counts those between the end of the warm-up and the end. The
+/// partitions get a full batch each in turn, so that batches are as large with many as with one.
 pub fn produce_bulk(target: Target, production: &Production, timing: Timing) -> Rate {
     produce_counting(target, production, timing, |acknowledged| acknowledged)
 }
@@ -235,7 +235,8 @@ pub fn consume_repeatedly(target: Target, timing: Timing) -> Rate {
     read_for(timing.length)
 }
 
-/// A consumer of partition 0, with the default size of a fetch. By default the client would stop fetching for a second whenever its own queue is full.
+/// A consumer of partition 0, with the default size of a fetch. By default the client would stop fetching for a second
+/// whenever its own queue is full.
 fn eager_reader(broker: &str, topic: &str) -> BaseConsumer {
     reader_with(broker, topic, &[0], &[("fetch.queue.backoff.ms", "1"), ("fetch.message.max.bytes", "1048576")])
 }
@@ -273,7 +274,8 @@ impl Pace {
     }
 }
 
-/// Produces at this pace: how long each acknowledgement took, and the cost of all. Each record carries its time by `clock`.
+/// Produces at this pace: how long each acknowledgement took, and the cost of all. Each record carries its time by
+/// `clock`.
 pub fn produce_paced(target: Target, pace: Pace, timing: Timing, clock: Instant) -> (Vec<Duration>, Rate) {
     let mut config = config(target.broker, &[("linger.ms", "0"), ("acks", "all"), ("enable.idempotence", "false")]);
     if pace.unbatched {
@@ -305,7 +307,8 @@ pub fn produce_paced(target: Target, pace: Pace, timing: Timing, clock: Instant)
     (times, rate)
 }
 
-/// Times of a thousand records a second: until acknowledged at `from`, and until read at a broker, which has them in this topic.
+/// Times of a thousand records a second: until acknowledged at `from`, and until read at a broker, which has them in
+/// this topic.
 pub fn latency(from: Target, (to, topic): (&str, &str), timing: Timing) -> (Times, Times) {
     let pace = Pace { per_second: 1_000, unbatched: false };
     let clock = Instant::now();
@@ -353,8 +356,8 @@ pub fn one_by_one(from: Target, (to, topic): (&str, &str), timing: Timing) -> (V
     send_for(timing.length).into_iter().unzip()
 }
 
-/// Reads up to so many records that are not empty from partition 0, for at most `limit` after the first. Returns how many came, and
-/// the time since the first.
+/// Reads up to so many records that are not empty from partition 0, for at most `limit` after the first. Returns how
+/// many came, and the time since the first.
 pub fn read_for(broker: &str, topic: &str, records: usize, limit: Duration) -> (usize, Duration) {
     let consumer = eager_reader(broker, topic);
     let mut read = 0;

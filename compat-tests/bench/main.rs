@@ -2,19 +2,19 @@
 //!
 //! `just bench` starts a network in a temporary directory and measures, one after the other: production as fast as
 //! acknowledgements (by all) come, over sizes of records and batches ([`scenarios`]); consumption at the sender, and at
-//! its partner, where the first reading finds what the partner's connector has pulled so far; latency of production, and
-//! from a producer of one organisation to a consumer of the other, at a thousand records a second.
+//! its partner, where the first reading finds what the partner's connector has pulled so far; latency of production,
+//! and from a producer of one organisation to a consumer of the other, at a thousand records a second.
 //!
 //! `--only sealing` measures the same loads with each value of `waybill.sealing`, side by side.
 //!
 //! The load runs on the same cores: its processor time is printed beside the network's, and a figure says nothing about
 //! another machine. Warm-up is not counted.
 //!
-//! `--seconds N` is the length of each measurement (10), `--only WORD,...` keeps those whose names contain one, `--json FILE`
-//! writes the results too. `--starts 0:0,1:100000,5:1000000` measures something else instead: how long a node takes to start again with so many
-//! gigabytes and so many small batches. `--soak 5` sends so many gigabytes through a small topic ([`soak`]).
-//! `--sizing` measures disk, memory and traffic by the kind of node ([`sizing`]).
-//! The environment's `WAYBILL_BIN` chooses another build of the binary.
+//! `--seconds N` is the length of each measurement (10), `--only WORD,...` keeps those whose names contain one,
+//! `--json FILE` writes the results too. `--starts 0:0,1:100000,5:1000000` measures something else instead: how long a
+//! node takes to start again with so many gigabytes and so many small batches. `--soak 5` sends so many gigabytes
+//! through a small topic ([`soak`]). `--sizing` measures disk, memory and traffic by the kind of node ([`sizing`]). The
+//! environment's `WAYBILL_BIN` chooses another build of the binary.
 //!
 //! `--companies` measures what a record costs among many quiet topics: see [`companies`].
 //!
@@ -22,11 +22,12 @@
 //!
 //! `--distance 80` measures with so many milliseconds of round trip between organisations: see [`distance`].
 //!
-//! `--organisations 100` measures what members and the core pay in a network of that size. `--only hub` keeps the network
-//! that hides its members, and `--only open` the one that does not: see [`hub`] and [`members`].
+//! `--organisations 100` measures what members and the core pay in a network of that size. `--only hub` keeps the
+//! network that hides its members, and `--only open` the one that does not: see [`hub`] and [`members`].
 //!
-//! `--against kafka` compares with Apache Kafka instead, `--against kafka-sync` with one that has `flush.messages=1`, `--against floor` with
-//! the least that Waybill must do, and `--against PATH` with another build of `waybill`. Several may be named: see [`against`].
+//! `--against kafka` compares with Apache Kafka instead, `--against kafka-sync` with one that has `flush.messages=1`,
+//! `--against floor` with the least that Waybill must do, and `--against PATH` with another build of `waybill`. Several
+//! may be named: see [`against`].
 
 mod against;
 mod balance;

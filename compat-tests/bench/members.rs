@@ -1,8 +1,9 @@
 //! What a member and the core pay in a large network, for `docs/reference/sizing.md`.
 //!
-//! Each organisation is a process, set up with `init`, `invite`, `join` and `approve`. The core has four, of which the first is
-//! the hub. The members have no address. Each reads a topic of the hub's, and owns one that the hub reads. The network is
-//! measured with ten organisations, and again when it has grown. Then five in six members are killed, and the rest trade anew.
+//! Each organisation is a process, set up with `init`, `invite`, `join` and `approve`. The core has four, of which the
+//! first is the hub. The members have no address. Each reads a topic of the hub's, and owns one that the hub reads. The
+//! network is measured with ten organisations, and again when it has grown. Then five in six members are killed, and
+//! the rest trade anew.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -50,7 +51,8 @@ struct Cost {
     memory_bytes: u64,
 }
 
-/// Prints a row for each size, load and kind of node. Where a row stands for several nodes, it has the worst value of each column.
+/// Prints a row for each size, load and kind of node. Where a row stands for several nodes, it has the worst value of
+/// each column.
 pub fn measure(organisations: usize, options: &Options) {
     let mut network = Network::found();
     println!(

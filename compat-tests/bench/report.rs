@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use waybill_compat_tests::process::{processor_time, resident_bytes, thread_time};
 
-/// Processes are quiet if they take at most [`QUIET_TIME`] of a processor in so long. Idle Kafka brokers keep polling each other.
+/// Processes are quiet if they take at most [`QUIET_TIME`] of a processor in so long. Idle Kafka brokers keep polling
+/// each other.
 const QUIET_WINDOW: Duration = Duration::from_millis(200);
 const QUIET_TIME: Duration = Duration::from_millis(30);
 

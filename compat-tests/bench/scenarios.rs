@@ -10,8 +10,8 @@ pub struct Production {
     pub batch_bytes: u32,
     /// How long a batch may wait to become full. Long enough for that at any speed measured so far.
     pub linger_ms: u32,
-    /// Whether the producer is idempotent. librdkafka then has one request in flight for a partition: its limit of five counts
-    /// records.
+    /// Whether the producer is idempotent. librdkafka then has one request in flight for a partition: its limit of five
+    /// counts records.
     pub idempotent: bool,
     /// The most requests in flight, unless that is the client's default.
     pub in_flight: Option<u32>,

@@ -60,7 +60,8 @@ pub fn measure() {
     });
 }
 
-/// Disk and memory are totals afterwards. Traffic is that of the load, less what a connection carried after its last sample.
+/// Disk and memory are totals afterwards. Traffic is that of the load, less what a connection carried after its last
+/// sample.
 fn run(name: &str, load: impl FnOnce(&[Network])) {
     let data = Data::new();
     let nodes = data.start_apart();

@@ -1,7 +1,7 @@
 //! A topic that keeps 200 MB takes many times as much, while consumers of both traders read it and nodes are killed.
 //!
-//! It fails if a consumer misses a record or gets one twice, if the topic ends up with other records than it is to keep, or if a node's
-//! directory grows beyond its bound.
+//! It fails if a consumer misses a record or gets one twice, if the topic ends up with other records than it is to
+//! keep, or if a node's directory grows beyond its bound.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,7 +27,8 @@ const VALUE_BYTES: usize = 10_000;
 const RECORDS_KEPT: usize = 20_000;
 /// 25 MB a second.
 const RECORD_EVERY: Duration = Duration::from_micros(400);
-/// The producer waits for a consumer that is so many records behind, since the topic could remove them before they are read.
+/// The producer waits for a consumer that is so many records behind, since the topic could remove them before they are
+/// read.
 const LAG_MAX: usize = RECORDS_KEPT / 4;
 const KILLS: usize = 12;
 
@@ -43,7 +44,8 @@ impl Policy {
     fn bounds_mb(self) -> [u64; 4] {
         match self {
             Policy::Delete => [800, 800, 200, 200],
-            // Records keep arriving during the sender's pass and the receiver's check, and a kill makes either begin again.
+            // Records keep arriving during the sender's pass and the receiver's check, and a kill makes either begin
+            // again.
             Policy::Compact => [1600, 2400, 200, 200],
         }
     }

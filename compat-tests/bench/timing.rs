@@ -9,8 +9,8 @@ const RISE: f64 = 1.03;
 /// … and is level after so many steps in a row without that.
 const LEVEL_STEPS: usize = 2;
 
-/// A step does not count while Java's compilers take this share of a processor. On few cores they hold throughput at a low level
-/// for minutes.
+/// A step does not count while Java's compilers take this share of a processor. On few cores they hold throughput at a
+/// low level for minutes.
 const COMPILING_SHARE: f64 = 0.1;
 /// A load fails if it is not level by then: its figures would not be fair.
 const LEVEL_WITHIN: Duration = Duration::from_secs(900);

@@ -14,7 +14,8 @@ pub struct WrongClock {
 }
 
 impl WrongClock {
-    /// Puts the library that shifts the clock at this path. The checkout's path may have spaces, which `LD_PRELOAD` does not allow.
+    /// Puts the library that shifts the clock at this path. The checkout's path may have spaces, which `LD_PRELOAD`
+    /// does not allow.
     pub fn ahead_by(seconds: i64, library: &Path) -> Self {
         // A process may have it mapped.
         if !library.exists() {

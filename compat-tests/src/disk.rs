@@ -1,4 +1,5 @@
-//! Copies and searches nodes' files, and mounts a small disk for a test that runs in its own namespaces (see [`crate::internet`]).
+//! Copies and searches nodes' files, and mounts a small disk for a test that runs in its own namespaces (see
+//! [`crate::internet`]).
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -63,7 +64,8 @@ fn mount(options: &str, at: &Path) {
     command::run(mount.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(at), b"", LIMIT).expect_success("mount");
 }
 
-/// Copies a file or a directory as `cp -a` does. Runs of zeros, of which segments have hundreds of megabytes, take no room in the copy.
+/// Copies a file or a directory as `cp -a` does. Runs of zeros, of which segments have hundreds of megabytes, take no
+/// room in the copy.
 #[track_caller]
 pub fn copy(from: &Path, to: &Path) {
     let mut copy = Command::new("cp");

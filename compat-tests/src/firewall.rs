@@ -19,8 +19,8 @@ const PROXY_PORT: u16 = 3128;
 const NFT: &str = "/usr/sbin/nft";
 const SQUID: &str = "/usr/sbin/squid";
 
-/// From now on `machine` accepts no connection from other machines, and reaches only the proxy on `proxy_machine`. The test
-/// itself stands for the company's own clients and operators, and still gets in.
+/// From now on `machine` accepts no connection from other machines, and reaches only the proxy on `proxy_machine`. The
+/// test itself stands for the company's own clients and operators, and still gets in.
 pub fn enclose(_: &Internet, machine: &str, proxy_machine: &str) {
     command::require(&[NFT, "--version"], "nftables");
     let test = internet::router(machine);
@@ -58,7 +58,8 @@ impl Squid {
         Self::run(internet::on_machine(machine, Path::new("unshare")), &internet::address(machine), "", ports)
     }
 
-    /// Starts it beside the test, where it alone knows `name` for 127.0.0.1. It also passes on plain requests to that name.
+    /// Starts it beside the test, where it alone knows `name` for 127.0.0.1. It also passes on plain requests to that
+    /// name.
     pub fn on_loopback(_: &Internet, name: &str, ports: &[u16]) -> Self {
         Self::run(Command::new("unshare"), "127.0.0.1", name, ports)
     }

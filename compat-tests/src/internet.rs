@@ -45,7 +45,8 @@ pub fn story(test: &str, story: impl FnOnce(&Internet)) {
     assert!(ended.text().contains("test result: ok. 1 passed"), "no test is called {test}");
 }
 
-/// Gives a whole program an internet of its own. It runs again from its beginning there, and only that run returns from this call.
+/// Gives a whole program an internet of its own. It runs again from its beginning there, and only that run returns from
+/// this call.
 pub fn enter() -> Internet {
     if std::env::var_os(INSIDE).is_some() {
         return Internet::new();

@@ -18,8 +18,8 @@ pub fn try_kcat(arguments: &[&str], stdin: &[u8]) -> Finished {
     command::run(command().args(arguments), stdin, LIMIT)
 }
 
-/// Everything in a topic, partition by partition, by one call of kcat that says how long each part is. `None` if kcat fails: a
-/// node may not have heard of the topic yet.
+/// Everything in a topic, partition by partition, by one call of kcat that says how long each part is. `None` if kcat
+/// fails: a node may not have heard of the topic yet.
 pub fn read_all(broker: &str, topic: &str) -> Option<Vec<Read>> {
     let settings = [
         "fetch.message.max.bytes=20000000",
@@ -88,7 +88,8 @@ pub fn command() -> Command {
     static IS_THERE: OnceLock<()> = OnceLock::new();
     IS_THERE.get_or_init(|| command::require(&["kcat", "-V"], "kcat"));
     let mut command = Command::new("kcat");
-    // Cargo's search path for libraries has the librdkafka of these tests, which lacks TLS. kcat is to load the system's.
+    // Cargo's search path for libraries has the librdkafka of these tests, which lacks TLS. kcat is to load the
+    // system's.
     command.env_remove("LD_LIBRARY_PATH");
     command
 }

@@ -33,7 +33,8 @@
 //! - [`browser`] clicks through the web page in Chromium.
 //! - [`events`] reads event streams, and receives webhooks.
 //! - [`fixture`] holds data stored by an earlier version, and what its users saw; a [`switchboard`] connects its nodes.
-//! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`]; [`audit_log`] reads its log of users.
+//! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`]; [`audit_log`]
+//!   reads its log of users.
 //!
 //! # Deliberately absent
 //! Mocks, the installation of system packages, and any way to skip: a test that needs a tool is marked `#[ignore]` with

@@ -33,7 +33,8 @@ impl Login<'_> {
         self.over(Client::connect(listener)).is_some()
     }
 
-    /// Whether a SASL_SSL listener on 127.0.0.1 lets the user in. Its certificate must be from this CA, and valid at `unix_s`.
+    /// Whether a SASL_SSL listener on 127.0.0.1 lets the user in. Its certificate must be from this CA, and valid at
+    /// `unix_s`.
     pub fn is_accepted_over_tls(&self, listener: &str, ca: &Path, unix_s: u64) -> bool {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(ca).expect("a PEM file")).expect("a CA's certificate");

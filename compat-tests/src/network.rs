@@ -178,8 +178,8 @@ impl Data {
         network.kill();
     }
 
-    /// `waybill dev` asks by number for the ports that it had before. Unless they are held while it is down, they may be
-    /// another test's by then.
+    /// `waybill dev` asks by number for the ports that it had before. Unless they are held while it is down, they may
+    /// be another test's by then.
     fn hold_ports(&self) {
         self.ports.get_or_init(|| {
             let held: [[HeldPort; PORTS.len()]; ORGANISATIONS.len()] = Default::default();

@@ -118,8 +118,8 @@ impl Organisations {
         Self::founded(places, false, founders.len())
     }
 
-    /// The same four, and a further node of one of them, which is not there at first and has no connector: it uses that of the
-    /// organisation's first node.
+    /// The same four, and a further node of one of them, which is not there at first and has no connector: it uses that
+    /// of the organisation's first node.
     pub fn with_gateway(name: &'static str, organisation: &'static str) -> Self {
         let founders = ORGANISATIONS.map(|name| (name, name));
         let mut places = free_ports(&[&founders[..], &[(name, organisation)]].concat(), &[]);
@@ -474,7 +474,8 @@ impl Organisations {
         self.launch(organisation, &mut command)
     }
 
-    /// Has a corruptible node do these misdeeds from now on (`gateway/node/src/misbehave.rs` lists them), and no others.
+    /// Has a corruptible node do these misdeeds from now on (`gateway/node/src/misbehave.rs` lists them), and no
+    /// others.
     pub fn misbehave(&self, organisation: &str, misdeeds: &str) {
         self.harness.misdeeds(organisation).set(misdeeds);
     }

@@ -28,7 +28,8 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Scrapes these instances, each a name and an address, as the job `waybill`, and evaluates these rules. Both happen twice a second.
+    /// Scrapes these instances, each a name and an address, as the job `waybill`, and evaluates these rules. Both
+    /// happen twice a second.
     pub fn start(instances: &[(&str, String)], rules: &str) -> Self {
         let folder = Harness::new();
         let address = format!("127.0.0.1:{}", free_port());

@@ -35,8 +35,9 @@ const BUILD_LIMIT: Duration = Duration::from_secs(1800);
 impl Release {
     /// Its binary, which is built once, and kept below `target/` or in the folder that `WAYBILL_RELEASES` names.
     ///
-    /// It is built with its own lock file: with later dependencies it would not be the program that was released, and with
-    /// rcgen 0.14.12 it would make keys that it cannot use. Releases share a target directory, and so most compiled libraries.
+    /// It is built with its own lock file: with later dependencies it would not be the program that was released, and
+    /// with rcgen 0.14.12 it would make keys that it cannot use. Releases share a target directory, and so most
+    /// compiled libraries.
     pub fn binary(self) -> PathBuf {
         let releases = binary::target_directory().join("compat").join("releases");
         let folder = releases.join(self.commit);

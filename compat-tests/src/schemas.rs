@@ -55,7 +55,8 @@ impl Apicurio {
         format!("http://{}{API}", self.address)
     }
 
-    /// Adds a version to a subject, and returns its id. `kind` is `AVRO`, `JSON` or `PROTOBUF`; a reference is a name, a subject and a version.
+    /// Adds a version to a subject, and returns its id. `kind` is `AVRO`, `JSON` or `PROTOBUF`; a reference is a name,
+    /// a subject and a version.
     #[track_caller]
     pub fn register(&self, subject: &str, kind: &str, schema: &str, references: &[(&str, &str, u32)]) -> u32 {
         self.wait_until_ready();
@@ -113,7 +114,8 @@ pub fn framed(id: u32, content: &[u8]) -> Vec<u8> {
     [&[0][..], &id.to_be_bytes(), content].concat()
 }
 
-/// One of Confluent's libraries. `registry` has the Python client's settings, such as `url`; a format is `avro`, `json` or `protobuf`.
+/// One of Confluent's libraries. `registry` has the Python client's settings, such as `url`; a format is `avro`, `json`
+/// or `protobuf`.
 #[derive(Clone, Copy, Debug)]
 pub enum Confluent {
     /// `confluent-kafka`.
@@ -132,7 +134,8 @@ impl Confluent {
         Confluent::Python.run(registry, tasks.collect()).into_iter().map(|it| decoded(it).expect("Base64")).collect()
     }
 
-    /// The value or the error for each record, which comes with its topic and format. One client, with one cache, reads all.
+    /// The value or the error for each record, which comes with its topic and format. One client, with one cache, reads
+    /// all.
     pub fn deserialise(self, registry: &Value, records: &[(&str, &str, Vec<u8>)]) -> Vec<Result<Value, String>> {
         let task = |(topic, format, bytes): &(&str, &str, Vec<u8>)| json!({"topic": topic, "format": format, "bytes": BASE64.encode(bytes)});
         let outcome = |answer: Value| answer["error"].as_str().map_or(Ok(answer["value"].clone()), |it| Err(it.into()));

@@ -8,8 +8,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 
-/// Starts a proxy that connects each of these addresses to its target, and refuses all others. It lives until the process ends.
-/// Returns its URL.
+/// Starts a proxy that connects each of these addresses to its target, and refuses all others. It lives until the
+/// process ends. Returns its URL.
 pub fn start(targets: BTreeMap<String, String>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let url = format!("http://{}", listener.local_addr().expect("a bound socket"));

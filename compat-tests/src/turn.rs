@@ -1,4 +1,5 @@
-//! Limits how many stories keep the processors busy at a time. Stories that mostly wait take no turn, and run beside them.
+//! Limits how many stories keep the processors busy at a time. Stories that mostly wait take no turn, and run beside
+//! them.
 
 use std::sync::{Condvar, Mutex};
 use std::thread;

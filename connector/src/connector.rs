@@ -158,8 +158,8 @@ impl Connector {
         self.delivery.puller.use_port(port, ask);
     }
 
-    /// Starts to open a connection to a node that cannot dial us, and serves it like any other. False if the connector does not
-    /// serve, or is too busy.
+    /// Starts to open a connection to a node that cannot dial us, and serves it like any other. False if the connector
+    /// does not serve, or is too busy.
     pub fn dial_back(&self, peer: Peer) -> bool {
         self.port.dial_back(peer)
     }
@@ -178,8 +178,8 @@ impl Connector {
         }
     }
 
-    /// Salts, commits to and stores the canonical batch made up of `parts`. Resolves when it is durable, with its key if it is sealed,
-    /// on as many of our nodes as `keeping` asks for.
+    /// Salts, commits to and stores the canonical batch made up of `parts`. Resolves when it is durable, with its key
+    /// if it is sealed, on as many of our nodes as `keeping` asks for.
     pub fn keep(&self, parts: Vec<Bytes>, keeping: Keeping) -> BoxFuture<'_, Result<Stored, KeepError>> {
         Box::pin(async move {
             let recipe = keeping.in_place.map(|in_place| Recipe::of(&parts, *in_place));
@@ -364,7 +364,8 @@ impl Connector {
         std::mem::take(&mut *self.delivery.storage.proposed_on.lock()).into_iter()
     }
 
-    /// Up to `limit` labelled payloads and data keys that sort after `after` and belong to its ledger, in ascending order.
+    /// Up to `limit` labelled payloads and data keys that sort after `after` and belong to its ledger, in ascending
+    /// order.
     pub fn list(&self, after: Labelled, limit: usize) -> BoxFuture<'_, Result<Vec<Labelled>, StoreError>> {
         Box::pin(self.delivery.storage.list(after, limit))
     }
@@ -500,7 +501,8 @@ impl Connector {
         Box::pin(self.delivery.sign_for_rewrites(checked))
     }
 
-    /// Whether `salts` is the right digest for these batches of ours, which must be in offset order. `None` if we cannot be certain.
+    /// Whether `salts` is the right digest for these batches of ours, which must be in offset order. `None` if we
+    /// cannot be certain.
     pub fn check_receive<'a>(
         &'a self,
         receiver: &'a OrgId,

@@ -53,7 +53,8 @@ use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
 enum Cause {
     /// A caller is waiting. A batch that is already in the inbox was acknowledged when it arrived.
     Asked,
-    /// Nobody is waiting. A batch that is already in the inbox may have arrived just before a crash, and not been acknowledged.
+    /// Nobody is waiting. A batch that is already in the inbox may have arrived just before a crash, and not been
+    /// acknowledged.
     Ahead,
 }
 
@@ -110,7 +111,8 @@ impl Delivery {
         })
     }
 
-    /// The ledger's description of a batch, with the connector to ask for it. Each of our nodes answers for all our own batches.
+    /// The ledger's description of a batch, with the connector to ask for it. Each of our nodes answers for all our own
+    /// batches.
     pub fn batch_ref(&self, permit: &ReadPermit) -> BatchRef {
         self.addressed(BatchRef::from(permit))
     }

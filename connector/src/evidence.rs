@@ -172,8 +172,8 @@ impl Reporter {
         }
     }
 
-    /// Waits for an event and lingers briefly for more, or waits until deferred ones are due. Returns the events that are not
-    /// deferred, or `None` if the queue is closed.
+    /// Waits for an event and lingers briefly for more, or waits until deferred ones are due. Returns the events that
+    /// are not deferred, or `None` if the queue is closed.
     async fn gather(
         &self,
         events: &mut mpsc::Receiver<Event>,

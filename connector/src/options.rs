@@ -42,7 +42,8 @@ impl Default for Options {
 /// Limits on serving other connectors.
 #[derive(Clone, Debug)]
 pub struct ServeOptions {
-    /// Concurrent TLS handshakes on the connector's own port. This is the only resource that unauthenticated peers can use up.
+    /// Concurrent TLS handshakes on the connector's own port. This is the only resource that unauthenticated peers can
+    /// use up.
     pub handshakes_limit: usize,
     /// Total open connections.
     pub connections_limit: usize,

@@ -171,7 +171,8 @@ impl SeparateConnector {
                     }
                     Err(NotOrdered::Unanswered(error)) => {
                         tracing::debug!(%ledger, %error, "batches may have been sequenced");
-                        // Retry only idempotent batches, which the state machine deduplicates. Others could be appended twice.
+                        // Retry only idempotent batches, which the state machine deduplicates. Others could be appended
+                        // twice.
                         left.retain(|(at, _)| sends[*at].producer.is_some());
                         left.iter_mut().for_each(|(_, known)| *known = OrderError::FateUnknown);
                     }

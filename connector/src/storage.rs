@@ -93,7 +93,8 @@ impl Storage {
         }
     }
 
-    /// Stores a batch of ours that is on no ledger yet, or only its recipe, and its key if it is sealed. Resolves when both are durable.
+    /// Stores a batch of ours that is on no ledger yet, or only its recipe, and its key if it is sealed. Resolves when
+    /// both are durable.
     pub async fn keep_proposed(
         &self,
         payload: Verified,

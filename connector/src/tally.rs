@@ -77,7 +77,8 @@ impl Tally {
         self.ledgers.budget_bytes(sender).saturating_sub(stored).min(self.inbox.room_for_copies(stored))
     }
 
-    /// Whether a sender's batches on this ledger can be stored. If not, that shows in [`take_stopped`](Self::take_stopped).
+    /// Whether a sender's batches on this ledger can be stored. If not, that shows in
+    /// [`take_stopped`](Self::take_stopped).
     pub fn has_room(&self, sender: &OrgId, ledger: LedgerId) -> bool {
         let has_room = self.room(sender) > 0;
         if !has_room {

@@ -42,7 +42,8 @@ pub(crate) const ERROR_HEADER: &str = "waybill-error";
 /// all are 0. A caller that is behind could not verify a newer payload, and would report it as wrong.
 pub(crate) const REVISIONS_HEADER: &str = "waybill-revisions";
 
-/// The header that says how many ledger entries were submitted. It is sent at once, and the outcomes follow in the body.
+/// The header that says how many ledger entries were submitted. It is sent at once, and the outcomes follow in the
+/// body.
 pub(crate) const SUBMITTED_HEADER: &str = "waybill-submitted";
 
 /// `offset i64 | length u32` in front of each batch of a multi-get.

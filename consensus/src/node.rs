@@ -383,7 +383,8 @@ impl Node {
         self.0.groups.global.leader()
     }
 
-    /// Whether our organisation is a member: it gets nothing from Raft, and has only the ledgers that this node follows.
+    /// Whether our organisation is a member: it gets nothing from Raft, and has only the ledgers that this node
+    /// follows.
     pub fn is_member(&self) -> bool {
         self.0.network.is_member()
     }
@@ -439,8 +440,8 @@ impl Node {
         self.0.peers.connected()
     }
 
-    /// The last reason why the link to a peer is down, and what to do about it. `None` while it is up, and for a node to which
-    /// this one does not link.
+    /// The last reason why the link to a peer is down, and what to do about it. `None` while it is up, and for a node
+    /// to which this one does not link.
     pub fn why_unlinked(&self, peer: NodeId) -> Option<String> {
         self.0.peers.why_down(peer)
     }
@@ -455,7 +456,8 @@ impl Node {
         node == self.id() || self.0.liveness.contact(node).is_some() && self.0.peers.is_connected(node)
     }
 
-    /// The round trip to a peer, without the time in queues. `None` before it is measured, and if the peer runs a release up to 0.2.
+    /// The round trip to a peer, without the time in queues. `None` before it is measured, and if the peer runs a
+    /// release up to 0.2.
     pub fn round_trip(&self, node: NodeId) -> Option<Duration> {
         self.0.liveness.round_trip(node)
     }

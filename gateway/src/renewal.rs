@@ -39,7 +39,8 @@ pub struct Renewal {
 }
 
 impl Renewal {
-    /// Reloads the certificates and the provider's keys, and generates a new key for group names if the old key's file was deleted.
+    /// Reloads the certificates and the provider's keys, and generates a new key for group names if the old key's file
+    /// was deleted.
     pub fn start(&self) {
         if let Some(Configured { file, is_connector, certificates, folders, .. }) = &self.configured {
             certificates.reload();

@@ -161,7 +161,8 @@ pub struct Cursor {
     undecided_from: Option<Offset>,
     /// The batches that were written without a countersignature, and the leaf that a countersignature has to cover.
     unwitnessed: Option<Again>,
-    /// The batches that were written without content, because an erasure's rewrite had yet to bring back their other records.
+    /// The batches that were written without content, because an erasure's rewrite had yet to bring back their other
+    /// records.
     unrewritten: BTreeSet<Offset>,
 }
 codec_struct!(Cursor {

@@ -165,8 +165,8 @@ impl BatchEntry {
         self.base_offset.saturating_add(i64::from(self.send.record_count)).saturating_sub(1)
     }
 
-    /// Whether none of its records has a timestamp. For such a batch librdkafka writes a maximum timestamp of 0, not -1,
-    /// and gateways up to 0.2 recorded that.
+    /// Whether none of its records has a timestamp. For such a batch librdkafka writes a maximum timestamp of 0, not
+    /// -1, and gateways up to 0.2 recorded that.
     pub fn lacks_timestamps(&self) -> bool {
         self.max_timestamp_ms() < 0 || self.max_timestamp_ms() == 0 && self.send.base_timestamp_ms < 0
     }

@@ -236,7 +236,8 @@ impl Findings {
         std::mem::take(&mut *self.0.pending.lock()).into_values().collect()
     }
 
-    /// The time for this node's next command that raises alerts. It must be unique, or the ledger drops the command as a retry.
+    /// The time for this node's next command that raises alerts. It must be unique, or the ledger drops the command as
+    /// a retry.
     pub fn command_time_ms(&self, now_ms: u64) -> u64 {
         let mut last_ms = self.0.last_command_ms.lock();
         let is_taken = (now_ms..now_ms.saturating_add(COMMAND_AHEAD_MS_MAX)).contains(&last_ms);

@@ -20,11 +20,12 @@
 //! - **The journal is written first.** Data covered by a stable checkpoint moves to the archive, and can then be
 //!   dropped from the journal. A missing or damaged archive is rebuilt from what is left in the journal and from other
 //!   nodes.
-//! - **Execution is deterministic.** [`partition`] and [`state_machine`] depend only on the ordered body and the chain, so
-//!   every replica gets the same block, outcomes and state root. They use the block's time, never the machine's clock.
+//! - **Execution is deterministic.** [`partition`] and [`state_machine`] depend only on the ordered body and the chain,
+//!   so every replica gets the same block, outcomes and state root. They use the block's time, never the machine's
+//!   clock.
 //! - **A state machine reads only its own chain.** Configuration reaches it as an ordered entry.
-//! - **Payloads need a [`ReadPermit`](state_machine::ReadPermit).** None is handed out without one, and only the permission checks,
-//!   such as [`authorise`](state_machine::authorise), can create one.
+//! - **Payloads need a [`ReadPermit`](state_machine::ReadPermit).** None is handed out without one, and only the
+//!   permission checks, such as [`authorise`](state_machine::authorise), can create one.
 //!
 //! # Layout
 //! | module | holds |

@@ -12,7 +12,8 @@ pub const NAME_BYTES_MAX: usize = 1024;
 /// The maximum size of a file's metadata as JSON, in bytes. S3 allows 2 KB of user metadata, in addition to headers
 /// such as `Content-Type`.
 pub const METADATA_BYTES_MAX: usize = 4096;
-/// Key and value are padded to this size, or to the next power of two, so that the ledger does not show how long a name is.
+/// Key and value are padded to this size, or to the next power of two, so that the ledger does not show how long a name
+/// is.
 const PADDED_BYTES: usize = 1024;
 
 /// Names and values that travel with a file. By convention they are its headers in S3, in lower case.

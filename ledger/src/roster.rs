@@ -276,7 +276,8 @@ impl Roster {
         generations
     }
 
-    /// An unsigned change that sets an organisation and its nodes to `part`. It keeps its role, and a newcomer joins the core.
+    /// An unsigned change that sets an organisation and its nodes to `part`. It keeps its role, and a newcomer joins
+    /// the core.
     pub fn change_to(&self, part: OrganisationNodes) -> NetworkChange {
         self.numbered(NetworkChange { revision: 0, part, role: None, consents: Vec::new() })
     }

@@ -198,7 +198,8 @@ impl Scrutiny {
         })
     }
 
-    /// Whether roots have certified the replicas of these epochs, and signed the takeovers among the leaves that began them.
+    /// Whether roots have certified the replicas of these epochs, and signed the takeovers among the leaves that began
+    /// them.
     pub(crate) fn are_certified(&self, ledger: LedgerId, terms: &Terms, ends: &[Proved]) -> bool {
         let mut takeovers = ends.iter().filter_map(|end| taken_over(&end.signed.leaf));
         takeovers.all(|takeover| self.keyring().knows_parties_of(takeover))

@@ -18,7 +18,8 @@ pub fn off_worker(work: &mut dyn FnMut()) {
     }
 }
 
-/// Starts `work` on a thread that may block. A panic in it is reported under `name`. Once begun, it cannot be cancelled.
+/// Starts `work` on a thread that may block. A panic in it is reported under `name`. Once begun, it cannot be
+/// cancelled.
 pub fn spawn_blocking<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
     fn start(name: &'static str, work: Box<dyn FnOnce() + Send>) -> JoinHandle<Failed> {
         let failures = FAILURES.try_with(Clone::clone).unwrap_or_default();

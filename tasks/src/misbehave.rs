@@ -41,7 +41,8 @@ impl Misdeed {
     }
 }
 
-/// The file that tells the caller's node what to do. Simulated machines share one environment, so theirs is `MACHINE.misdeeds`.
+/// The file that tells the caller's node what to do. Simulated machines share one environment, so theirs is
+/// `MACHINE.misdeeds`.
 pub fn instructions_file() -> Option<PathBuf> {
     match simulated_machine() {
         Some(machine) => Some(PathBuf::from(format!("{machine}.misdeeds"))).filter(|file| file.exists()),

@@ -46,7 +46,8 @@ pub enum DialError {
 }
 
 impl DialError {
-    /// Whether trying again is useless until somebody changes a setting. Proxies lock accounts after many wrong passwords.
+    /// Whether trying again is useless until somebody changes a setting. Proxies lock accounts after many wrong
+    /// passwords.
     pub fn needs_operator(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,5 @@
-//! Connections between nodes, up to the point where TLS begins; the HTTP server for a connection that is established; and all HTTP clients.
+//! Connections between nodes, up to the point where TLS begins; the HTTP server for a connection that is established;
+//! and all HTTP clients.
 //!
 //! # Invariants
 //! - **A proxy's password goes to the proxy only.** No error or log line has it.
@@ -20,8 +21,8 @@
 //! | [`http::client`] | builds every HTTP client, and chooses its proxy |
 //!
 //! # Deliberately absent
-//! Certificates: each service brings its own TLS configuration. SOCKS, NTLM and Kerberos, and between nodes, TLS to the proxy
-//! itself.
+//! Certificates: each service brings its own TLS configuration. SOCKS, NTLM and Kerberos, and between nodes, TLS to the
+//! proxy itself.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

@@ -97,8 +97,8 @@ impl Port {
         Arrivals(receiver)
     }
 
-    /// Registers a service for clients that have no certificate of the network. A connection counts as unauthenticated until
-    /// `talk` ends, which is cancelled after `time_limit`.
+    /// Registers a service for clients that have no certificate of the network. A connection counts as unauthenticated
+    /// until `talk` ends, which is cancelled after `time_limit`.
     pub fn serve_strangers<Talk: Future<Output = io::Result<()>> + Send + 'static>(
         &self,
         name: &'static [u8],
@@ -158,8 +158,8 @@ impl Port {
     }
 }
 
-/// Evicts the oldest connection if all places are taken. A correct peer's handshake takes milliseconds, so it will not be
-/// the oldest.
+/// Evicts the oldest connection if all places are taken. A correct peer's handshake takes milliseconds, so it will not
+/// be the oldest.
 fn take_place(places: &mut VecDeque<oneshot::Sender<()>>) -> oneshot::Receiver<()> {
     places.retain(|place| !place.is_closed());
     if places.len() >= PLACES {

@@ -1,8 +1,10 @@
-//! What a small batch takes on the disk of a witness, which has the ledgers and no payload. The partner's evidence is included.
+//! What a small batch takes on the disk of a witness, which has the ledgers and no payload. The partner's evidence is
+//! included.
 //!
 //! - *Kept* is the growth of the directory `archive`, from before the first batch until after a clean stop.
-//! - *Journal* is what the node appends to its journals meanwhile, by `waybill_journal_bytes_total`. It is not kept: segments are
-//!   removed once the archive has their blocks. The size of their files says nothing, since they are preallocated.
+//! - *Journal* is what the node appends to its journals meanwhile, by `waybill_journal_bytes_total`. It is not kept:
+//!   segments are removed once the archive has their blocks. The size of their files says nothing, since they are
+//!   preallocated.
 //!
 //! Each measurement has a new network, in which no compaction of older rows can shrink the archive.
 

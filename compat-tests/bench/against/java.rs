@@ -54,7 +54,8 @@ pub fn spawn(command: &mut Command) -> Running {
     Harness::new().start("java.log", command)
 }
 
-/// The rate of `kafka-producer-perf-test.sh` with records of 1 KiB and no setting of the producer, by its own periodic reports.
+/// The rate of `kafka-producer-perf-test.sh` with records of 1 KiB and no setting of the producer, by its own periodic
+/// reports.
 pub fn producer_performance(target: Target, timing: Timing) -> Rate {
     const RECORD_BYTES: u32 = 1_024;
     /// Each turn has a new JVM, which needs a longer warm-up than librdkafka.

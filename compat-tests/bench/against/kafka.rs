@@ -1,4 +1,5 @@
-//! Apache Kafka as a system to compare: KRaft on loopback, each broker a controller too, and every partition on all brokers.
+//! Apache Kafka as a system to compare: KRaft on loopback, each broker a controller too, and every partition on all
+//! brokers.
 
 use std::fs;
 use std::path::Path;
@@ -88,7 +89,8 @@ impl System for Kafka {
     }
 }
 
-/// Starts one broker without any data, on an organisation's machine if one is named. `settings` are further lines of its file.
+/// Starts one broker without any data, on an organisation's machine if one is named. `settings` are further lines of
+/// its file.
 pub fn spawn(
     id: usize,
     listener: &str,

@@ -1,4 +1,5 @@
-//! What users would pick instead: one Apache Kafka at acme, one at globex, and MirrorMaker 2 beside the latter, as its manual advises.
+//! What users would pick instead: one Apache Kafka at acme, one at globex, and MirrorMaker 2 beside the latter, as its
+//! manual advises.
 
 use std::fs;
 use std::time::Duration;
@@ -76,8 +77,8 @@ impl TwoKafkas {
         self.brokers.each_ref().map(|(broker, _)| broker.pid())
     }
 
-    /// Starts a MirrorMaker for these topics, and waits for their copies, whose names begin with `source` and a dot. No two may
-    /// have the same `source`, or they would share their state.
+    /// Starts a MirrorMaker for these topics, and waits for their copies, whose names begin with `source` and a dot. No
+    /// two may have the same `source`, or they would share their state.
     pub fn mirror(&self, source: &str, names: &[&str]) -> MirrorMaker {
         let directory = TempDir::with_prefix("waybill-bench-mirror-").expect("a temporary directory");
         let file = directory.path().join("mm2.properties");

@@ -1,11 +1,13 @@
 //! Waybill beside Apache Kafka, its own [`floor`] or another build of itself: ratios of one run.
 //!
-//! Each [`setup`] has a system beside it for each `--against`. They take turns at each of the [`workloads`] (A B A B), `--rounds` times (3) for
-//! `--seconds` (20), each time after warming up until the throughput is level. A turn ends when its topics are deleted and the
-//! system is quiet. Each round gives one ratio. A workload in which a system fails has a note instead of rows.
+//! Each [`setup`] has a system beside it for each `--against`. They take turns at each of the [`workloads`] (A B A B),
+//! `--rounds` times (3) for `--seconds` (20), each time after warming up until the throughput is level. A turn ends
+//! when its topics are deleted and the system is quiet. Each round gives one ratio. A workload in which a system fails
+//! has a note instead of rows.
 //!
-//! `--json FILE` is written after each workload, and what it already has is not measured again. `--plot FILE` draws the ratios.
-//! `--short` has two rounds of one second, and gives Java's compiler too little time: it only shows that everything runs.
+//! `--json FILE` is written after each workload, and what it already has is not measured again. `--plot FILE` draws the
+//! ratios. `--short` has two rounds of one second, and gives Java's compiler too little time: it only shows that
+//! everything runs.
 
 mod disk;
 pub mod floor;

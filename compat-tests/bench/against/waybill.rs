@@ -32,7 +32,8 @@ impl<'a> Installation<'a> {
     }
 }
 
-/// The nodes of an installation. They keep their data when they start anew, since their keys must not vote without that.
+/// The nodes of an installation. They keep their data when they start anew, since their keys must not vote without
+/// that.
 pub struct Waybill<'a> {
     installation: &'a Installation<'a>,
     addresses: [String; 2],

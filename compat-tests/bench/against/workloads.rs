@@ -1,4 +1,5 @@
-//! What the systems are compared in. Every producer asks for `acks=all`, and records have 1 KiB unless a name says otherwise.
+//! What the systems are compared in. Every producer asks for `acks=all`, and records have 1 KiB unless a name says
+//! otherwise.
 
 use super::setup::Setup;
 use crate::options::Options;
@@ -19,10 +20,11 @@ pub enum Work {
     Consume(&'static Production),
     /// Throughput of so many of Java's share consumers on such a backlog: at the partner, or at Kafka.
     Share(&'static Production, usize),
-    /// Throughput of a deep queue of 16 KiB batches to so many partitions. Also the view changes from the topic's creation on, and
-    /// the replicas' resident memory, which includes what earlier workloads have left.
+    /// Throughput of a deep queue of 16 KiB batches to so many partitions. Also the view changes from the topic's
+    /// creation on, and the replicas' resident memory, which includes what earlier workloads have left.
     Partitions(i32),
-    /// Processor time of all brokers for a batch of one record, at so many a second. What they take when idle is included.
+    /// Processor time of all brokers for a batch of one record, at so many a second. What they take when idle is
+    /// included.
     Cpu(u32),
     /// Bytes on a witness's disk for a batch of one record, at so many a second: see [`super::disk`].
     Disk(u32),

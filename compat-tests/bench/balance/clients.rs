@@ -1,7 +1,7 @@
 //! The load. Each organisation has a sender for each partition, and one consumer of the whole topic.
 //!
-//! Senders keep their pace whether or not they are answered. One that waited would count a stall of any length as one slow record,
-//! which a percentile can miss.
+//! Senders keep their pace whether or not they are answered. One that waited would count a stall of any length as one
+//! slow record, which a percentile can miss.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
@@ -68,7 +68,8 @@ impl Clients {
         Clients { shared, senders, readers }
     }
 
-    /// Waits until all that was sent has been read. Returns the times until acknowledged, and until read by the other organisation.
+    /// Waits until all that was sent has been read. Returns the times until acknowledged, and until read by the other
+    /// organisation.
     pub fn stop(self) -> (Vec<Sample>, Vec<Sample>) {
         let join = |threads: Vec<JoinHandle<Vec<Sample>>>| -> Vec<Sample> {
             threads.into_iter().flat_map(|thread| thread.join().expect("a client without errors")).collect()

@@ -16,7 +16,8 @@ const DELAY: Duration = Duration::from_millis(100);
 const LOWEST_PRIORITY: i32 = 19;
 const BUSY_THREADS: usize = 8;
 
-/// Makes a node compete with busy threads until told to stop. All of them get the lowest priority, so that other nodes hardly notice.
+/// Makes a node compete with busy threads until told to stop. All of them get the lowest priority, so that other nodes
+/// hardly notice.
 pub fn overload_until(pid: u32, stop: &AtomicBool) {
     for task in fs::read_dir(format!("/proc/{pid}/task")).expect("a running process").flatten() {
         let id = task.file_name().to_str().and_then(|id| id.parse().ok()).and_then(Pid::from_raw);
@@ -36,8 +37,8 @@ pub fn overload_until(pid: u32, stop: &AtomicBool) {
     });
 }
 
-/// Proxies in front of a node's ports for peers and connectors, which can delay all that other nodes send to it. Kafka clients reach the
-/// node directly. The proxies stay until the process ends.
+/// Proxies in front of a node's ports for peers and connectors, which can delay all that other nodes send to it. Kafka
+/// clients reach the node directly. The proxies stay until the process ends.
 pub struct Distance {
     is_far: Arc<AtomicBool>,
     /// Where the node listens instead, for peers and for connectors.

@@ -1,5 +1,6 @@
-//! Compares the values of `load.policy`. Each gets a network of its own, of two organisations with three nodes each, and the same
-//! faults in turn, each at another node ([`faults`]). Both organisations write to all partitions of one topic, and read it ([`clients`]).
+//! Compares the values of `load.policy`. Each gets a network of its own, of two organisations with three nodes each,
+//! and the same faults in turn, each at another node ([`faults`]). Both organisations write to all partitions of one
+//! topic, and read it ([`clients`]).
 //!
 //! `--seconds` is the length of each fault, `--rounds` (3) how often each policy runs, and `--only` chooses policies.
 //! `--pause-ms` must be long enough that the machine is not
@@ -46,10 +47,12 @@ struct Phase {
     handed_over: usize,
 }
 
-/// The phases of a policy, and the times until records were acknowledged and until the other organisation had read them.
+/// The phases of a policy, and the times until records were acknowledged and until the other organisation had read
+/// them.
 type Measured = (Vec<Phase>, Vec<Sample>, Vec<Sample>);
 
-/// Prints a table over all rounds. Each has new networks: where primaries and replicas happen to be matters as much as the policy.
+/// Prints a table over all rounds. Each has new networks: where primaries and replicas happen to be matters as much as
+/// the policy.
 pub fn compare(options: &Options) {
     let policies = POLICIES.into_iter().filter(|policy| options.wants(policy));
     let mut policies: Vec<_> = policies.map(|policy| (policy, Measured::default())).collect();

@@ -1,4 +1,5 @@
-//! Whether the ledgers of a topic with retention stop growing: with `evidence.retention`, and with only `ledger.retention`.
+//! Whether the ledgers of a topic with retention stop growing: with `evidence.retention`, and with only
+//! `ledger.retention`.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -16,7 +16,8 @@ use super::usage::{Cost, Meter};
 pub struct Companies(Vec<Machine>);
 
 impl Companies {
-    /// Founds a network with this build, and shares the load's topics. `settings` are further lines of each `node.toml`.
+    /// Founds a network with this build, and shares the load's topics. `settings` are further lines of each
+    /// `node.toml`.
     pub fn start(binary: &Path, load: &Load, readers: usize, settings: &str) -> Self {
         let start = |machine: &mut Machine| {
             let file = machine.path("node/node.toml");

@@ -32,7 +32,8 @@ impl Mirror {
         latency(target, (&self.0.globex, &copy), warmed_up(timing)).1
     }
 
-    /// MB/s from the first record at globex's consumer to the last, or until the limit. MirrorMaker's start is not counted.
+    /// MB/s from the first record at globex's consumer to the last, or until the limit. MirrorMaker's start is not
+    /// counted.
     pub fn backlog(&self, topic: &str, megabytes: usize, limit: Duration) -> f64 {
         self.topic(topic);
         let records = fill_backlog(&self.0.acme, topic, megabytes);

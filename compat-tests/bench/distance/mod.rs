@@ -1,8 +1,8 @@
 //! Organisations that are far apart: `--distance 80` puts a round trip of 80 ms between any two of four.
 //!
-//! Each node has a network namespace of its own, and packets between them are delayed, so TCP's windows count. Clients are next to
-//! their own organisation's node. Acme owns every topic and produces, and globex reads. For comparison there is one Apache Kafka at
-//! each of the two, with a tuned MirrorMaker 2 between them ([`mirror`]).
+//! Each node has a network namespace of its own, and packets between them are delayed, so TCP's windows count. Clients
+//! are next to their own organisation's node. Acme owns every topic and produces, and globex reads. For comparison
+//! there is one Apache Kafka at each of the two, with a tuned MirrorMaker 2 between them ([`mirror`]).
 //!
 //! | `--only` | measures |
 //! |---|---|
@@ -13,8 +13,8 @@
 //! | `lossy` | the same for a tenth of that, while one packet in a thousand is lost |
 //! | `views` | view changes in ten minutes (`--minutes`) of load, at this distance and at 300 ms |
 //!
-//! Each name follows `owner-`, `network-` or `mirror-`, and `--only` takes any part of the whole. `--loss 0.1` drops that
-//! percentage of packets in every measurement.
+//! Each name follows `owner-`, `network-` or `mirror-`, and `--only` takes any part of the whole. `--loss 0.1` drops
+//! that percentage of packets in every measurement.
 
 mod mirror;
 mod table;

@@ -54,7 +54,8 @@ impl<'a> Waybill<'a> {
         })
     }
 
-    /// The floor for small files: the seconds in which as many batches of their sizes get from a producer to a consumer.
+    /// The floor for small files: the seconds in which as many batches of their sizes get from a producer to a
+    /// consumer.
     pub fn carry_batches(&self, files: usize, size_bytes: usize, round: usize) -> f64 {
         let [acme, globex] = ["acme", "globex"].map(|it| self.organisations.kafka(it));
         let topic = format!("records-{round}");

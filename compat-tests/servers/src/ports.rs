@@ -5,8 +5,8 @@
 use socket2::{Domain, Socket, Type};
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// A socket that is bound and does not listen. Linux then gives its port only to those who ask for it by number, and refuses
-/// connections while none of them listens.
+/// A socket that is bound and does not listen. Linux then gives its port only to those who ask for it by number, and
+/// refuses connections while none of them listens.
 #[derive(Debug)]
 pub struct HeldPort(Socket);
 

@@ -1,6 +1,6 @@
-//! Writes `docs/reference/compatibility-results.md` from the results that the client matrix and the clients' own suites last left
-//! in `target/compat/results/`. It is part of `just full`. To run it alone:
-//! `cargo run -p waybill-compat-tests --features programs --bin compatibility-results`.
+//! Writes `docs/reference/compatibility-results.md` from the results that the client matrix and the clients' own suites
+//! last left in `target/compat/results/`. It is part of `just full`. To run it alone: `cargo run -p
+//! waybill-compat-tests --features programs --bin compatibility-results`.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -24,8 +24,8 @@ pub struct Installed {
 }
 
 impl Installed {
-    /// Copies `compat-tests/<source>` to `target/compat/<name>` and installs there what it pins. `version` is handed to a
-    /// manifest that leaves the client's version open (Maven's property `kafka.version`).
+    /// Copies `compat-tests/<source>` to `target/compat/<name>` and installs there what it pins. `version` is handed to
+    /// a manifest that leaves the client's version open (Maven's property `kafka.version`).
     pub fn new(name: &str, source: &str, toolchain: Toolchain, version: Option<&str>) -> Result<Self, String> {
         toolchain.require();
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(source);

@@ -27,8 +27,8 @@ use crate::wait::{LIMIT, eventually};
 /// How many of a log's last lines a failed story prints.
 const LINES_PRINTED: usize = 20;
 
-/// A temporary directory, and the logs of the processes that were started in it. Clones and processes share it, and it is deleted
-/// with the last of them. If the story is failing by then, the logs are [kept](Self::keep_logs).
+/// A temporary directory, and the logs of the processes that were started in it. Clones and processes share it, and it
+/// is deleted with the last of them. If the story is failing by then, the logs are [kept](Self::keep_logs).
 #[derive(Clone, Debug)]
 pub struct Harness(Arc<Shared>);
 
@@ -82,8 +82,8 @@ impl Harness {
         Running { child, log: path, log_start, _harness: self.clone() }
     }
 
-    /// Copies all logs to `target/logs/TEST`, and prints their places and last lines. This is for failures that do not unwind
-    /// through the harness's owner, such as one story's on a shared network.
+    /// Copies all logs to `target/logs/TEST`, and prints their places and last lines. This is for failures that do not
+    /// unwind through the harness's owner, such as one story's on a shared network.
     pub fn keep_logs(&self) {
         self.0.keep_logs();
     }

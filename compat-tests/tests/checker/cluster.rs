@@ -137,8 +137,9 @@ impl<'round> Cluster<'round> {
         command::run(&mut command, b"", 3 * LIMIT)
     }
 
-    /// Runs `waybill backup` at a site's only node. It is repeated while it says that it is incomplete for a reason that must pass:
-    /// erasures go on rewriting batches, and a restored node asks for some of its own until all nodes of their readers have answered.
+    /// Runs `waybill backup` at a site's only node. It is repeated while it says that it is incomplete for a reason
+    /// that must pass: erasures go on rewriting batches, and a restored node asks for some of its own until all nodes
+    /// of their readers have answered.
     pub fn back_up_by_command(&self, site: usize) {
         let node = self.nodes[site][0];
         let line = format!("backup {node}.backup --node {}", self.organisations.http(node));

@@ -41,7 +41,8 @@ pub enum Fault {
     Absence(Nodes, Duration, &'static str),
     /// These nodes lose their disks, each as soon as the successor of the one before is ready.
     LostDisks(Nodes),
-    /// A site's only node loses its disk, and its successor gets a backup. Erasures and compaction have gone on since that was taken.
+    /// A site's only node loses its disk, and its successor gets a backup. Erasures and compaction have gone on since
+    /// that was taken.
     Restore { site: usize },
     /// The bucket answers 503, or the database crashes. `kills` names a node that starts during the outage.
     StoreFails { site: usize, lasts: Duration, kills: Option<usize> },
@@ -49,12 +50,13 @@ pub enum Fault {
     StoreStalls { site: usize, lasts: Duration, kills: Option<usize> },
     /// Globex may not read these topics for a while.
     Revocation(&'static [&'static str], Duration),
-    /// Globex declines these topics, or acme as a whole if there are none, and accepts again. One of its nodes is killed in between.
+    /// Globex declines these topics, or acme as a whole if there are none, and accepts again. One of its nodes is
+    /// killed in between.
     Decline(&'static [&'static str], Duration),
     /// One of acme's topics gets the other ordering, and then its own again. A node is killed during the first change.
     Reordering(&'static str),
-    /// A node is reset to a snapshot of its disk, and gets `waybill recover`. The harness does not know its successor's number, so this
-    /// fault comes after those that need it.
+    /// A node is reset to a snapshot of its disk, and gets `waybill recover`. The harness does not know its successor's
+    /// number, so this fault comes after those that need it.
     Snapshot { site: usize, slot: usize },
 }
 

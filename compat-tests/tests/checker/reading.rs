@@ -12,7 +12,8 @@ use waybill_test_wire::{Client, batches};
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 
-/// Reads a partition to its end, which is at least `end`. Returns the records and the log start, or why it got no further in time.
+/// Reads a partition to its end, which is at least `end`. Returns the records and the log start, or why it got no
+/// further in time.
 pub fn read(
     broker: &str,
     topic: &str,

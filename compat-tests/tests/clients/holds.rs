@@ -65,14 +65,16 @@ impl Story<'_> {
 
         // Globex has a copy of offset 0 alone. Offset 1 replaces it, and globex compacts its own offset 2 away.
         librdkafka::produce(acme, "state", &[], &[keyed("a", Some("old"))]);
-        // No fetch may wait at the end: on a busy machine acme counts as distant, and the pull would stay open for offset 1.
+        // No fetch may wait at the end: on a busy machine acme counts as distant, and the pull would stay open for
+        // offset 1.
         eventually("globex's ledger has offset 0", LIMIT, || {
             http::get(self.0.http("globex"), "/v1/receipts/state/0/0").filter(|(status, _)| *status == 200)
         });
         let batch = eventually("globex reads it", LIMIT, || {
             wire::fetch_batches(globex, "state", 0, 0).ok().filter(|bytes| !bytes.is_empty())
         });
-        // The record count is at byte 57. A record ends with its key and value, each after its length, and its header count.
+        // The record count is at byte 57. A record ends with its key and value, each after its length, and its header
+        // count.
         assert!(batch[57..61] == 1_i32.to_be_bytes() && batch.ends_with(b"\x02a\x06old\0"), "{batch:?}");
         librdkafka::produce(acme, "state", &[], &[keyed("a", Some("new"))]);
         for value in ["first", "second"] {

@@ -44,8 +44,9 @@ pub struct Exchange {
     read: AtomicUsize,
 }
 
-/// Runs an exchange over a new topic while something happens. In the end nothing that was acknowledged is lost, nothing is there
-/// twice, every partition is in order, for the group as well, all ledgers tell the same, and their receipts verify.
+/// Runs an exchange over a new topic while something happens. In the end nothing that was acknowledged is lost, nothing
+/// is there twice, every partition is in order, for the group as well, all ledgers tell the same, and their receipts
+/// verify.
 pub fn under_load(organisations: &Organisations, topic: &str, partitions: i32, happens: impl FnOnce(&Exchange)) {
     between(organisations, ("acme", "globex"), topic, partitions, happens);
 }

@@ -106,15 +106,18 @@ fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {
         Organisations::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &[("acme-2", "acme")]].concat());
     let mut nodes = organisations.start();
     let slow = take(&mut nodes, "acme");
-    // A hand-over waits until the fault has lasted. On a busy machine the backups may time out and take the views before that.
+    // A hand-over waits until the fault has lasted. On a busy machine the backups may time out and take the views
+    // before that.
     let has_handed_over = (0..10).any(|round| write_while_the_primary_is_slow(&organisations, &slow, round));
     assert!(has_handed_over, "the backups have always replaced the slow primary first");
     nodes.into_iter().chain([slow]).for_each(Process::terminate);
 }
 
-/// Writes to new topics until their primary has left them, and checks what was written. True if it has handed a view over.
+/// Writes to new topics until their primary has left them, and checks what was written. True if it has handed a view
+/// over.
 ///
-/// The load is light, since a primary keeps its view if its successor is just as busy: each client waits for its last write.
+/// The load is light, since a primary keeps its view if its successor is just as busy: each client waits for its last
+/// write.
 fn write_while_the_primary_is_slow(organisations: &Organisations, slow: &Process, round: usize) -> bool {
     let members = [[SLOW, 2, 3, 4], [SLOW, 3, 4, 2], [SLOW, 4, 2, 3]];
     let topics = members.map(|members| led_by_acme(organisations, &format!("views-{round}-{}", members[1]), members));

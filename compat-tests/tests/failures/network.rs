@@ -40,7 +40,8 @@ fn an_exchange_survives_cuts_slow_links_and_the_death_of_its_primaries() {
                     (0..WHILE).for_each(|_| exchange.goes_on("without the notary"));
                     internet.heal();
                 });
-                // It is needed at once: what it missed, and how its links stand, must not keep the others waiting for long.
+                // It is needed at once: what it missed, and how its links stand, must not keep the others waiting for
+                // long.
                 exchange.during("another one is cut off as soon as it is back", || {
                     internet.cut_off("observer");
                     exchange.goes_on("without the observer");

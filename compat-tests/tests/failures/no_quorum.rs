@@ -36,7 +36,8 @@ fn producers_are_answered_and_go_on_with_healthy_partitions() {
     take(&mut nodes, "notary").kill();
     let hanging = take(&mut nodes, "observer");
     hanging.hang();
-    // The link to a node that hangs is still up, so this batch is taken. The answer does not wait for its time-out of 30 s.
+    // The link to a node that hangs is still up, so this batch is taken. The answer does not wait for its time-out of
+    // 30 s.
     let raw = || produce_batch(&acme, "stuck", 0, &record_batch(wire::Producer::NONE, &["raw"])).0;
     let first = raw();
     assert!([REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS].contains(&first), "{first}");

@@ -24,7 +24,8 @@ pub const STORAGE: &str = "acme-storage";
 pub const NODES: [(&str, &str); 5] =
     [("acme", "acme"), ("globex", "globex"), ("notary", "notary"), ("observer", "observer"), (STORAGE, "acme")];
 
-/// What the receipt of a topic, a partition and an offset says that a node exports; none if there is nothing certified yet.
+/// What the receipt of a topic, a partition and an offset says that a node exports; none if there is nothing certified
+/// yet.
 fn receipt(organisations: &Organisations, node: &str, [topic, partition, offset]: [&str; 3]) -> Option<String> {
     let http = organisations.http(node);
     let export = ["receipt", "export", "--topic", topic, "--partition", partition, "--offset", offset];

@@ -45,7 +45,8 @@ impl ConsumerContext for Assignments {
     }
 }
 
-/// Reads in a group, and commits as it goes, until it has read as many as are to come. Nothing may come twice or be left out.
+/// Reads in a group, and commits as it goes, until it has read as many as are to come. Nothing may come twice or be
+/// left out.
 fn read_in_group(brokers: &str, goal: &AtomicUsize, read: &AtomicUsize) -> usize {
     let settings = [
         ("group.id", "audit"),

@@ -91,8 +91,9 @@ fn configure_acme(organisations: &Organisations, webhook: &Receiver) -> String {
     web
 }
 
-/// Whether initech is slowed down is counted, not timed: each new record must come with the first fetch that asks for it. Anything that
-/// made it wait for globex would show as an error, an empty answer, a throttle time or a repeated pull.
+/// Whether initech is slowed down is counted, not timed: each new record must come with the first fetch that asks for
+/// it. Anything that made it wait for globex would show as an error, an empty answer, a throttle time or a repeated
+/// pull.
 fn initech_reads_along(organisations: &Organisations, read: &AtomicUsize, is_over: &AtomicBool) {
     let acme = organisations.kafka("acme");
     let initech = organisations.kafka("initech");

@@ -258,7 +258,8 @@ fn a_program_that_is_too_old_for_its_network_ends_and_names_the_release_that_it_
     later.iter().for_each(|name| organisations.misbehave(name, "foresee"));
     let mut topics = 0;
     eventually("they vote for newer rules", LIMIT, || {
-        // Nodes look at what to vote for when something has changed, as by a new topic. For the last one it may be too late.
+        // Nodes look at what to vote for when something has changed, as by a new topic. For the last one it may be too
+        // late.
         let topic = format!("topic-{topics}");
         _ = try_produce(&organisations.kafka("acme"), &topic, &[("message.timeout.ms", "1000")], "one book");
         topics += 1;

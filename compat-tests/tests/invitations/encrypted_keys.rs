@@ -145,7 +145,8 @@ fn a_separate_connector_keeps_its_keys_encrypted() {
     assert_eq!(organisations.waybill(&["keys", "list", STORAGE]).text(), keys.concat());
 }
 
-/// Makes an identity and a secret in a new folder, as the manual does. Returns the command that prints the secret, and that secret.
+/// Makes an identity and a secret in a new folder, as the manual does. Returns the command that prints the secret, and
+/// that secret.
 fn age(folder: &Path) -> (String, Vec<u8>) {
     command::require(&["age", "--version"], "age");
     fs::create_dir(folder).unwrap();
@@ -179,8 +180,8 @@ fn expect_nowhere(folder: &Path, secrets: &[Vec<u8>]) {
         // Segments are allocated ahead, and mostly empty.
         let bytes = fs::read(&path).unwrap();
         let used: Vec<_> = bytes.chunks(4096).filter(|block| **block != [0; 4096]).collect();
-        // The standard library searches text far faster than a debug build compares windows. Binary keys are cut at the same
-        // bytes in both, apart from their ends.
+        // The standard library searches text far faster than a debug build compares windows. Binary keys are cut at the
+        // same bytes in both, apart from their ends.
         let content = String::from_utf8_lossy(&used.concat()).into_owned();
         let is_there =
             |secret: &Vec<u8>| content.contains(String::from_utf8_lossy(secret).trim_matches(['\u{fffd}', '\n']));

@@ -16,7 +16,8 @@ use waybill_compat_tests::{binary, command, internet};
 
 use super::{read, transcript};
 
-/// Runs the program that the tests have built, where cargo would build a release first. `.ci/run` runs the tests themselves.
+/// Runs the program that the tests have built, where cargo would build a release first. `.ci/run` runs the tests
+/// themselves.
 const CARGO: &str = r#"#!/bin/sh
 case "$*" in
     "run --release -- "*) shift 3 && exec target/release/waybill "$@" ;;

@@ -19,8 +19,8 @@ use waybill_compat_tests::{binary, command, kcat};
 /// Debian's mirror may be slow, and the root is made at a low priority.
 const DEBIAN_LIMIT: Duration = Duration::from_secs(1_800);
 
-/// The first process joins a control group of its own, makes the root its own, and becomes systemd, which may change nothing of the
-/// kernel's settings.
+/// The first process joins a control group of its own, makes the root its own, and becomes systemd, which may change
+/// nothing of the kernel's settings.
 const BOOT: &str = r#"
     mount -t cgroup2 cgroup2 "$1"
     mkdir "$1/$3"
@@ -49,9 +49,9 @@ const BOOT: &str = r#"
 /// The version of Debian that all of this is.
 pub const RELEASE: &str = "trixie";
 
-/// A root of Debian as an archive, made on first use. It has systemd, and `adduser`, without which no service is installed.
-/// What else Waybill depends on is downloaded and not installed, so that apt can install it without a network. It comes from
-/// the root's own sources, since this machine may run another release.
+/// A root of Debian as an archive, made on first use. It has systemd, and `adduser`, without which no service is
+/// installed. What else Waybill depends on is downloaded and not installed, so that apt can install it without a
+/// network. It comes from the root's own sources, since this machine may run another release.
 pub fn root() -> &'static Path {
     static ROOT: OnceLock<PathBuf> = OnceLock::new();
     ROOT.get_or_init(|| {
@@ -98,7 +98,8 @@ pub fn kcat_at(process: &Running, arguments: &[&str], stdin: &[u8]) -> Finished 
     command::run(&mut command, stdin, LIMIT)
 }
 
-/// Removes the control groups that carry this name, once their last process is gone: they are outside of all namespaces.
+/// Removes the control groups that carry this name, once their last process is gone: they are outside of all
+/// namespaces.
 pub fn remove_control_groups(name: &str) {
     let started = Instant::now();
     let mut remove = Command::new("find");

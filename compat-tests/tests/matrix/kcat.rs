@@ -81,7 +81,8 @@ fn records_of_10_mb_cross(partners: &Partners) {
     assert!(read[0].record.value == sent.value, "10,000,000 bytes came back as others");
 }
 
-/// Two members of a group that live as long as they are not told to stop. kcat says on standard error what it is assigned.
+/// Two members of a group that live as long as they are not told to stop. kcat says on standard error what it is
+/// assigned.
 fn two_members_share_and_one_takes_over(partners: &Partners) {
     let acme = partners.kafka("acme");
     let globex = partners.kafka("globex");

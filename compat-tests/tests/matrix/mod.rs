@@ -27,7 +27,8 @@ use waybill_compat_tests::client::{CLIENTS, Client};
 use shared::{Partners, Setup};
 pub use tools::installed_tools;
 
-/// Makes a module of tests for each client and kind of network: the stories that all are asked to do, and those in brackets.
+/// Makes a module of tests for each client and kind of network: the stories that all are asked to do, and those in
+/// brackets.
 macro_rules! clients {
     ($($module:ident: $name:literal, $needs:literal, [$($file:ident::$story:ident),*];)*) => {
         const TESTED: &[&str] = &[$($name),*];

@@ -12,7 +12,8 @@ type Stories = BTreeMap<String, Option<String>>;
 /// By client and its version.
 static TOLD: Mutex<BTreeMap<(String, String), Stories>> = Mutex::new(BTreeMap::new());
 
-/// Runs a story, and writes the client's file of results anew with how it ended. It has passed if it has on every network.
+/// Runs a story, and writes the client's file of results anew with how it ended. It has passed if it has on every
+/// network.
 pub fn record(client: &str, version: String, story: &str, run: impl FnOnce()) {
     let panic = catch_unwind(AssertUnwindSafe(run)).err();
     let failure = panic.as_ref().map(|panic| {

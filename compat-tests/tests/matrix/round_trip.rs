@@ -100,8 +100,8 @@ fn differences(read: &Record, sent: &Record) -> String {
     format!("read {}\nsent {}", described(read), described(sent))
 }
 
-/// The batches on the ledger carry the codec that was asked for: a client that silently sends uncompressed is found here.
-/// A client may leave a batch alone that compression would make larger.
+/// The batches on the ledger carry the codec that was asked for: a client that silently sends uncompressed is found
+/// here. A client may leave a batch alone that compression would make larger.
 fn assert_written_with(codec: u8, partners: &Partners, topic: &str) {
     for partition in 0..PARTITIONS {
         let batches = fetch_batches(partners.kafka("acme"), topic, partition, 0).expect("the batches at the sender");

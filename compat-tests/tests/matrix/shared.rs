@@ -21,7 +21,8 @@ use super::{security, tools};
 pub enum Setup {
     /// By `waybill dev`: four organisations that order every topic together.
     Dev,
-    /// By `waybill init` and `join`, as users do: acme orders its own topics, and globex is a member without an address.
+    /// By `waybill init` and `join`, as users do: acme orders its own topics, and globex is a member without an
+    /// address.
     Joined,
 }
 

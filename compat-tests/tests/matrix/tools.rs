@@ -176,8 +176,8 @@ impl Tools {
         Self::new(&self.connect_jars)
     }
 
-    /// Runs a tool against a broker, expects success without a complaint, and returns what it printed. The options stand
-    /// as they are typed, divided by spaces.
+    /// Runs a tool against a broker, expects success without a complaint, and returns what it printed. The options
+    /// stand as they are typed, divided by spaces.
     #[track_caller]
     fn run(&self, tool: &str, broker: &str, options: &str) -> String {
         self.feed(tool, broker, options, "")

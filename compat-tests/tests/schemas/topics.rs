@@ -62,7 +62,8 @@ fn a_topics_readers_get_its_schemas_and_no_others() {
         assert_eq!(contains(&organisations.data(node), word), has, "{word} at {node}");
     }
 
-    // Without their registry, acme's nodes start again and take known schemas. Without acme, globex starts again and serves them.
+    // Without their registry, acme's nodes start again and take known schemas. Without acme, globex starts again and
+    // serves them.
     registry.hang();
     organisations.kill_and_restart(&mut nodes, &ACME_NODES);
     send(&story.acme, "orders", framed(order, b""));

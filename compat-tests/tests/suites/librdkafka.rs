@@ -29,8 +29,8 @@ const AT_A_TIME: usize = 3;
 /// These take minutes, and are begun first.
 const SLOWEST: [&str; 3] = ["0113", "0150", "0139"];
 
-/// Each of these gets a network to itself: 0001 and 0055 measure latency, 0077 allows 30 s to compact 40,000 records, and 0081 deletes
-/// ACLs by wildcard and creates hundreds of partitions.
+/// Each of these gets a network to itself: 0001 and 0055 measure latency, 0077 allows 30 s to compact 40,000 records,
+/// and 0081 deletes ACLs by wildcard and creates hundreds of partitions.
 const ALONE: [&str; 4] = ["0001", "0055", "0077", "0081"];
 
 #[test]

@@ -31,8 +31,8 @@ const AT_A_TIME: usize = 3;
 /// The slowest test takes half a minute; one that hangs is ended here.
 const TEST_LIMIT: Duration = Duration::from_secs(120);
 
-/// This test races with librdkafka's main thread, which puts a barrier into the partition's queue after it has answered `assign()`.
-/// On one CPU under `SCHED_BATCH`, the woken test does not preempt that thread.
+/// This test races with librdkafka's main thread, which puts a barrier into the partition's queue after it has answered
+/// `assign()`. On one CPU under `SCHED_BATCH`, the woken test does not preempt that thread.
 const ON_ONE_CPU: &str = "test_low_consumers::test_produce_consume_message_queue_nonempty_callback";
 
 const RDKAFKA: Package = Package { name: "rdkafka", lock: None };

@@ -8,7 +8,8 @@ use tokio::sync::watch;
 use waybill_types::{LedgerId, Offset};
 
 type Outcome = Result<Verified, DeliverError>;
-/// A batch's ledger, first offset and revision. A caller that knows of a rewrite must not get the payload from before it.
+/// A batch's ledger, first offset and revision. A caller that knows of a rewrite must not get the payload from before
+/// it.
 type Key = (LedgerId, Offset, usize);
 
 /// The batches that are being fetched.

@@ -433,7 +433,8 @@ impl Fetcher {
         match outcome {
             Some(Ok(_)) if job.in_keyring => return Ok(true),
             Some(Ok(key)) => return storage.keep_key(batch, commitment, key).await.map(|()| true),
-            // An earlier copy that can never be opened is no use for checking the rewrite, and would hide the current payload.
+            // An earlier copy that can never be opened is no use for checking the rewrite, and would hide the current
+            // payload.
             Some(Err(DeliverError::Pull(PullError::Rewritten { .. }))) if commitment != batch.commitment => {
                 storage.dispose(&[Removal { sender: batch.sender.clone(), commitment }], &[], Disposal::Remove).await?;
             }

@@ -83,7 +83,8 @@ impl Delivery {
         one.flight.resolve(one.fallback.unwrap_or(Err(error.into())));
     }
 
-    /// Whether we have signed for each of one ledger's batches, which are in ascending order. Dropped files are not counted.
+    /// Whether we have signed for each of one ledger's batches, which are in ascending order. Dropped files are not
+    /// counted.
     pub(super) fn are_received(&self, batches: &[&BatchRef]) -> Vec<bool> {
         let Some((first, last)) = batches.first().zip(batches.last()) else { return Vec::new() };
         let ranges = self.ledgers.received(first.ledger, first.first..=last.last);

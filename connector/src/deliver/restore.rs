@@ -35,7 +35,8 @@ struct Wanted {
 }
 
 impl Delivery {
-    /// Starts restoring batches of our own, and returns a waiter for each. A waiter gets only the payload that the ledger names now.
+    /// Starts restoring batches of our own, and returns a waiter for each. A waiter gets only the payload that the
+    /// ledger names now.
     pub(crate) fn restore(self: &Arc<Self>, missing: Vec<(BatchRef, OutboxError)>) -> Vec<Waiting> {
         let mut ledgers: BTreeMap<LedgerId, Vec<Wanted>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(missing.len());
@@ -226,7 +227,8 @@ impl Delivery {
         copies
     }
 
-    /// Reads payloads from the outbox or the inbox. Releases up to 0.2 kept copies of our other nodes' batches in the inbox.
+    /// Reads payloads from the outbox or the inbox. Releases up to 0.2 kept copies of our other nodes' batches in the
+    /// inbox.
     pub(crate) async fn read_here(&self, wanted: Vec<(&BatchRef, Commitment)>) -> Vec<Result<Verified, OutboxError>> {
         let ours = wanted.iter().filter(|(batch, _)| batch.sender == self.org).map(|(_, payload)| *payload);
         let mut sent = self.storage.outbox.read_committed(ours.collect()).await.into_iter();

@@ -44,7 +44,8 @@ pub struct Labelled {
 }
 
 impl Label {
-    /// The length of the encoding: `topic[16] | partition u32 | kind u8 | node u32 | first or after u64 | last or from u64`.
+    /// The length of the encoding: `topic[16] | partition u32 | kind u8 | node u32 | first or after u64 | last or from
+    /// u64`.
     pub(crate) const BYTES: usize = 41;
     /// The length of the part that names the ledger.
     pub(crate) const LEDGER_BYTES: usize = 20;

@@ -60,8 +60,8 @@ pub enum Fate {
 pub trait NodeLedgers: Send + Sync + 'static {
     /// Submits ledger entries in the name of this connector's node.
     ///
-    /// Resolves once the ledger entries are handed on. Until then the next report waits, and eventually pulls do too. An
-    /// implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
+    /// Resolves once the ledger entries are handed on. Until then the next report waits, and eventually pulls do too.
+    /// An implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
     fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> BoxFuture<'_, ()>;
 
     /// Submits our signatures for batches of one ledger. Resolves to true when each signature is on the ledger, or can

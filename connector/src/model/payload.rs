@@ -81,7 +81,8 @@ pub struct Verified {
 }
 
 impl Verified {
-    /// A payload that was verified before it was stored, from a store that [vouches](crate::store::Store::vouches) for it.
+    /// A payload that was verified before it was stored, from a store that [vouches](crate::store::Store::vouches) for
+    /// it.
     pub(crate) fn vouched(batch: Bytes, salt: Salt, commitment: Commitment) -> Self {
         Verified { parts: Arc::new([batch]), salt, commitment, plaintext: None, is_hashed: false, is_compact: false }
     }

@@ -42,8 +42,8 @@ pub trait Permissions: Send + Sync + 'static {
         0
     }
 
-    /// Submits batches that a gateway handed over, in order and in this node's name: the state machine accepts a `Send` only
-    /// from the node that holds the payload.
+    /// Submits batches that a gateway handed over, in order and in this node's name: the state machine accepts a `Send`
+    /// only from the node that holds the payload.
     fn order(&self, _ledger: LedgerId, _sends: Vec<SendEntry>) -> Result<Submitted, Refusal> {
         Err(Refusal::UnknownLedger)
     }

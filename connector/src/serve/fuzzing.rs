@@ -38,8 +38,8 @@ use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::sealing::SealingKey;
 use waybill_types::{LedgerId, NodeId, Offset, OrgId, Rules, TopicId};
 
-/// `p` and a path, `r` and a range, `k` and a request for keys with its replies, `h` and the header of a signed pull request, or `o` and
-/// an order or `f` and a frame of open pulls.
+/// `p` and a path, `r` and a range, `k` and a request for keys with its replies, `h` and the header of a signed pull
+/// request, or `o` and an order or `f` and a frame of open pulls.
 pub(crate) const REQUESTS: Target =
     Target { name: "connector_requests", run: run_request, seeds: request_seeds, memory_bytes: (256 << 10, 16) };
 

@@ -58,7 +58,8 @@ impl ReadAhead {
         ReadAhead { bytes_limit, held: Mutex::default() }
     }
 
-    /// Reserves room for the first payloads that fit and are not here yet. The caller sends each one, or drops its sender.
+    /// Reserves room for the first payloads that fit and are not here yet. The caller sends each one, or drops its
+    /// sender.
     pub fn reserve(&self, expected: Vec<Expected>) -> Vec<(Expected, oneshot::Sender<Verified>)> {
         let now = Instant::now();
         let mut held = self.held.lock();

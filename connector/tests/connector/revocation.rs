@@ -112,7 +112,8 @@ fn read_what_is_there(socket: &mut std::net::TcpStream) -> usize {
     }
 }
 
-/// What a process has written to a connection and the other side's system has not confirmed: `tx_queue` in proc_net_tcp(5).
+/// What a process has written to a connection and the other side's system has not confirmed: `tx_queue` in
+/// proc_net_tcp(5).
 fn unacknowledged_bytes(from: SocketAddr, to: SocketAddr) -> usize {
     let from = format!(":{:04X}", from.port());
     let to = format!(":{:04X}", to.port());

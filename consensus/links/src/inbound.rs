@@ -122,8 +122,8 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Reads a peer's link until it breaks or is silent for too long, the peer dials a new one, or its certificate is no
-    /// longer accepted. `stream` is awaited once the previous link has ended.
+    /// Reads a peer's link until it breaks or is silent for too long, the peer dials a new one, or its certificate is
+    /// no longer accepted. `stream` is awaited once the previous link has ended.
     pub(super) async fn serve(
         self: &Arc<Self>,
         admitted: &Admitted,

@@ -230,8 +230,8 @@ impl Peers {
         self.shared.link(node).is_some_and(|link| link.is_connected())
     }
 
-    /// The last reason why the link to a node is down, and what to do about it. `None` while it is up, and for a node to
-    /// which this one does not link.
+    /// The last reason why the link to a node is down, and what to do about it. `None` while it is up, and for a node
+    /// to which this one does not link.
     pub fn why_down(&self, node: NodeId) -> Option<String> {
         self.shared.link(node)?.why_down()
     }

@@ -18,7 +18,8 @@ pub(super) enum Protocol {
 /// The ALPN names that we offer and accept, most preferred first. Later releases must keep these when adding names: the
 /// handshake fails if both nodes use ALPN and have no name in common.
 const ALPN: [&[u8]; 1] = [b"waybill/2"];
-/// [`Protocol::Second`] on a connection that carries both directions. A node that the peer cannot dial offers only this.
+/// [`Protocol::Second`] on a connection that carries both directions. A node that the peer cannot dial offers only
+/// this.
 pub(super) const TWO_WAY: &[u8] = b"waybill-two-way/2";
 
 impl Protocol {

@@ -97,7 +97,8 @@ pub struct Timing {
     pub sync_delay_ms: u64,
     /// How far a fresh proposal's time may be from our clock.
     pub proposed_time_tolerance_ms: u64,
-    /// How long one of three replicas waits after a restart for its second peer, which may know of votes that it has forgotten.
+    /// How long one of three replicas waits after a restart for its second peer, which may know of votes that it has
+    /// forgotten.
     pub recall_wait_ms: u64,
 }
 
@@ -237,7 +238,8 @@ impl Config {
     }
 }
 
-/// The primary of a view among `n` replicas: `(view + hash(ledger)) mod n`, so that the ledgers' primaries spread over the nodes.
+/// The primary of a view among `n` replicas: `(view + hash(ledger)) mod n`, so that the ledgers' primaries spread over
+/// the nodes.
 pub fn primary_of(ledger: LedgerId, n: usize, view: View) -> ReplicaIndex {
     let hash = Hasher::digest(b"waybill-primary-v1", &ledger.to_bytes()).0;
     let offset = u64::from(u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));

@@ -10,7 +10,8 @@
 //! | has been silent for the base timeout plus our own delay | [`SILENT_MS`] |
 //! | otherwise | the base timeout plus our own delay, or four times the median time to execution under the other leaders; at most [`TIMEOUT_MS_MAX`] |
 //!
-//! Unless the leader is silent, the timeout is also at least the base plus three round trips to a quorum of the replicas.
+//! Unless the leader is silent, the timeout is also at least the base plus three round trips to a quorum of the
+//! replicas.
 //!
 //! Timeouts only decide when a view ends, never what is executed.
 
@@ -95,8 +96,8 @@ impl FailureDetector {
         self.round_trips_ms.values().copied().max().unwrap_or(0)
     }
 
-    /// The round trip within which this node reaches a quorum of some replicas, which may include itself. The faulty ones cannot raise
-    /// it by pretending to be far, since a quorum does not need them.
+    /// The round trip within which this node reaches a quorum of some replicas, which may include itself. The faulty
+    /// ones cannot raise it by pretending to be far, since a quorum does not need them.
     pub fn quorum_round_trip_ms(&self, replicas: &Membership) -> u64 {
         let to = |node| self.round_trip_ms(node).unwrap_or(0);
         let mut round_trips_ms: Vec<u64> = replicas.members.iter().map(|member| to(member.node)).collect();
@@ -142,8 +143,8 @@ impl FailureDetector {
 }
 
 impl<S: Signatures> Replica<S> {
-    /// [`Replica::handle`] with adaptive timeouts. `failure_detector` may take a lock: it is rarely called, and its guard is
-    /// not held while the input is handled.
+    /// [`Replica::handle`] with adaptive timeouts. `failure_detector` may take a lock: it is rarely called, and its
+    /// guard is not held while the input is handled.
     pub fn handle_adaptively<P: DerefMut<Target = FailureDetector>>(
         &mut self,
         failure_detector: impl Fn() -> P,

@@ -1,4 +1,5 @@
-//! Holds messages and actions back until their records are written or durable. See [`silence`](crate::replica::silence).
+//! Holds messages and actions back until their records are written or durable. See
+//! [`silence`](crate::replica::silence).
 
 use crate::io::{Output, PersistId};
 use crate::message::{CheckpointVote, ViewChange};

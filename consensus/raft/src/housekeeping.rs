@@ -34,8 +34,8 @@ impl Housekeeping {
         let mut metrics = self.raft.metrics();
         // The newest snapshot at the time of our last request. We make no further request until it has been replaced.
         let mut asked_after = None;
-        // openraft postpones a purge while it sends those entries to a follower, so an unreachable follower delays it indefinitely.
-        // Each request changes the metrics and wakes this loop, so each index is requested only once.
+        // openraft postpones a purge while it sends those entries to a follower, so an unreachable follower delays it
+        // indefinitely. Each request changes the metrics and wakes this loop, so each index is requested only once.
         let mut purge_asked = None;
         loop {
             let (applied, snapshot) = {

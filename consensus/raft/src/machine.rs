@@ -22,7 +22,8 @@ pub trait Machine: Send + Sync + 'static {
     /// Applies a command and returns its answer. For Raft's own entries there is no command, and only `meta` changes.
     fn apply(&self, meta: Bytes, command: Option<&Bytes>) -> io::Result<Bytes>;
 
-    /// Called after each batch of entries has been applied, before their answers are returned and the applied index is published.
+    /// Called after each batch of entries has been applied, before their answers are returned and the applied index is
+    /// published.
     fn end_batch(&self) {}
 
     /// Writes a consistent snapshot of the state, and returns its `meta`.

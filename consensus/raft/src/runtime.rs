@@ -27,8 +27,8 @@ impl AsyncRuntime for Runtime {
     type OneshotReceiverError = <TokioRuntime as AsyncRuntime>::OneshotReceiverError;
     type OneshotReceiver<T: Send> = <TokioRuntime as AsyncRuntime>::OneshotReceiver<T>;
 
-    /// openraft 0.9.25 calls this only for its tick, which is 1.125 s by default. Elections and heartbeats use our own timers, so a
-    /// tick of one to two seconds can safely be moved to the common one.
+    /// openraft 0.9.25 calls this only for its tick, which is 1.125 s by default. Elections and heartbeats use our own
+    /// timers, so a tick of one to two seconds can safely be moved to the common one.
     fn sleep_until(deadline: Instant) -> Self::Sleep {
         match deadline.saturating_duration_since(Instant::now()).as_secs() {
             1 => waybill_tasks::tick(COMMON_PERIOD),

@@ -96,7 +96,8 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Opens the directory, creating it where it is missing. Leftovers of a crash and all but the newest intact snapshot are removed.
+    /// Opens the directory, creating it where it is missing. Leftovers of a crash and all but the newest intact
+    /// snapshot are removed.
     pub fn open(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let this = Self { dir: dir.to_owned(), newest: Mutex::new(None), made: AtomicU64::new(0) };

@@ -26,7 +26,8 @@ const REPORTS_PER_USE: u8 = 10;
 /// Differences below this are not worth acting on.
 const MARGIN_MS: f64 = 25.0;
 
-/// A node must have been slow for this long before leaders and primaries leave it. A move costs clients more than a short fault does.
+/// A node must have been slow for this long before leaders and primaries leave it. A move costs clients more than a
+/// short fault does.
 pub const LASTING: Duration = Duration::from_secs(15);
 
 /// Whether a latency is so far above another that neither noise nor the cost of a change makes up for it.

@@ -17,7 +17,8 @@ impl<const N: usize> Samples<N> {
         self.0.push_back(value);
     }
 
-    /// The mean without the highest quarter: a single stall does not count, frequent ones do. None while there are too few.
+    /// The mean without the highest quarter: a single stall does not count, frequent ones do. None while there are too
+    /// few.
     pub(super) fn typical(&self) -> Option<u32> {
         if self.0.len() < COUNT_MIN {
             return None;

@@ -83,7 +83,8 @@ impl Storage {
     }
 }
 
-/// Waits a while for the archive in a node's directory to be closed. Raft's own tasks may hold it for a moment after a shutdown.
+/// Waits a while for the archive in a node's directory to be closed. Raft's own tasks may hold it for a moment after a
+/// shutdown.
 pub(crate) async fn wait_until_closed(dir: &Path) {
     // This polls because the archive's lock is a file lock. Another process may hold it, and the system offers no way
     // to wait for such a lock with a time limit.
@@ -135,7 +136,8 @@ fn open_archive(
     }
 }
 
-/// Replaces a damaged archive by one that is built in `new`. The old one may have the only copy of something, and is never deleted.
+/// Replaces a damaged archive by one that is built in `new`. The old one may have the only copy of something, and is
+/// never deleted.
 fn salvage(dir: &Path, new: &Path, keeps_rows: bool) -> Result<(), Failure> {
     files::remove_dir(new)?;
     let archive = Archive::open(new)?;

@@ -19,7 +19,8 @@ use waybill_pbft::message::Message;
 use waybill_storage::hint::Hint;
 use waybill_types::{Certificate, Epoch, Height, LedgerId, NodeId, Offset};
 
-/// A node that is still in an earlier epoch gets at most one answer in this time, unless it has moved on to a later epoch.
+/// A node that is still in an earlier epoch gets at most one answer in this time, unless it has moved on to a later
+/// epoch.
 const STRAGGLER_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sends certificates to the tasks and nodes that need them.
@@ -44,8 +45,8 @@ struct Outline {
     is_rewritten: bool,
 }
 
-/// Limits the answers to nodes in earlier epochs. A replica of an idle ledger asks only once in each epoch, so a first question must
-/// always be answered.
+/// Limits the answers to nodes in earlier epochs. A replica of an idle ledger asks only once in each epoch, so a first
+/// question must always be answered.
 #[derive(Default)]
 struct Stragglers {
     /// For each node, the latest epoch that it got an answer about, and the time of its last answer.

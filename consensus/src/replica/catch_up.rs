@@ -61,7 +61,8 @@ pub(crate) enum Fetched {
     Blocks(Box<Certified>),
     /// A verified cut, whose certificate is durable in our journal.
     Cut(Box<VerifiedCut>),
-    /// A peer has certified blocks, but they name a key that this node does not know yet, or a signature in them is forged.
+    /// A peer has certified blocks, but they name a key that this node does not know yet, or a signature in them is
+    /// forged.
     Unverified,
 }
 

@@ -5,7 +5,8 @@ use waybill_ledger::partition::Applied;
 use waybill_pbft::Evidence;
 use waybill_types::{LedgerId, NodeId, Outcome, Rejection};
 
-/// For this long after a partition's configuration or epoch has changed, honest nodes may still submit what the old one allowed.
+/// For this long after a partition's configuration or epoch has changed, honest nodes may still submit what the old one
+/// allowed.
 const SETTLING_MS: u64 = 30_000;
 
 /// Turns what a replica sees into findings.
@@ -26,8 +27,8 @@ impl Checks {
         Checks { ledger, node, findings, settled_at_ms: 0, epoch_settled_at_ms: 0 }
     }
 
-    /// Restarts the settling periods at `time_ms`, after a start or a cut: any block up to that time may have changed the
-    /// configuration or the epoch.
+    /// Restarts the settling periods at `time_ms`, after a start or a cut: any block up to that time may have changed
+    /// the configuration or the epoch.
     pub(super) fn on_unseen_blocks(&mut self, time_ms: u64) {
         self.epoch_settled_at_ms = time_ms + SETTLING_MS;
         if self.ledger != LedgerId::SYSTEM {

@@ -172,7 +172,8 @@ fn deleted(reader: &Reader) -> (Offset, Height) {
 }
 
 impl Upkeep {
-    /// Like [`ReplicaHandle::progress`](super::ReplicaHandle::progress), as far as upkeep is due. It signals from now on.
+    /// Like [`ReplicaHandle::progress`](super::ReplicaHandle::progress), as far as upkeep is due. It signals from now
+    /// on.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         let mut due = self.due.clone();
         due.mark_unchanged();

@@ -23,7 +23,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// will never verify.
 const UNVERIFIED_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// Runs one fetch at a time. (A ledger that catches up while the replica votes ahead of it has another one, see `Ahead`.)
+/// Runs one fetch at a time. (A ledger that catches up while the replica votes ahead of it has another one, see
+/// `Ahead`.)
 pub(super) struct Fetching {
     peers: Peers,
     journal: Arc<Journal>,

@@ -238,7 +238,8 @@ pub struct Replica {
     pub busy_partitions: Arc<BusyPartitions>,
     /// The last block of which the journal had a certificate when the replica started.
     certified_at_start: Height,
-    /// See [`oldest_unanswered`](Self::oldest_unanswered). It is not part of the progress, whose watchers it would wake.
+    /// See [`oldest_unanswered`](Self::oldest_unanswered). It is not part of the progress, whose watchers it would
+    /// wake.
     oldest_unanswered: Arc<AtomicU64>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) submissions: mpsc::Sender<Submission>,

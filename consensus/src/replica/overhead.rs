@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 use waybill_types::NodeId;
 
-/// What a batch earns for each organisation that reads it: several times a signed `Retrieve`, a `Receive` and a `Commit`.
+/// What a batch earns for each organisation that reads it: several times a signed `Retrieve`, a `Receive` and a
+/// `Commit`.
 const CREDIT_BYTES_PER_READER: u64 = 1 << 10;
 /// The most credit that an origin keeps, for a reader or a cleaner that goes through a long log.
 const CREDIT_BYTES_MAX: u64 = 256 << 20;

@@ -27,7 +27,8 @@ pub(crate) struct Placement {
     pub(crate) members: Arc<Membership>,
     /// The nodes that also keep a copy.
     pub(crate) learners: Arc<BTreeSet<NodeId>>,
-    /// Further nodes to ask for blocks. A member learns of later epochs from the blocks alone, and the replicas that it knows may be gone.
+    /// Further nodes to ask for blocks. A member learns of later epochs from the blocks alone, and the replicas that it
+    /// knows may be gone.
     pub(crate) sources: Arc<BTreeSet<NodeId>>,
 }
 
@@ -69,7 +70,8 @@ impl Members {
 pub(super) struct Participants {
     me: NodeId,
     members: watch::Sender<Members>,
-    /// The newest replicas that the system ledger names. Their epoch may be ahead of our copy of the ledger, or behind it.
+    /// The newest replicas that the system ledger names. Their epoch may be ahead of our copy of the ledger, or behind
+    /// it.
     placed: Option<Arc<Membership>>,
     /// A node that has blocks in place of lost replicas.
     other_source: Option<NodeId>,

@@ -179,7 +179,8 @@ async fn stand(log: &Log, left: &Member, right: &Member) {
     eventually("links both ways", || towards(left, right) && towards(right, left), || log.text()).await;
 }
 
-/// Globex's node has a certificate that acme refuses, for one reason, whoever dials. When it has a good one, they are linked.
+/// Globex's node has a certificate that acme refuses, for one reason, whoever dials. When it has a good one, they are
+/// linked.
 async fn refused(spoil: impl FnOnce(&Member), for_us: &str, for_them: &str) {
     let (log, _listening) = Log::listen();
     let mut acme = Member::new("acme", 1).await;

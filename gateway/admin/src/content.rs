@@ -48,8 +48,8 @@ pub struct FileReceipt {
     pub missing: MissingEvidence,
 }
 
-/// Exports the receipt of a file that the organisation may read, has sent or has signed for. The user needs `Read`, or `Write` for the
-/// organisation's own files.
+/// Exports the receipt of a file that the organisation may read, has sent or has signed for. The user needs `Read`, or
+/// `Write` for the organisation's own files.
 pub async fn export_file(
     broker: &Broker,
     session: &Session,

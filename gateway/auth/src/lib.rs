@@ -1,7 +1,8 @@
 //! Client security: TLS, and logins with passwords, [tokens](oidc) and [certificates].
 //!
 //! A node has several [listeners](waybill_node::listener), each with a security protocol as in Kafka, and a socket
-//! ([`waybill_kafka::server::BoundListener`]). On a SASL listener, every connection goes through `server::authenticate`:
+//! ([`waybill_kafka::server::BoundListener`]). On a SASL listener, every connection goes through
+//! `server::authenticate`:
 //!
 //! ```text
 //! socket -> TLS handshake -> authenticate: ApiVersions, SaslHandshake, tokens -> Authenticated -> requests
@@ -9,7 +10,8 @@
 //! ```
 //!
 //! # Invariants
-//! - Only this module creates an [`Authenticated`], and only from a password, token, certificate or access key that it has checked.
+//! - Only this module creates an [`Authenticated`], and only from a password, token, certificate or access key that it
+//!   has checked.
 //! - No [`Authenticated`] is called `ANONYMOUS`, whatever the ledger holds.
 //! - Every login at a Kafka listener, failed or not, passes [`Logins::conclude`].
 //! - Passwords are neither stored nor logged: users are SCRAM credentials on the organisation's ledger. PLAIN derives

@@ -41,7 +41,8 @@ fn report(name: &str, hours: &Hours, windows: &[RangeInclusive<u64>]) -> Result<
     let mut alarms = [vec![], vec![]];
     let mut stops = vec![];
     for hour in *first..*last {
-        // The labels have hardly a feed that stops, so a copy of the detector sees one stop, at a different hour of each day.
+        // The labels have hardly a feed that stops, so a copy of the detector sees one stop, at a different hour of
+        // each day.
         if hour > first + LEARNING[1] && hour % 25 == 0 {
             let mut copy = detector.clone();
             stops.push((0..48).find(|after| step(&mut copy, hour + after, 0)[1]).map(|after| after + 1));

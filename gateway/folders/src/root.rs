@@ -172,7 +172,8 @@ impl Place {
         Ok(rustix::fs::renameat(&self.folder.0, &self.leaf, &to.folder.0, &to.leaf)?)
     }
 
-    /// Renames it atomically, or fails with [`ErrorKind::AlreadyExists`]. The file system decides which spellings are one name.
+    /// Renames it atomically, or fails with [`ErrorKind::AlreadyExists`]. The file system decides which spellings are
+    /// one name.
     pub fn rename_new(&self, to: &Place) -> io::Result<()> {
         match rustix::fs::renameat_with(&self.folder.0, &self.leaf, &to.folder.0, &to.leaf, RenameFlags::NOREPLACE) {
             // NFS does not support `NOREPLACE`, so check for the target first.

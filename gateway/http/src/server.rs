@@ -38,9 +38,11 @@ pub struct Server {
     pub admission: Admission,
     /// The limits of each connection.
     pub protocol: Protocol,
-    /// After this time the kernel ends a connection whose client has stopped reading, which frees its download's memory.
+    /// After this time the kernel ends a connection whose client has stopped reading, which frees its download's
+    /// memory.
     pub tcp_user_timeout: Option<Duration>,
-    /// How long a refused client may go on sending. Closing earlier would reset the connection before it reads the reason.
+    /// How long a refused client may go on sending. Closing earlier would reset the connection before it reads the
+    /// reason.
     pub linger: Option<Duration>,
 }
 

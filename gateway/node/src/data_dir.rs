@@ -50,7 +50,8 @@ pub fn reserve(dir: &Path) -> Result<Option<FileLock>, BeingRecovered> {
     }
 }
 
-/// Says why this user can neither write to the directory nor create it. A full disk is not reported: a node starts on one.
+/// Says why this user can neither write to the directory nor create it. A full disk is not reported: a node starts on
+/// one.
 pub fn check_writable(dir: &Path) -> Result<(), String> {
     let existing = dir.ancestors().find(|dir| dir.symlink_metadata().is_ok()).unwrap_or(Path::new("."));
     let Err(error) = tempfile::tempfile_in(existing) else { return Ok(()) };
@@ -72,8 +73,8 @@ pub fn describe(genesis: &Genesis) -> String {
     format!("{} ({})", genesis.name, genesis.network_id().0)
 }
 
-/// The network whose data is in the directory, as [`describe`] gives it. `None` if the file is missing, as it is after release 0.1,
-/// or damaged: the next start writes it again.
+/// The network whose data is in the directory, as [`describe`] gives it. `None` if the file is missing, as it is after
+/// release 0.1, or damaged: the next start writes it again.
 pub fn network(dir: &Path) -> Option<String> {
     let bytes =
         files::read_if_present(&dir.join(NETWORK_FILE)).or_log("only the ledgers tell which network this is")??;

@@ -79,7 +79,8 @@ impl Partition {
 }
 
 impl Ledgers {
-    /// Organisations, nodes and topics, as this node knows them. Our private topics and queued restrictions are included.
+    /// Organisations, nodes and topics, as this node knows them. Our private topics and queued restrictions are
+    /// included.
     pub fn system(&self) -> Arc<SystemState> {
         self.consensus.global().system()
     }
@@ -227,8 +228,8 @@ impl Changes {
     }
 }
 
-/// Submits an entry, waiting while the replica's queue is full. Each attempt builds it anew, since the ledger's rules may have
-/// changed.
+/// Submits an entry, waiting while the replica's queue is full. Each attempt builds it anew, since the ledger's rules
+/// may have changed.
 pub(crate) async fn submit_when_ready(
     replica: &ReplicaHandle,
     entry: impl Fn() -> LedgerEntry,

@@ -46,7 +46,8 @@ pub fn ever(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {
     namesakes.find(|known| has_evidence(naming, &known.topic)).or(Some(last))
 }
 
-/// The topics that our clients cannot use any more, in which we have sent or signed for something. The newest comes first.
+/// The topics that our clients cannot use any more, in which we have sent or signed for something. The newest comes
+/// first.
 pub fn former(naming: &Naming) -> impl Iterator<Item = Arc<KnownTopic>> {
     let global = naming.ledgers.consensus.global();
     let names = naming.names();
@@ -76,7 +77,8 @@ fn last_named(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {
     bound.and_then(|bound| global.topic_of(&bound.owner, &bound.name)).or_else(own).or_else(|| global.topic(name))
 }
 
-/// The name under which a listing shows a topic when it is asked for those with a prefix. `suffix` follows the name there.
+/// The name under which a listing shows a topic when it is asked for those with a prefix. `suffix` follows the name
+/// there.
 pub fn with_prefix(names: &Names<'_>, listed: &NamedTopic, suffix: &str, prefix: &str) -> Option<String> {
     // Without its dot, a prefix does not say that it means an organisation.
     let means_it =

@@ -14,7 +14,8 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
-    /// Records an attempt. The pause grows with each failure up to `pause_max`, but is at least as long as the attempt took.
+    /// Records an attempt. The pause grows with each failure up to `pause_max`, but is at least as long as the attempt
+    /// took.
     pub fn note(&mut self, finished: bool, began: Instant, pause_max: Duration) {
         if finished {
             *self = Retry::default();

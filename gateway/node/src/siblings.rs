@@ -27,7 +27,8 @@ pub fn is_outdated(node: &Node, other: NodeId) -> bool {
     node.links().about(other).is_some_and(|about| !about.rules.know_copies())
 }
 
-/// Says whether `acks=all` waits for copies. That begins when all of the organisation's nodes are upgraded, whatever its partners run.
+/// Says whether `acks=all` waits for copies. That begins when all of the organisation's nodes are upgraded, whatever
+/// its partners run.
 #[derive(Clone)]
 pub struct CopyRule {
     node: Node,

@@ -2,8 +2,8 @@
 
 pub use waybill_types::plural::grouped;
 
-/// Replaces control characters in text from users and other organisations, so that it cannot forge lines or send commands to a
-/// terminal.
+/// Replaces control characters in text from users and other organisations, so that it cannot forge lines or send
+/// commands to a terminal.
 pub fn plain(text: &str) -> String {
     text.chars().map(|character| if is_disruptive(character) { ' ' } else { character }).collect()
 }

@@ -1,4 +1,5 @@
-//! `waybill backup`, `waybill restore` and `waybill recover`. The format and the node's side are in [`waybill_node::backup`].
+//! `waybill backup`, `waybill restore` and `waybill recover`. The format and the node's side are in
+//! [`waybill_node::backup`].
 //!
 //! | module | holds |
 //! |---|---|

@@ -222,7 +222,8 @@ impl Source {
         Ok(pieces.backup_files.note_successor(own.cloned().collect()).await?)
     }
 
-    /// The nodes that the root has admitted after this state, other than `successor`, oldest first. Only partners may know their blocks.
+    /// The nodes that the root has admitted after this state, other than `successor`, oldest first. Only partners may
+    /// know their blocks.
     pub fn later_nodes(&self, root: &Root, successor: Option<NodeId>) -> LaterNodes {
         let parts = self.noted_changes().iter().map(|change| &change.part).chain([root.part()]);
         let mut later = Vec::new();

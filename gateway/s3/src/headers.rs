@@ -115,8 +115,8 @@ pub fn matching(etag: Option<&str>) -> Condition {
     }
 }
 
-/// Evaluates the conditions of a read whose headers have this prefix, in the order of RFC 9110, section 13.2.2. False means
-/// that the client has the file already.
+/// Evaluates the conditions of a read whose headers have this prefix, in the order of RFC 9110, section 13.2.2. False
+/// means that the client has the file already.
 pub fn is_wanted(headers: &HeaderMap, prefix: &str, file: &File) -> S3Result<bool> {
     let etag = file.manifest.etag();
     let modified = time(file.entry.time_ms);

@@ -1,4 +1,5 @@
-//! Everything that a node needs before it can start: its configuration, its keys, its directory and a place in a network.
+//! Everything that a node needs before it can start: its configuration, its keys, its directory and a place in a
+//! network.
 //!
 //! The binary's commands and `waybill-recovery` use this crate. It starts no node.
 //!

@@ -1,10 +1,12 @@
-//! Runs a whole network of the product's own nodes in one thread, under virtual time. One seed is one run, in every process.
+//! Runs a whole network of the product's own nodes in one thread, under virtual time. One seed is one run, in every
+//! process.
 //!
-//! A network is made and changed by the real commands, such as `waybill init`, `join` and `restore`. A small Kafka client writes
-//! and reads. A [`scenario`] tells one story, and a [`Plan`] is a story that a seed has chosen.
+//! A network is made and changed by the real commands, such as `waybill init`, `join` and `restore`. A small Kafka
+//! client writes and reads. A [`scenario`] tells one story, and a [`Plan`] is a story that a seed has chosen.
 //!
 //! # Invariants
-//! - **A run has a process of its own**, because the product has statics, and the simulator replaces functions of the C library.
+//! - **A run has a process of its own**, because the product has statics, and the simulator replaces functions of the C
+//!   library.
 //! - **Nothing runs on another thread.** A run that has started one fails.
 //! - **A panic anywhere ends the run**, also one that the product would contain, unless a scenario has asked for it.
 //!
@@ -19,8 +21,9 @@
 //! | `system` | the machines: clocks, random numbers, threads, disks and sockets |
 //!
 //! # Deliberately absent
-//! Races within a piece of code that does not wait, missing syncs of directories, sled, buckets and databases, webhooks,
-//! identity providers, watched folders, and the habits of real Kafka clients. The stories in `compat-tests` have those.
+//! Races within a piece of code that does not wait, missing syncs of directories, sled, buckets and databases,
+//! webhooks, identity providers, watched folders, and the habits of real Kafka clients. The stories in `compat-tests`
+//! have those.
 
 mod command;
 mod http;

@@ -28,7 +28,8 @@ const LARGE_FILE_EVERY: usize = 8;
 #[derive(Debug)]
 pub struct Plan {
     network: Network,
-    /// Whether acme has founded it with `--hide-members`. In a hub, umbrella then reads nothing, and must learn nothing.
+    /// Whether acme has founded it with `--hide-members`. In a hub, umbrella then reads nothing, and must learn
+    /// nothing.
     hides_members: bool,
     /// Whether each trader has three nodes.
     has_three_nodes: [bool; 2],

@@ -109,7 +109,8 @@ pub fn run(seed: u64, story: impl FnOnce(&mut Sim) + Send + 'static) -> ! {
     }
 }
 
-/// Nodes and commands read settings, proxies and the user's directories from the environment. Even `RUST_LOG` would change the run.
+/// Nodes and commands read settings, proxies and the user's directories from the environment. Even `RUST_LOG` would
+/// change the run.
 #[expect(unsafe_code, reason = "the standard library has no safe way to change the environment")]
 fn forget_environment() {
     let is_ours = |name: &str| ["RUST_BACKTRACE", KEEP].contains(&name);

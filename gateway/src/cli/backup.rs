@@ -54,7 +54,8 @@ pub(super) struct RestoreArguments {
     /// A drill: check that the backup can be restored, and change nothing. The node may be running.
     #[arg(long, conflicts_with = "confirm")]
     check: bool,
-    /// Instead, let a running successor serve partners, and the batches that it has received, although it has not caught up on erasures and revocations.
+    /// Instead, let a running successor serve partners, and the batches that it has received, although it has not
+    /// caught up on erasures and revocations.
     #[arg(long, conflicts_with_all = ["source", "root"])]
     confirm: bool,
     #[command(flatten)]
@@ -69,13 +70,15 @@ pub(super) struct TakeoverArguments {
     /// The organisation's other nodes are lost too: dismiss them all.
     #[arg(long)]
     dismiss_all: bool,
-    /// Do not wait for these organisations. If they have later blocks of what the lost node sequenced alone, they keep those as a branch.
+    /// Do not wait for these organisations. If they have later blocks of what the lost node sequenced alone, they keep
+    /// those as a branch.
     #[arg(long, value_name = "ORG,ORG", value_delimiter = ',')]
     without: Vec<String>,
     /// Skip damaged files in the backup, and lose their content.
     #[arg(long)]
     skip_damaged: bool,
-    /// Go on although hidden members prove changes of the system ledger that no copy has, and take back those that have joined since.
+    /// Go on although hidden members prove changes of the system ledger that no copy has, and take back those that have
+    /// joined since.
     #[arg(long)]
     lose_changes: bool,
     /// How long each step waits for other organisations' nodes.

@@ -31,12 +31,13 @@ pub(super) enum Command {
     Join(init::JoinArguments),
     /// Run a node under systemd, with TLS, logins and a daily backup.
     ///
-    /// It does what `waybill secure` does, moves the node to /etc/waybill and /var/lib/waybill, starts it, and prints a client's
-    /// properties. Run it as root, while the node does not run in a terminal. It can be repeated.
+    /// It does what `waybill secure` does, moves the node to /etc/waybill and /var/lib/waybill, starts it, and prints a
+    /// client's properties. Run it as root, while the node does not run in a terminal. It can be repeated.
     Install(install::Arguments),
     /// Make a node demand TLS and a login, and create its administrator.
     ///
-    /// It changes node.toml, closes the listeners that need no login, and prints a client's properties. It can be repeated.
+    /// It changes node.toml, closes the listeners that need no login, and prints a client's properties. It can be
+    /// repeated.
     Secure(secure::Arguments),
     /// Show who is connected, what is pending, and what to do.
     Status(status::Arguments),
@@ -78,7 +79,8 @@ pub(super) enum Command {
     S3(s3::S3Arguments),
     /// Create a user, or change their password.
     ///
-    /// Users log in with Kafka clients and on the web page. The password is asked for, or read from standard input. It is sent to the node, so use TLS from another machine.
+    /// Users log in with Kafka clients and on the web page. The password is asked for, or read from standard input. It
+    /// is sent to the node, so use TLS from another machine.
     Password(password::Arguments),
     /// Share topics with partners, and list what they share with you.
     Access(access::AccessArguments),
@@ -88,7 +90,8 @@ pub(super) enum Command {
     Partner(partner::Arguments),
     /// Make the node agree with a TOML file, or export one.
     ///
-    /// The file has partners, topics, grants, budgets, feeds, ACLs and quotas. The command can be repeated, deletes no topic, and takes nothing away without --prune.
+    /// The file has partners, topics, grants, budgets, feeds, ACLs and quotas. The command can be repeated, deletes no
+    /// topic, and takes nothing away without --prune.
     Apply(apply::Arguments),
     /// Get an alert when a topic is silent for too long.
     ///
@@ -125,7 +128,8 @@ pub(super) enum Command {
     Config(config::ConfigCommand),
     /// Find records by key, header, text or time.
     ///
-    /// It searches all partitions, says how far it has looked, and fails if a match may be missing. On a lazy topic it signs for nothing without --pull.
+    /// It searches all partitions, says how far it has looked, and fails if a match may be missing. On a lazy topic it
+    /// signs for nothing without --pull.
     Find(find::Arguments),
     /// Export proofs of delivery, and verify them offline.
     #[command(subcommand)]

@@ -47,11 +47,12 @@ pub(super) struct Arguments {
     /// real ones with `waybill password`.
     #[arg(long, value_name = "ORG:NAME:PASSWORD", requires = "secure")]
     user: Vec<String>,
-    /// Send an organisation's events to this URL, signed with the secret in DATA_DIR/ORG/webhook.secret. May be repeated for other
-    /// organisations.
+    /// Send an organisation's events to this URL, signed with the secret in DATA_DIR/ORG/webhook.secret. May be
+    /// repeated for other organisations.
     #[arg(long, value_name = "ORG=URL")]
     webhook: Vec<String>,
-    /// An organisation's own schema registry, for its topics with `waybill.schemas`. May be repeated for other organisations.
+    /// An organisation's own schema registry, for its topics with `waybill.schemas`. May be repeated for other
+    /// organisations.
     #[arg(long, value_name = "ORG=URL")]
     schema_registry: Vec<String>,
     /// The log format. --json means json, and prints the addresses as JSON too.

@@ -105,7 +105,8 @@ pub(super) enum CliError {
     Escaped(Box<CliError>),
 }
 
-/// Why a request to a node has no usable response. Each variant but `Refused` and `InvalidPath` begins with the node's address.
+/// Why a request to a node has no usable response. Each variant but `Refused` and `InvalidPath` begins with the node's
+/// address.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AskError {
     /// The operator has given a name that is not valid in the request's path.

@@ -36,7 +36,8 @@ pub(super) struct Arguments {
     /// Stop expecting anything.
     #[arg(long, groups = ["change", "expectation"])]
     expect_nothing: bool,
-    /// Whether consumers get the header waybill.sender with each record: the organisation that the ledger names as its sender.
+    /// Whether consumers get the header waybill.sender with each record: the organisation that the ledger names as its
+    /// sender.
     #[arg(long, value_name = "BOOL", group = "change")]
     sender_header: Option<bool>,
     #[command(flatten)]

@@ -31,7 +31,8 @@ pub(super) enum ForkCommand {
     Verify {
         /// The proof.
         file: PathBuf,
-        /// The network's genesis file. It is the only thing trusted, so use your own copy. By default, that of your node.
+        /// The network's genesis file. It is the only thing trusted, so use your own copy. By default, that of your
+        /// node.
         #[arg(long, value_name = "FILE", conflicts_with = "dir")]
         genesis: Option<PathBuf>,
         #[command(flatten)]

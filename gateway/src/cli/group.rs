@@ -71,8 +71,8 @@ struct ResetArguments {
     /// Only in this partition.
     #[arg(long, value_name = "INDEX", conflicts_with = "all_topics", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// earliest, latest, an offset, or a time such as 2027-01-31T12:00Z. An offset that does not exist becomes the nearest
-    /// that does.
+    /// earliest, latest, an offset, or a time such as 2027-01-31T12:00Z. An offset that does not exist becomes the
+    /// nearest that does.
     #[arg(long, value_name = "POSITION")]
     to: Position,
     /// Save the new offsets.

@@ -40,7 +40,8 @@ pub(super) struct InitArguments {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct JoinArguments {
-    /// The code from `waybill invite`. `-` reads it, or a whole mail that has it, from standard input, where other users of the machine do not see it.
+    /// The code from `waybill invite`. `-` reads it, or a whole mail that has it, from standard input, where other
+    /// users of the machine do not see it.
     #[arg(required = true)]
     code: Vec<String>,
     /// The directory for the root, the node's keys, its configuration and its data.
@@ -48,7 +49,8 @@ pub(super) struct JoinArguments {
     dir: PathBuf,
     #[command(flatten)]
     listening: Listening,
-    /// For a further node of your organisation: the name under which your clients reach it. By default that in --address.
+    /// For a further node of your organisation: the name under which your clients reach it. By default that in
+    /// --address.
     #[arg(long, value_name = "NAME", value_parser = client_host)]
     host: Option<String>,
     /// Do not have the inviter try --address first, because the port is opened later.

@@ -23,7 +23,8 @@ pub(super) struct Arguments {
     /// Take no backups, and end those that an earlier run has set up.
     #[arg(long, conflicts_with = "backup")]
     no_backup: bool,
-    /// For a further node on this machine: its service is waybill-node@NAME, with /etc/waybill-NAME and /var/lib/waybill-NAME.
+    /// For a further node on this machine: its service is waybill-node@NAME, with /etc/waybill-NAME and
+    /// /var/lib/waybill-NAME.
     #[arg(long, value_parser = service_name)]
     name: Option<String>,
     #[command(flatten)]

@@ -19,7 +19,8 @@ pub(super) enum KeysCommand {
     Encrypt {
         #[command(flatten)]
         place: Place,
-        /// The command that prints the secret. It becomes the configuration's key.command. By default, the one that is set.
+        /// The command that prints the secret. It becomes the configuration's key.command. By default, the one that is
+        /// set.
         #[arg(long, value_name = "COMMAND")]
         command: Option<String>,
     },
@@ -29,8 +30,8 @@ pub(super) enum KeysCommand {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Place {
-    /// A node.toml or connector.toml, or its directory, for all keys that it names. Or a directory of keys, a root's directory, or
-    /// one file. By default, this machine's node.
+    /// A node.toml or connector.toml, or its directory, for all keys that it names. Or a directory of keys, a root's
+    /// directory, or one file. By default, this machine's node.
     #[arg(value_name = "PATH", conflicts_with = "dir")]
     path: Option<PathBuf>,
     #[command(flatten)]

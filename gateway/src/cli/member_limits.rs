@@ -12,7 +12,8 @@ pub(super) struct Arguments {
     member: Option<String>,
     /// partitions, system-bytes or ledger-bytes.
     measure: Option<String>,
-    /// What this organisation allows: a number, a size such as 500GB, or `default`. What most of the core allows is in force.
+    /// What this organisation allows: a number, a size such as 500GB, or `default`. What most of the core allows is in
+    /// force.
     amount: Option<String>,
     #[command(flatten)]
     node: NodeArguments,

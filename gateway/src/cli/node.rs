@@ -26,7 +26,8 @@ use waybill_types::{NodeEntry, NodeId, OrgId};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RunArguments {
-    /// Its configuration file. `waybill config example` prints one with every setting. By default, the one in its directory.
+    /// Its configuration file. `waybill config example` prints one with every setting. By default, the one in its
+    /// directory.
     #[arg(long, value_name = "FILE", conflicts_with = "dir")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -54,14 +55,15 @@ pub(super) struct InitArguments {
     /// The directory for the keys.
     #[arg(long, value_name = "DIR", default_value = "keys")]
     keys: PathBuf,
-    /// The one address at which other nodes reach this one and pull its payloads. With internal:HOST:PORT, only those of its own
-    /// organisation do. A node without any address only dials out.
+    /// The one address at which other nodes reach this one and pull its payloads. With internal:HOST:PORT, only those
+    /// of its own organisation do. A node without any address only dials out.
     #[arg(long, value_name = "HOST:PORT", value_parser = node_address, conflicts_with_all = ["peer_address", "connector_address"])]
     address: Option<String>,
     /// Instead of --address: the address at which other nodes reach this one.
     #[arg(long, value_name = "HOST:PORT", value_parser = node_address)]
     peer_address: Option<String>,
-    /// With --peer-address: the address from which other organisations pull this node's payloads. A node without one is a witness.
+    /// With --peer-address: the address from which other organisations pull this node's payloads. A node without one is
+    /// a witness.
     #[arg(long, value_name = "HOST:PORT", value_parser = node_address, requires = "peer_address")]
     connector_address: Option<String>,
     /// Replace the TLS key of a node that already has keys. The node then needs the new certificate at once.

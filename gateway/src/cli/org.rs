@@ -31,7 +31,8 @@ pub(super) enum OrgCommand {
         #[arg(short, long, value_name = "FILE", default_value = "tls.crt.der")]
         output: PathBuf,
     },
-    /// State your organisation's legal name, address and register number for receipts, or list everybody's with their roots' fingerprints.
+    /// State your organisation's legal name, address and register number for receipts, or list everybody's with their
+    /// roots' fingerprints.
     Card(card::Arguments),
     /// Remove a node from the organisation, because it was replaced or lost with its keys.
     Dismiss {

@@ -26,9 +26,11 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum PartnerSubcommand {
-    /// Show who is accepted, which grants wait for an answer, and how much of its budget each partner uses at this node.
+    /// Show who is accepted, which grants wait for an answer, and how much of its budget each partner uses at this
+    /// node.
     List,
-    /// Show one partner: its card, when it was last seen, topics in both directions, what waits for whom, and what it can see of you.
+    /// Show one partner: its card, when it was last seen, topics in both directions, what waits for whom, and what it
+    /// can see of you.
     Show {
         /// The organisation.
         #[arg(value_parser = super::node::organisation)]

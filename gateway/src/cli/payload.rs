@@ -16,13 +16,15 @@ pub(super) enum PayloadCommand {
     /// Erase records everywhere: those that this organisation sent, or batches of a topic that it owns. Consumers skip
     /// them from then on. After its own or the partner's removal, erase this organisation's copies alone.
     Erase(Box<EraseArguments>),
-    /// List the batches that this organisation has sent or received, and lost, or give them up so that consumers skip them.
+    /// List the batches that this organisation has sent or received, and lost, or give them up so that consumers skip
+    /// them.
     Lost(LostArguments),
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct LostArguments {
-    /// Give up the lost batches of a topic. Your own are erased, so a backup that turns up later cannot bring them back.
+    /// Give up the lost batches of a topic. Your own are erased, so a backup that turns up later cannot bring them
+    /// back.
     #[arg(long, requires = "topic")]
     skip: bool,
     /// The topic, for --skip.

@@ -68,10 +68,12 @@ pub(super) struct ExportArguments {
     /// Show only the deliveries to this organisation, and leave out those to other readers.
     #[arg(long, value_name = "ORG", conflicts_with = "format", value_parser = super::node::organisation)]
     receiver: Option<OrgId>,
-    /// Include the records, with the proof that they are what was sent. This asks --bootstrap-server, as a user who may read them.
+    /// Include the records, with the proof that they are what was sent. This asks --bootstrap-server, as a user who may
+    /// read them.
     #[arg(long, group = "content", conflicts_with = "format", default_value_if("html", "true", "true"))]
     with_content: bool,
-    /// Write a certificate: one HTML page with the receipt and its records, which anybody can read and check. Implies --with-content.
+    /// Write a certificate: one HTML page with the receipt and its records, which anybody can read and check. Implies
+    /// --with-content.
     #[arg(long, group = "content", conflicts_with = "format")]
     html: bool,
     /// Also include the other records of their batches. A batch can only be proved whole.
@@ -99,7 +101,8 @@ pub(super) struct VerifyArguments {
     /// Also say whether this is the file that was sent, and fail if it is not.
     #[arg(long = "file", value_name = "FILE")]
     sent: Option<PathBuf>,
-    /// Fail unless this organisation has signed, and only with keys that go back to the root with this fingerprint. Can be repeated.
+    /// Fail unless this organisation has signed, and only with keys that go back to the root with this fingerprint. Can
+    /// be repeated.
     #[arg(long, value_name = "ORG=FINGERPRINT", value_parser = required_root)]
     require_root: Vec<(OrgId, Fingerprint)>,
 }

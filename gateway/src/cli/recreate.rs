@@ -18,7 +18,8 @@ use waybill_types::{Codec, LedgerId, OrgId, Takeover, hex};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// The file with the step, which is passed on until enough roots have signed. If it does not exist, the node is asked for one.
+    /// The file with the step, which is passed on until enough roots have signed. If it does not exist, the node is
+    /// asked for one.
     file: PathBuf,
     /// The directory of the root that signs. Without it, the command only shows the step.
     #[arg(long, value_name = "DIR")]

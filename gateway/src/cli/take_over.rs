@@ -29,7 +29,8 @@ pub(super) struct Arguments {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct GapArgument {
-    /// Skip this many offsets instead of two billion. That is safe only if no partition took so many records after its newest copy.
+    /// Skip this many offsets instead of two billion. That is safe only if no partition took so many records after its
+    /// newest copy.
     #[arg(long, value_name = "OFFSETS", value_parser = clap::value_parser!(u32).range(1..=i64::from(GAP)))]
     pub gap: Option<u32>,
 }

@@ -233,8 +233,8 @@ impl Hosts {
         self.own(organisation) && !self.without.iter().any(|name| name == organisation)
     }
 
-    /// Locks a file for each node that this process runs. A second process must fail here, before it replaces the first one's
-    /// `ports.json` and `dev.json`.
+    /// Locks a file for each node that this process runs. A second process must fail here, before it replaces the first
+    /// one's `ports.json` and `dev.json`.
     fn claim(&self, data_dir: &Path) -> Result<Vec<FileLock>, DevError> {
         let claim = |org: &'static str| {
             let path = data_dir.join(format!("{org}.lock"));

@@ -6,8 +6,8 @@
 //! permissions. [`http`] tests the HTTP port, the web page and the command line's client.
 //!
 //! # Where each trap is tested
-//! These are pitfalls for any Kafka-compatible broker. `unit` is the crates below `gateway`, `ledger` is `ledger/src`, `clients` is
-//! `compat-tests/tests/clients`, the rest is here.
+//! These are pitfalls for any Kafka-compatible broker. `unit` is the crates below `gateway`, `ledger` is `ledger/src`,
+//! `clients` is `compat-tests/tests/clients`, the rest is here.
 //!
 //! | trap | test |
 //! |---|---|

@@ -191,7 +191,8 @@ pub fn described(client: &mut Client, name: &str) -> MetadataResponseTopic {
     client.ask(12, &metadata_request(name).with_allow_auto_topic_creation(false)).topics[0].clone()
 }
 
-/// What one organisation has created reaches the others a moment later. A partition has no leader epoch until a node serves it.
+/// What one organisation has created reaches the others a moment later. A partition has no leader epoch until a node
+/// serves it.
 pub fn wait_until_known(client: &mut Client, name: &str) {
     eventually(name, || {
         let topic = described(client, name);

@@ -48,8 +48,8 @@ fn what_a_topic_does_not_keep_goes_everywhere() {
     std::fs::remove_dir_all(&dir).expect("its files are ours");
 }
 
-/// The live bytes in a store, measured on a copy of its segments because its node has the store open. `None` if the node
-/// has deleted a segment meanwhile.
+/// The live bytes in a store, measured on a copy of its segments because its node has the store open. `None` if the
+/// node has deleted a segment meanwhile.
 fn used_bytes(store: &Path) -> Option<u64> {
     let copy = tempfile::tempdir().expect("a directory");
     for file in std::fs::read_dir(store).expect("the store's files").flatten() {

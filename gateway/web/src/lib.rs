@@ -7,8 +7,8 @@
 //! ```
 //!
 //! # Invariants
-//! - Values reach HTML only through `maud`, which escapes them. The content security policy allows no inline script or style,
-//!   except the checker's own.
+//! - Values reach HTML only through `maud`, which escapes them. The content security policy allows no inline script or
+//!   style, except the checker's own.
 //! - Pages find topics and groups only through a [`Viewer`], which asks the gate that Kafka requests pass.
 //! - GET changes nothing but to finish a sign-in, and to pull the batches of a lazy topic once the user has agreed.
 //! - No list on a page is unbounded.

@@ -44,7 +44,8 @@ pub(crate) struct SecureDoor {
     pub flow: Option<Flow>,
     /// The session cookie's name. It includes the node's id, because browsers share cookies among all ports of a host.
     pub cookie: String,
-    /// Set once the organisation's ledger has caught up after the start. Before that, users and ACLs may be out of date.
+    /// Set once the organisation's ledger has caught up after the start. Before that, users and ACLs may be out of
+    /// date.
     pub loaded: OnceCell<()>,
 }
 

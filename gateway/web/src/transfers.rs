@@ -97,7 +97,8 @@ async fn open(site: &Site, viewer: &Viewer, form: &Fields) -> Result<(FileTopic,
     Ok((topic, site.transfers.clone().try_acquire_owned().map_err(busy)?))
 }
 
-/// A `Content-Disposition` (RFC 6266) with the last part of a name. Characters that could disguise its extension are replaced.
+/// A `Content-Disposition` (RFC 6266) with the last part of a name. Characters that could disguise its extension are
+/// replaced.
 fn attachment(name: &str) -> String {
     let leaf = plain(name.rsplit(['/', '\\']).find(|part| !part.trim_matches('.').is_empty()).unwrap_or("file"));
     let ascii = leaf.replace(|it: char| !it.is_ascii_alphanumeric() && !".-".contains(it), "_");

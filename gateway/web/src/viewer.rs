@@ -80,7 +80,8 @@ impl Viewer {
         })
     }
 
-    /// The topics that clients can no longer use, in which the organisation has sent or signed for something. The newest comes first.
+    /// The topics that clients can no longer use, in which the organisation has sent or signed for something. The
+    /// newest comes first.
     pub fn former_topics(&self) -> impl Iterator<Item = EvidenceTopic> {
         let sees = |id| self.user.as_ref().is_none_or(|user| user.session.may_see_known(id));
         let visible = lookup::former(&self.naming).filter(move |known| sees(known.topic.id));

@@ -16,8 +16,8 @@ pub(crate) const BAD_SIGNATURE: &str = "the actor's signature does not verify";
 pub struct SignedLeaf {
     /// The leaf, which holds the ledger entry and its outcome.
     pub leaf: Leaf,
-    /// The envelope's signature, and the path from the ledger entry to the envelope's root. `None` for the first block's
-    /// configuration, which is unsigned: the cluster id commits to it.
+    /// The envelope's signature, and the path from the ledger entry to the envelope's root. `None` for the first
+    /// block's configuration, which is unsigned: the cluster id commits to it.
     pub signed: Option<(Signature, Vec<Digest>)>,
 }
 codec_struct!(SignedLeaf { leaf, signed });

@@ -25,8 +25,8 @@ pub(crate) enum About {
 }
 
 impl<'a> Report<'a> {
-    /// What a leaf by `actor` reports. Returns `None` for sends, rewrites, drops and the ends of transactions, which are
-    /// handled separately.
+    /// What a leaf by `actor` reports. Returns `None` for sends, rewrites, drops and the ends of transactions, which
+    /// are handled separately.
     pub fn of(leaf: &'a Leaf, actor: &'a OrgId) -> Option<Self> {
         use About::{Batch, Offsets};
         if leaf.outcome != Outcome::Recorded {

@@ -19,7 +19,8 @@ use waybill_types::{
     NetworkId, NodeId, Outcome, Rules, Signature,
 };
 
-/// A ledger (`0`: a topic's, `1`: the system's, `2`: a topic's by the newest rules), then blocks of one envelope each, see [`Ledger::block`].
+/// A ledger (`0`: a topic's, `1`: the system's, `2`: a topic's by the newest rules), then blocks of one envelope each,
+/// see [`Ledger::block`].
 pub(super) const EXECUTE: Target =
     Target { name: "ledger_execute", run: run_execute, seeds: execute_seeds, memory_bytes: DATABASE_MEMORY_BYTES };
 

@@ -11,8 +11,8 @@ use waybill_storage::archive::Archive;
 use waybill_types::fuzzing::{Choices, Target, canonical};
 use waybill_types::{Codec, LedgerId, Outcome};
 
-/// `0` and an encoded answer; or `1` and commands, each behind its length, for a ledger that knows the story's topic; or `2`
-/// and commands for one where that topic is for its parties.
+/// `0` and an encoded answer; or `1` and commands, each behind its length, for a ledger that knows the story's topic;
+/// or `2` and commands for one where that topic is for its parties.
 pub(super) const COMMANDS: Target = Target {
     name: "ledger_global_commands",
     run: run_commands,

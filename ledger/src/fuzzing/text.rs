@@ -15,9 +15,9 @@ use waybill_types::digest::Hasher;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::{Checkpoint, Codec, Offset};
 
-/// A receipt. Where the first byte is `1`, the digest in its last line is put right; where it is `2`, a bundle's checksums are;
-/// where it is `3`, the bundle's frames are read as those of a fork, and where it is `4`, as those of format 3. After `5` comes a manifest,
-/// and after `6` a file as it arrives by mail.
+/// A receipt. Where the first byte is `1`, the digest in its last line is put right; where it is `2`, a bundle's
+/// checksums are; where it is `3`, the bundle's frames are read as those of a fork, and where it is `4`, as those of
+/// format 3. After `5` comes a manifest, and after `6` a file as it arrives by mail.
 pub(super) const RECEIPT: Target =
     Target { name: "ledger_receipt", run: run_receipt, seeds: receipt_seeds, memory_bytes: (1 << 20, 256) };
 

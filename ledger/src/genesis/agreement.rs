@@ -154,7 +154,8 @@ impl Agreement {
         }
     }
 
-    /// Reads a genesis file with its signatures and changes. A signature of the genesis that does not verify counts as missing.
+    /// Reads a genesis file with its signatures and changes. A signature of the genesis that does not verify counts as
+    /// missing.
     pub fn load(path: &Path) -> Result<Self, GenesisError> {
         Self::parse_named(&read(path)?, &path.display().to_string())
     }
@@ -290,7 +291,8 @@ impl Agreement {
     }
 
     /// Adopts the changes that the network has recorded. Our own changes that the network lacks are kept after those if
-    /// they are still valid. The others are returned, and must be made again. A removed organisation's view stays as it is.
+    /// they are still valid. The others are returned, and must be made again. A removed organisation's view stays as it
+    /// is.
     pub fn catch_up(&mut self, known: &[NetworkChange]) -> Result<Vec<NetworkChange>, GenesisError> {
         if self.roster.is_alone() {
             return Ok(Vec::new());

@@ -60,7 +60,8 @@ pub struct Headers {
 }
 codec_struct!(Headers { ledger, headers, certificate });
 
-/// Proves the vote or takeover that ended an epoch at the last stored header, for nodes that do not have the block containing it.
+/// Proves the vote or takeover that ended an epoch at the last stored header, for nodes that do not have the block
+/// containing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Succession {
     /// The parties-only ledger whose epoch has ended.

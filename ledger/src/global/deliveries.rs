@@ -496,8 +496,8 @@ impl GlobalLedger {
         self.last_of(ledger, Track { level: Level::Received, org, by: None })
     }
 
-    /// The highest offset that an organisation has signed for, or that a sender has served at its request. A reader cannot keep this
-    /// low by withholding receipts.
+    /// The highest offset that an organisation has signed for, or that a sender has served at its request. A reader
+    /// cannot keep this low by withholding receipts.
     pub fn last_obtained(&self, ledger: LedgerId, org: &OrgId) -> Result<Option<Offset>, StoreError> {
         let system = self.system();
         system.roster().organisations_ever().try_fold(self.last_received(ledger, org)?, |last, sender| {

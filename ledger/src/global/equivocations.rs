@@ -27,8 +27,8 @@ pub struct RecordedEquivocation {
 }
 codec_struct!(RecordedEquivocation { ledger, leaf_index, height, time_ms, reporter, accused, proof });
 
-/// Indexes a leaf if it is a proof that the state machine accepted. `membership` gives the replicas of the proof's epoch, if
-/// known.
+/// Indexes a leaf if it is a proof that the state machine accepted. `membership` gives the replicas of the proof's
+/// epoch, if known.
 pub(super) fn stage_equivocation<'m>(
     stage: &mut Stage<'_>,
     ledger: LedgerId,

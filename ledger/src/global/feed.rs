@@ -117,7 +117,8 @@ impl GlobalLedger {
             return;
         }
         let mut stage = Stage::new(&self.archive);
-        // A home still lists a published topic that the system ledger has deleted, and must not make it look private again.
+        // A home still lists a published topic that the system ledger has deleted, and must not make it look private
+        // again.
         let system = memory.newest().clone();
         let before = memory.home.clone();
         for topic in home.topics_since(&before).filter(|topic| !system.is_deleted(topic.id)) {

@@ -181,7 +181,8 @@ impl GlobalLedger {
         Ok(())
     }
 
-    /// The ledgers of the topics that were deleted after an earlier state of the system ledger, or of all deleted topics.
+    /// The ledgers of the topics that were deleted after an earlier state of the system ledger, or of all deleted
+    /// topics.
     pub fn deleted_ledgers(&self, since: Option<&SystemState>) -> Vec<LedgerId> {
         let topics = self.system().deleted_since(since).into_iter().filter_map(|id| self.topic_by_id(id));
         topics.flat_map(|known| known.topic.ledgers().collect::<Vec<_>>()).collect()

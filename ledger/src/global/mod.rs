@@ -91,7 +91,8 @@ use waybill_types::{
     Block, Certificate, Codec, DecodeError, Epoch, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Rules,
 };
 
-/// Called with the directory after each block of the system ledger and each change of the home, and after each reconfiguration of a ledger.
+/// Called with the directory after each block of the system ledger and each change of the home, and after each
+/// reconfiguration of a ledger.
 pub type Watcher = Box<dyn Fn(&Arc<SystemState>, Option<&[LedgerId]>) + Send + Sync>;
 
 /// Why the global ledger cannot continue. Never caused by a bad command.

@@ -79,7 +79,8 @@ impl GlobalLedger {
 
     /// Walks a ledger's batches within these offsets, and describes them as a replica would.
     ///
-    /// The indices have no markers, and do not say in which block a batch is, whether it is quarantined, or where its transaction began.
+    /// The indices have no markers, and do not say in which block a batch is, whether it is quarantined, or where its
+    /// transaction began.
     pub fn pages(&self, ledger: LedgerId, offsets: impl RangeBounds<Offset>) -> Pages<'_, Arc<BatchEntry>, StoreError> {
         Pages::new(offsets, move |from, count| self.entries(ledger, from, count))
     }
@@ -118,7 +119,8 @@ impl GlobalLedger {
         Ok(entries)
     }
 
-    /// Lets an organisation read its own copy of a batch that it has sent or signed for. The caller must rule out an erasure.
+    /// Lets an organisation read its own copy of a batch that it has sent or signed for. The caller must rule out an
+    /// erasure.
     pub fn authorise_own_copy(&self, org: &OrgId, entry: &Arc<BatchEntry>) -> Result<Option<ReadPermit>, StoreError> {
         let is_own =
             entry.sender == *org || self.has_received(entry.ledger, org, entry.base_offset..=entry.last_offset())?;

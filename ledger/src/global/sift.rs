@@ -114,7 +114,8 @@ impl Sift<'_> {
         Ok(nearest.is_some_and(|(_, end)| end >= first))
     }
 
-    /// Keeps the envelopes that have evidence about our own batches, and drops the ends of others' transactions from the index.
+    /// Keeps the envelopes that have evidence about our own batches, and drops the ends of others' transactions from
+    /// the index.
     fn envelopes(&self) -> Result<(), StoreError> {
         if !self.is_own(0, Offset::MAX)? && self.global.archive.scan(&txn_ends_prefix(self.ledger)).next().is_none() {
             return Ok(());

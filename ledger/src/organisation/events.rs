@@ -14,7 +14,8 @@ pub struct Event {
     pub kind: String,
     /// When it happened, in milliseconds since 1970.
     pub time_ms: u64,
-    /// What the organisation's clients call the topic; a prefix if it ends in `*`. Empty if the event is about no topic.
+    /// What the organisation's clients call the topic; a prefix if it ends in `*`. Empty if the event is about no
+    /// topic.
     pub topic: String,
     /// The topic as `owner.topic`, which always refers to the same owner and name.
     pub full_name: String,

@@ -435,8 +435,8 @@ impl Partition {
         self.shared.overlay.read().bytes()
     }
 
-    /// Whether enough has accumulated for a flush: at least [`FLUSH_BYTES`], and at least the size of the state machine's
-    /// state, which every flush rewrites. The system ledger has [a further limit](SYSTEM_FLUSH_BLOCKS).
+    /// Whether enough has accumulated for a flush: at least [`FLUSH_BYTES`], and at least the size of the state
+    /// machine's state, which every flush rewrites. The system ledger has [a further limit](SYSTEM_FLUSH_BLOCKS).
     pub fn should_flush(&self) -> bool {
         self.overlay_bytes() >= self.flushed_state_bytes.max(FLUSH_BYTES)
             || self.shared.ledger == LedgerId::SYSTEM && self.stable_height >= self.flushed_height + SYSTEM_FLUSH_BLOCKS

@@ -554,8 +554,8 @@ impl Reader {
         Ok(certificate.filter(|certificate| certificate.checkpoint.height == last))
     }
 
-    /// The leaf that started an epoch: the deciding vote in the last block of the previous epoch, or a takeover in one of the next
-    /// blocks. `None` for the first epoch, or one that has not started.
+    /// The leaf that started an epoch: the deciding vote in the last block of the previous epoch, or a takeover in one
+    /// of the next blocks. `None` for the first epoch, or one that has not started.
     pub fn leaf_of_epoch(&self, epoch: Epoch) -> Result<Option<u64>, ReadError> {
         let base = self.shared.terms.read().of(epoch).map(|term| term.base).filter(|base| *base > 0);
         let begins_it = |leaf: &Leaf| Term::begun_by(leaf).is_some_and(|term| term.membership.epoch == epoch);

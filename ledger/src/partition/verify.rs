@@ -134,8 +134,8 @@ fn check_certificate<'c>(
 /// Bodies are checked against the headers, ledger entries and outcomes against the tree, and times and offsets against
 /// the bodies. The state machine is not run: the quorum vouches for the outcomes.
 ///
-/// `membership` is that of the blocks' epoch. Only the last block may end the epoch. A takeover is refused, since it needs
-/// a [`Scrutiny`](crate::scrutiny::Scrutiny) to know the root.
+/// `membership` is that of the blocks' epoch. Only the last block may end the epoch. A takeover is refused, since it
+/// needs a [`Scrutiny`](crate::scrutiny::Scrutiny) to know the root.
 pub fn verify_range(
     tip: &Tip,
     blocks: &[Block],
@@ -268,8 +268,8 @@ impl Execution for Recorded<'_> {
     }
 }
 
-/// Whether this outcome is possible for the ledger entry: batches and markers get the next offset, and nothing else gets
-/// one.
+/// Whether this outcome is possible for the ledger entry: batches and markers get the next offset, and nothing else
+/// gets one.
 fn may_become(place: &Place, entry: &LedgerEntry, outcome: Outcome) -> bool {
     match (entry, outcome) {
         (_, Outcome::Appended { base_offset }) => base_offset == place.next_offset && entry.offset_count() > 0,

@@ -139,7 +139,8 @@ pub fn rooted() -> Genesis {
     Genesis { name: "roots".into(), rules: "0.3".parse().unwrap(), ..genesis }
 }
 
-/// A first change, which gives an organisation these nodes and this root. Each signer is an organisation and the name of a root.
+/// A first change, which gives an organisation these nodes and this root. Each signer is an organisation and the name
+/// of a root.
 pub(crate) fn change(
     genesis: &Genesis,
     nodes: &[Member],

@@ -13,15 +13,17 @@
 //! # The chain of trust
 //! Genesis -> system ledger's certificate -> topic's creation -> partition's replicas and first body -> cluster ->
 //! (certificate -> the next epoch's replicas ->) partition's certificate -> leaf -> envelope's signature by the actor's
-//! own key. Each key must also lead back to its organisation's root ([`keyring`](crate::keyring)), whatever the ledgers say.
-//! A `Receive` with a root counts only with a path from the batch to it, so the content rests on the keys of sender and receiver alone.
-//! Checksums only distinguish a damaged file from a forged one. A verified receipt yields a [`Story`].
+//! own key. Each key must also lead back to its organisation's root ([`keyring`](crate::keyring)), whatever the ledgers
+//! say. A `Receive` with a root counts only with a path from the batch to it, so the content rests on the keys of
+//! sender and receiver alone. Checksums only distinguish a damaged file from a forged one. A verified receipt yields a
+//! [`Story`].
 //!
 //! # When a receipt changes
 //! Exporting twice gives the same bytes as long as the evidence is the same. New evidence for an offset adds an entry,
 //! and the receipt then uses the first checkpoint that covers it. For each organisation and level, the earliest
-//! evidence is the one shown, except for `rechecked`. If a node has cut its ledger after the newest entry, the receipt uses the cut's
-//! checkpoint. A receipt also changes when its evidence is first countersigned, and when the root of one of its signers certifies a new key.
+//! evidence is the one shown, except for `rechecked`. If a node has cut its ledger after the newest entry, the receipt
+//! uses the cut's checkpoint. A receipt also changes when its evidence is first countersigned, and when the root of one
+//! of its signers certifies a new key.
 
 mod arrived;
 mod bundle;

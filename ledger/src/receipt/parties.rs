@@ -89,7 +89,8 @@ pub struct RequiredRoots {
 }
 
 impl RequiredRoots {
-    /// Fails if the genesis names one of these roots without that root's signature, since anybody can write such a file.
+    /// Fails if the genesis names one of these roots without that root's signature, since anybody can write such a
+    /// file.
     pub fn new(required: &[(OrgId, Fingerprint)], genesis: &Agreement) -> Result<Self, VerifyError> {
         let mut wanted = BTreeMap::<_, (Vec<_>, _)>::new();
         let unsigned = genesis.missing();
@@ -105,7 +106,8 @@ impl RequiredRoots {
         Ok(RequiredRoots { wanted })
     }
 
-    /// Passes the stories on as each is checked. After the last, it fails if one of the organisations has signed nothing.
+    /// Passes the stories on as each is checked. After the last, it fails if one of the organisations has signed
+    /// nothing.
     pub fn checking(
         self,
         mut stories: impl Iterator<Item = Result<Story, VerifyError>>,

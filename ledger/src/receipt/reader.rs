@@ -53,7 +53,8 @@ impl Deliveries for Reader {
 }
 
 impl Reader {
-    /// Whether a `Receive` signs for the content of its offsets, as far as the rules demand that. `None` if the ledger is cut there.
+    /// Whether a `Receive` signs for the content of its offsets, as far as the rules demand that. `None` if the ledger
+    /// is cut there.
     pub fn signs_for_content(&self, receive: &Receive) -> Result<Option<bool>, ReadError> {
         let Receive { first, last, batches, .. } = *receive;
         let has = |offset| Ok::<_, ReadError>(self.entry_at(offset)?.filter(|entry| entry.base_offset <= offset));

@@ -35,7 +35,8 @@ pub(super) fn prove(
     Ok(inclusion.filter(|inclusion| inclusion.batches.len() == wanted.len()))
 }
 
-/// Checks that every root among these stories' events includes the story's batch, and notes in each event what it signs for.
+/// Checks that every root among these stories' events includes the story's batch, and notes in each event what it signs
+/// for.
 pub(super) fn check(stories: &mut [Story], inclusions: &[Inclusion]) -> Result<(), VerifyError> {
     let wanted = roots_in(stories)?;
     if inclusions.len() > wanted.len() {

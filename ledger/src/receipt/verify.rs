@@ -288,7 +288,8 @@ pub(super) struct Trusted {
 }
 
 impl Trusted {
-    /// The system ledger in its first epoch. The verifier's own changes must come first, so that a file cannot leave them out.
+    /// The system ledger in its first epoch. The verifier's own changes must come first, so that a file cannot leave
+    /// them out.
     pub(super) fn system<'a>(genesis: &Genesis, changes: impl Iterator<Item = &'a NetworkChange>) -> Self {
         let mut keyring = Keyring::new(&genesis.founding());
         changes.for_each(|change| keyring.learn(change));
@@ -330,8 +331,8 @@ impl Trusted {
         invalid.map_or(Ok(()), |each| Err(evidence_error("the countersignature of", &each.org, BAD_COUNTERSIGNATURE)))
     }
 
-    /// Checks the receiver's request in a `Retrieve`, if it has one. The state machine checked it too, but relying on that
-    /// would mean trusting the replicas.
+    /// Checks the receiver's request in a `Retrieve`, if it has one. The state machine checked it too, but relying on
+    /// that would mean trusting the replicas.
     pub(super) fn check_request(&self, leaf: &Leaf, actor: &Member) -> Result<(), &'static str> {
         let LedgerEntry::Retrieve(retrieve) = &leaf.entry else { return Ok(()) };
         let Some(signed) = retrieve.signed_request(self.network, self.ledger, actor.node) else { return Ok(()) };

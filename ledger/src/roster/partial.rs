@@ -43,7 +43,8 @@ impl Roster {
         if let Extent::SeenBy(member) = &self.extent { Some(member) } else { None }
     }
 
-    /// Whether `other` has a change that this roster should have, and lacks. For a hidden member, only its own and the core's count.
+    /// Whether `other` has a change that this roster should have, and lacks. For a hidden member, only its own and the
+    /// core's count.
     pub fn is_behind(&self, other: &Roster) -> bool {
         let Some(member) = self.viewer() else { return self.revision < other.revision };
         self.generations.len() < other.generations.len()

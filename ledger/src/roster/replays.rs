@@ -10,8 +10,8 @@ use super::{ChangeError, Roster};
 use waybill_types::{NetworkChange, NodeId, OrganisationNodes, Rules};
 
 impl Roster {
-    /// Like [`change_to`](Self::change_to), but names the role if the change could otherwise be taken for a replay. The network
-    /// must follow at least these rules.
+    /// Like [`change_to`](Self::change_to), but names the role if the change could otherwise be taken for a replay. The
+    /// network must follow at least these rules.
     pub fn change_under(&self, rules: Rules, part: OrganisationNodes) -> NetworkChange {
         let knows_roles = rules.know_members() || !self.roles.is_empty();
         let role = self.role(&part.org.id);

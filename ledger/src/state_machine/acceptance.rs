@@ -133,7 +133,8 @@ impl SystemState {
         self.renew_grants(receiver, owner);
     }
 
-    /// Records the responses that an organisation's change implies. Called before the change, in blocks under rules 0.4.
+    /// Records the responses that an organisation's change implies. Called before the change, in blocks under rules
+    /// 0.4.
     pub(super) fn imply_responses(&mut self, org: &OrgId, change: &SystemChange) {
         self.begin_acceptance();
         let (owners, response): (BTreeSet<&OrgId>, _) = match change {

@@ -374,9 +374,9 @@ impl StateMachine {
         Some(state_machine)
     }
 
-    /// Applies the start of an epoch, or an admission. New nodes get the rights of their organisation, and removed nodes lose theirs. On
-    /// the system ledger only the rules change here: its origins come from its own state, which other nodes also
-    /// compute from its blocks.
+    /// Applies the start of an epoch, or an admission. New nodes get the rights of their organisation, and removed
+    /// nodes lose theirs. On the system ledger only the rules change here: its origins come from its own state, which
+    /// other nodes also compute from its blocks.
     fn admit(&mut self) {
         let rules = self.rules();
         self.submitters = Arc::new(self.epochs.submitters(&self.config().origins));

@@ -15,7 +15,8 @@ use waybill_types::network::Role;
 use waybill_types::{LedgerId, Member, Membership, NodeId, OrgId};
 
 impl SystemState {
-    /// The organisations that get a topic's seats unless its owner names others: the core, the owner, and the voters among its parties.
+    /// The organisations that get a topic's seats unless its owner names others: the core, the owner, and the voters
+    /// among its parties.
     pub fn orderers<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = &'a OrgId> {
         let roster = self.roster();
         let mut seen = BTreeSet::new();

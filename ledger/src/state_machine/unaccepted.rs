@@ -50,7 +50,8 @@ impl SystemState {
         granted.filter_map(move |(org, _)| Some((org, self.why_unaccepted(topic, org)?)))
     }
 
-    /// The readers that senders wait for although they have not answered: those granted by name, and not only as part of `Org:*`.
+    /// The readers that senders wait for although they have not answered: those granted by name, and not only as part
+    /// of `Org:*`.
     pub fn awaited_answers<'a>(&'a self, topic: &'a Topic, now_ms: u64) -> impl Iterator<Item = &'a OrgId> {
         self.unaccepted_grants(topic, PartnerOperation::Read, now_ms)
             .filter(|(_, why)| *why == Unaccepted::Unanswered)

@@ -112,8 +112,8 @@ impl From<Certificate> for Countersigned {
 
 /// Proof that a tree begins with a smaller one: the smaller one's last leaf, and its path in the larger.
 ///
-/// The left siblings on that path are the subtrees of the smaller tree, so one path gives both roots. It has the power of
-/// RFC 6962's consistency proof, and needs no second kind of walk through the tiles.
+/// The left siblings on that path are the subtrees of the smaller tree, so one path gives both roots. It has the power
+/// of RFC 6962's consistency proof, and needs no second kind of walk through the tiles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extension {
     /// The hash of the smaller tree's last leaf.

@@ -78,7 +78,8 @@ impl Resources {
     }
 }
 
-/// A sorted map on the disk. Its methods may be called from any thread; all but [`Table::write`] read or write the disk.
+/// A sorted map on the disk. Its methods may be called from any thread; all but [`Table::write`] read or write the
+/// disk.
 #[derive(derive_more::Debug)]
 #[debug("Table({})", dir.display())]
 pub struct Table {

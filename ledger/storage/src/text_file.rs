@@ -19,7 +19,8 @@ pub fn read(path: &Path) -> io::Result<String> {
     decode(&bytes)
 }
 
-/// Decodes UTF-8 or UTF-16, with or without a byte-order mark. Lines end with `\n` afterwards, whether they ended with CRLF or CR.
+/// Decodes UTF-8 or UTF-16, with or without a byte-order mark. Lines end with `\n` afterwards, whether they ended with
+/// CRLF or CR.
 ///
 /// Other encodings are refused with the line of the first invalid byte: a wrong guess could change a path or a name.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {

@@ -48,9 +48,9 @@ impl Body {
         Ok(body)
     }
 
-    /// Whether the body contains a vote that may end the epoch, or change whose envelopes count. Nothing may be proposed after such a body
-    /// until it has executed. The answer depends only on the entries, not on their outcomes, so it is known before
-    /// execution.
+    /// Whether the body contains a vote that may end the epoch, or change whose envelopes count. Nothing may be
+    /// proposed after such a body until it has executed. The answer depends only on the entries, not on their outcomes,
+    /// so it is known before execution.
     pub fn closes(&self) -> bool {
         let mut entries = self.envelopes.iter().flat_map(|envelope| &envelope.entries);
         entries.any(|entry| matches!(entry, LedgerEntry::Reconfigure(_) | LedgerEntry::Admit(_)))

@@ -26,8 +26,8 @@ pub fn utc(time_ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{:03}Z", ms % 1_000)
 }
 
-/// Parses a time of RFC 3339 from 1970 on, such as `2023-11-14T22:13:20Z` or `2023-11-14 23:13:20.5+01:00`. The seconds may be left
-/// out, and a date alone means midnight in UTC. Digits beyond milliseconds are dropped.
+/// Parses a time of RFC 3339 from 1970 on, such as `2023-11-14T22:13:20Z` or `2023-11-14 23:13:20.5+01:00`. The seconds
+/// may be left out, and a date alone means midnight in UTC. Digits beyond milliseconds are dropped.
 pub fn parse_utc(text: &str) -> Option<u64> {
     let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00Z"));
     let mut date = date.split('-');

@@ -58,8 +58,8 @@ impl Card {
     /// The longest field, in bytes.
     pub const FIELD_BYTES_MAX: usize = 512;
 
-    /// The digest that `root` signs. `founding` is the [`Founding::digest`](crate::network::Founding::digest), which binds the card to
-    /// one network.
+    /// The digest that `root` signs. `founding` is the [`Founding::digest`](crate::network::Founding::digest), which
+    /// binds the card to one network.
     pub fn signed(&self, founding: &Digest, root: &PublicKey) -> Digest {
         let mut hasher = Hasher::new(b"waybill-card-v1");
         hasher.update(&founding.0);

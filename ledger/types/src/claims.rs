@@ -8,8 +8,8 @@ use crate::digest::Digest;
 use crate::ids::{Offset, OrgId};
 use alloc::string::String;
 
-/// A sender states that a [`Receive`](crate::entry::Receive) does not match its salts. It counts only for batches that the
-/// origin's organisation has sent, and the `Receive` stays on the ledger.
+/// A sender states that a [`Receive`](crate::entry::Receive) does not match its salts. It counts only for batches that
+/// the origin's organisation has sent, and the `Receive` stays on the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dispute {
     /// The organisation that signed the disputed `Receive`.
@@ -34,7 +34,8 @@ pub struct Demand {
 }
 codec_struct!(Demand { first, last });
 
-/// The origin's organisation claims that it was not served `first..=last` in time. The claim says nothing about other readers.
+/// The origin's organisation claims that it was not served `first..=last` in time. The claim says nothing about other
+/// readers.
 ///
 /// The state machine checks both times against the [`Demand`], so a receipt needs only this entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

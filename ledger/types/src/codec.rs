@@ -275,8 +275,8 @@ macro_rules! codec_struct {
 
 /// Implements [`Codec`] for an enum: a tag byte, then the variant's fields in the order given.
 ///
-/// `Name as u8` takes the tags from the discriminants, and needs `#[derive(strum::FromRepr)]`. After `; ..Variant(Type)`, all other
-/// tags are left to that type's `encode_tagged` and `decode_tagged`.
+/// `Name as u8` takes the tags from the discriminants, and needs `#[derive(strum::FromRepr)]`. After
+/// `; ..Variant(Type)`, all other tags are left to that type's `encode_tagged` and `decode_tagged`.
 #[macro_export]
 macro_rules! codec_enum {
     ($name:ident as u8) => {

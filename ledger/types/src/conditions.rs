@@ -85,7 +85,8 @@ pub struct Declaration {
     pub runtime: Runtime,
     /// A pseudonym of the producer's principal, which only its own organisation can resolve.
     pub principal: Digest,
-    /// The commitment to the batch before `transform`, under a salt that never leaves the sender. None if there is no `transform`.
+    /// The commitment to the batch before `transform`, under a salt that never leaves the sender. None if there is no
+    /// `transform`.
     pub input: Option<Commitment>,
 }
 codec_struct!(Declaration { module, runtime, principal, input });

@@ -59,8 +59,8 @@ pub enum LedgerEntry {
     Rewrite(Rewrite),
     /// A Kafka transaction ends.
     Marker(Marker),
-    /// Asks whether the state machine has aborted a Kafka transaction that was open for too long. If so, that is recorded
-    /// for receipts. Either way it produces a block, which advances the clock of an idle ledger.
+    /// Asks whether the state machine has aborted a Kafka transaction that was open for too long. If so, that is
+    /// recorded for receipts. Either way it produces a block, which advances the clock of an idle ledger.
     Expired(TxnId),
     /// The module that the configuration names by its hash. Including it makes the partition executable from its own
     /// blocks alone.
@@ -298,7 +298,8 @@ pub struct Advance {
 }
 codec_struct!(Advance { log_start });
 
-/// An [`Advance`] that its origin has worked out by its own clock. It is rejected if that clock is ahead of the block's time.
+/// An [`Advance`] that its origin has worked out by its own clock. It is rejected if that clock is ahead of the block's
+/// time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyRetention {
     /// The first offset that is kept.

@@ -120,7 +120,8 @@ pub enum DropReason {
 }
 codec_enum!(DropReason as u8);
 
-/// The origin's organisation has read each file whose manifest is at `first..=last`, and found the size and SHA-256 stated there.
+/// The origin's organisation has read each file whose manifest is at `first..=last`, and found the size and SHA-256
+/// stated there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FilesChecked {
     /// The first offset.

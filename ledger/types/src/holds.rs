@@ -90,7 +90,8 @@ pub struct EndPartnerHold {
     pub topic: TopicId,
     /// Who was held.
     pub partner: OrgId,
-    /// The partner has lost the access that was paused. The state machine accepts this only after the owner has revoked it.
+    /// The partner has lost the access that was paused. The state machine accepts this only after the owner has revoked
+    /// it.
     pub revoked: bool,
     /// The reason for ending the hold, which stays on the ledger.
     pub reason: String,

@@ -43,8 +43,8 @@ pub struct Reconfiguration {
 }
 codec_struct!(Reconfiguration { membership, origins, left });
 
-/// A change of the nodes that may submit entries besides the replicas. Unlike a [`Reconfiguration`] it begins no epoch, so no
-/// receipt has to show it.
+/// A change of the nodes that may submit entries besides the replicas. Unlike a [`Reconfiguration`] it begins no epoch,
+/// so no receipt has to show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admission {
     /// The admission's number. It starts at 1, and is one higher than the number of the ledger's previous admission.

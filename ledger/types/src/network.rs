@@ -40,8 +40,8 @@ pub struct NodeEntry {
 codec_struct!(NodeEntry { id, org, key, peer_address, connector_address });
 
 impl NodeEntry {
-    /// The `host:port` of `internal:host:port`, which only the nodes of the same organisation dial. `internal:9094` is a host
-    /// and a port.
+    /// The `host:port` of `internal:host:port`, which only the nodes of the same organisation dial. `internal:9094` is
+    /// a host and a port.
     pub fn internal(address: &str) -> Option<&str> {
         address.strip_prefix("internal:").filter(|rest| rest.contains(':'))
     }

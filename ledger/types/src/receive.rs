@@ -47,8 +47,8 @@ impl Receive {
     }
 }
 
-/// A receiver signs again for one batch, which its sender has rewritten after an erasure. It has compared the new payload with
-/// the one that it had.
+/// A receiver signs again for one batch, which its sender has rewritten after an erasure. It has compared the new
+/// payload with the one that it had.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceiveAgain {
     /// The batch's first offset.

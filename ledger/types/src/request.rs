@@ -125,7 +125,8 @@ pub struct Retrieve {
 }
 
 impl Retrieve {
-    /// Set in the length of the receiver's name if the request is signed. No name is that long, so release 0.1 refuses to decode it.
+    /// Set in the length of the receiver's name if the request is signed. No name is that long, so release 0.1 refuses
+    /// to decode it.
     const SIGNED: u32 = 0x8000_0000;
 
     /// Reports that `first..=last` were served on this request.

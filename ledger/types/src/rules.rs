@@ -37,7 +37,8 @@ codec_struct!(Rules { major, minor });
 impl Rules {
     /// The rules of a ledger that does not name any.
     pub const FIRST: Rules = Rules { major: 0, minor: 1 };
-    /// The rules of release 0.2. Golden vectors and the fuzzing corpus name these, so that new rules leave them unchanged.
+    /// The rules of release 0.2. Golden vectors and the fuzzing corpus name these, so that new rules leave them
+    /// unchanged.
     pub const SECOND: Rules = Rules { major: 0, minor: 2 };
     /// The rules of release 0.3.
     pub const THIRD: Rules = Rules { major: 0, minor: 3 };
@@ -112,8 +113,8 @@ impl Rules {
         self >= Rules::SECOND
     }
 
-    /// Organisations' ledgers can assign leaders, nodes answer probes of their load, a primary can hand over its view, and each of a
-    /// sender's nodes serves its batches.
+    /// Organisations' ledgers can assign leaders, nodes answer probes of their load, a primary can hand over its view,
+    /// and each of a sender's nodes serves its batches.
     pub fn balance_load(self) -> bool {
         self >= Rules::SECOND
     }
@@ -149,8 +150,8 @@ impl Rules {
         self >= Rules::THIRD
     }
 
-    /// Replicas push certified blocks to learners, and readers can keep [open pulls](crate::request::PullRequest::is_open), whose time
-    /// the state machine checks.
+    /// Replicas push certified blocks to learners, and readers can keep [open
+    /// pulls](crate::request::PullRequest::is_open), whose time the state machine checks.
     pub fn deliver_at_once(self) -> bool {
         self >= Rules::THIRD
     }
@@ -160,7 +161,8 @@ impl Rules {
         self >= Rules::THIRD
     }
 
-    /// Every connector pulls batches of 100 MiB and reads zstd windows of 128 MiB, and gateways obey `compression.type`.
+    /// Every connector pulls batches of 100 MiB and reads zstd windows of 128 MiB, and gateways obey
+    /// `compression.type`.
     pub fn know_large_batches(self) -> bool {
         self >= Rules::THIRD
     }
@@ -221,7 +223,8 @@ impl Rules {
         self >= Rules::THIRD
     }
 
-    /// Replicas [admit](crate::Admission) the nodes that a ledger concerns, instead of beginning an epoch for every node of the network.
+    /// Replicas [admit](crate::Admission) the nodes that a ledger concerns, instead of beginning an epoch for every
+    /// node of the network.
     pub fn know_admissions(self) -> bool {
         self >= Rules::THIRD
     }
@@ -266,7 +269,8 @@ impl Rules {
         self >= Rules::FOURTH
     }
 
-    /// Records before the log start can be erased, so that an erasure which a takeover has left out is confirmed even then.
+    /// Records before the log start can be erased, so that an erasure which a takeover has left out is confirmed even
+    /// then.
     pub fn deleted_records_can_be_erased(self) -> bool {
         self >= Rules::FOURTH
     }

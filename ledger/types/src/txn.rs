@@ -36,7 +36,8 @@ pub enum Ending {
 }
 codec_enum!(Ending { 0 => Abort, 1 => Commit });
 
-/// The origin's organisation ends one of its transactions on this partition. It takes one offset, as Kafka's control batch does.
+/// The origin's organisation ends one of its transactions on this partition. It takes one offset, as Kafka's control
+/// batch does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
     /// The Kafka producer id of the transaction that ends.

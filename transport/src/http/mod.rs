@@ -33,7 +33,8 @@ pub struct Protocol {
     pub read_timeout: Duration,
     /// How long a write may wait for a client that does not read.
     pub write_timeout: Option<Duration>,
-    /// The connection's buffer, which also limits a request's head. At least 8 KiB. `None` is hyper's default, about 400 KiB.
+    /// The connection's buffer, which also limits a request's head. At least 8 KiB. `None` is hyper's default, about
+    /// 400 KiB.
     pub buffer_bytes: Option<usize>,
     /// The most headers of a request. `None` is hyper's default, 100.
     pub headers_max: Option<usize>,
@@ -58,7 +59,8 @@ pub enum Closing {
 }
 
 impl Protocol {
-    /// Answers requests until the connection ends. It fails if the socket does, if the client breaks HTTP, or at a time-out.
+    /// Answers requests until the connection ends. It fails if the socket does, if the client breaks HTTP, or at a
+    /// time-out.
     pub async fn serve<B: ResponseBody>(
         &self,
         socket: Box<dyn Socket + '_>,
@@ -139,7 +141,8 @@ mod tests {
         received: String,
     }
 
-    /// The client sends `sent`, and reads only once the connection has ended. An answer takes `delay`, and has `body_bytes`.
+    /// The client sends `sent`, and reads only once the connection has ended. An answer takes `delay`, and has
+    /// `body_bytes`.
     async fn exchange(protocol: Protocol, sent: &str, delay: Duration, body_bytes: usize) -> Outcome {
         let (mut client, socket) = duplex(PIPE_BYTES);
         client.write_all(sent.as_bytes()).await.unwrap();

@@ -50,8 +50,8 @@ impl<'a> Excuses<'a> {
         false
     }
 
-    /// Whether the workload can have given cause for an alert. Its names are safe, and it stays within retention and budgets, so
-    /// there is none for `sink-refused`, `file-expired` or `file-missed`.
+    /// Whether the workload can have given cause for an alert. Its names are safe, and it stays within retention and
+    /// budgets, so there is none for `sink-refused`, `file-expired` or `file-missed`.
     pub fn has_cause(&self, kind: &str) -> bool {
         let lapses = [Lapse::Missing, Lapse::Partial, Lapse::Late];
         let concerns = |index| lapses.iter().any(|lapse| self.reports(kind, *lapse, index));

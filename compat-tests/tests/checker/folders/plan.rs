@@ -45,7 +45,8 @@ pub enum Fault {
     UnmountedSink {
         restarts: bool,
     },
-    /// The share breaks off and comes back after each of these times, and every other time the node has just been killed and started.
+    /// The share breaks off and comes back after each of these times, and every other time the node has just been
+    /// killed and started.
     UnsteadySink([Duration; 12]),
     /// The same at the sender, once the writers have finished.
     UnsteadySource([Duration; 6]),

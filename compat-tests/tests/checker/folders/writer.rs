@@ -180,7 +180,8 @@ impl<'a> Writer<'a> {
         self.versions.push(file);
     }
 
-    /// The next file, which is up to half as large again. Its name, its size and each of its rows are unique on the route.
+    /// The next file, which is up to half as large again. Its name, its size and each of its rows are unique on the
+    /// route.
     fn compose(&mut self, extension: &str, bytes_min: usize) -> Version {
         self.files_begun += 1;
         let name = format!("{:03}.{extension}", self.files_begun);
@@ -204,7 +205,8 @@ impl<'a> Writer<'a> {
         self.versions.extend(files);
     }
 
-    /// Writes a file in place, or renames it into place. An unseen writer always renames, so that it pauses only where it means to.
+    /// Writes a file in place, or renames it into place. An unseen writer always renames, so that it pauses only where
+    /// it means to.
     fn create(&mut self, name: &str, content: &[u8]) -> File {
         let path = self.folder.join(name);
         let renames = self.is_unseen() || self.random.below(2) == 0;

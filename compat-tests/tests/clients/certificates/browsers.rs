@@ -65,7 +65,8 @@ pub fn verdict(browser: &Browser) -> String {
     })
 }
 
-/// Serves a page under a name that browsers do not take for this machine, so they give it no WebCrypto. Returns its address.
+/// Serves a page under a name that browsers do not take for this machine, so they give it no WebCrypto. Returns its
+/// address.
 fn over_plain_http(page: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://plain.example:{}/", listener.local_addr().expect("an address").port());

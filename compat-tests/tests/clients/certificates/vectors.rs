@@ -82,7 +82,8 @@ pub fn from_hex(digits: &str) -> Vec<u8> {
     (0..digits.len()).step_by(2).map(|start| u8::from_str_radix(&digits[start..start + 2], 16).unwrap()).collect()
 }
 
-/// The script accepts every valid vector in the command's words, and refuses those that forge content, a receiver's signature or a key.
+/// The script accepts every valid vector in the command's words, and refuses those that forge content, a receiver's
+/// signature or a key.
 pub fn check_in(browser: &Browser, checker: &Path) {
     let older = Signed::of("roots");
     let newer = Signed::of("two-signatures");

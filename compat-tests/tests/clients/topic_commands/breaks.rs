@@ -18,7 +18,8 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::User;
 
-/// Listens in front of a node. On its first connections it drops the answer that comes after 20 kB have passed, and hangs up.
+/// Listens in front of a node. On its first connections it drops the answer that comes after 20 kB have passed, and
+/// hangs up.
 fn unreliable(broker: &str, connections: usize) -> User {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let broker = broker.to_owned();

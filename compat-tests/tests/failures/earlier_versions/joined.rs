@@ -154,7 +154,8 @@ fn write(machine: &Machine, topic: &str) -> i16 {
     wire::produce_batch(&machine.kafka(), topic, 0, &wire::record_batch(wire::Producer::NONE, &["tried"])).0
 }
 
-/// Sends the last of these values in every direction, and as a file. Readers must get them all, after the fixture's records.
+/// Sends the last of these values in every direction, and as a file. Readers must get them all, after the fixture's
+/// records.
 fn go_on(Companies { acme, globex, initech, .. }: &Companies, sent: &[&str]) {
     let value = sent.last().expect("a value");
     for (writer, topic, reader, stored) in [

@@ -13,7 +13,8 @@ use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all, 
 use waybill_compat_tests::network::{Data, ORGANISATIONS};
 use waybill_compat_tests::{http, turn};
 
-/// Opens a fixture, after something was done to its data directory. Its nodes and listeners start with the keys that it has.
+/// Opens a fixture, after something was done to its data directory. Its nodes and listeners start with the keys that it
+/// has.
 fn opens_whole(fixture: &str, prepare: fn(&Data)) {
     let _turn = turn::take();
     let (data, mut known) = Known::unpack(&fixture::archive(fixture));

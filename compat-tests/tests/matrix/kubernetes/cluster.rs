@@ -30,7 +30,8 @@ pub fn installed() -> PathBuf {
     conda::installed("kubernetes", PACKAGES)
 }
 
-/// Kubernetes with containerd, the image of the binary under test, and a default storage class. It is gone when dropped.
+/// Kubernetes with containerd, the image of the binary under test, and a default storage class. It is gone when
+/// dropped.
 pub struct Cluster {
     folder: Harness,
     running: Running,
@@ -59,8 +60,8 @@ impl Cluster {
         cluster
     }
 
-    /// What this script of the shell prints. It must succeed. It runs in the cluster's network, with its name server, in a folder
-    /// that lasts as long as the cluster. `$CHART` is the chart, and `$WAYBILL` the binary.
+    /// What this script of the shell prints. It must succeed. It runs in the cluster's network, with its name server,
+    /// in a folder that lasts as long as the cluster. `$CHART` is the chart, and `$WAYBILL` the binary.
     #[track_caller]
     pub fn run(&self, script: &str) -> String {
         self.try_run(script).expect_success(script).text()

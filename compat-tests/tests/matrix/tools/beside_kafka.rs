@@ -250,8 +250,8 @@ fn order(registry: &Apicurio, has_note: bool) -> (Vec<u8>, Value) {
     (Confluent::serialise(&json!({"url": registry.url()}), &[("orders", "avro", value.clone())]).remove(0), value)
 }
 
-/// Acme's application, which knows nothing of Waybill. It aborts every fifth transaction, and ends with an order in the second
-/// version. Returns how many records it has committed.
+/// Acme's application, which knows nothing of Waybill. It aborts every fifth transaction, and ends with an order in the
+/// second version. Returns how many records it has committed.
 fn send_orders(kafka: &str, versions: [&[u8]; 2], stop: &AtomicBool) -> usize {
     let producer = transactions::producer(kafka, "shop");
     let mut committed = 0;

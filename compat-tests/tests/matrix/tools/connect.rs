@@ -24,8 +24,8 @@ const BUSY: u16 = 409;
 /// The setting by which a worker's sources write in transactions (KIP-618).
 pub const EXACTLY_ONCE: &str = "exactly.once.source.support=enabled\n";
 
-/// The workers have the same group and the same names of internal topics: those that everybody takes from the manual. Each has
-/// connectors of its own, and their settings, in which passwords stand, stay with it.
+/// The workers have the same group and the same names of internal topics: those that everybody takes from the manual.
+/// Each has connectors of its own, and their settings, in which passwords stand, stay with it.
 pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Network) {
     let files = tempfile::tempdir().expect("a temporary directory");
     let brokers = ["acme", "globex"].map(|organisation| network.kafka(organisation));

@@ -129,7 +129,8 @@ impl Librdkafka {
 impl Member for Librdkafka {
     fn poll(&mut self, read: &mut Vec<String>) -> BTreeSet<i64> {
         if let Some(Ok(message)) = self.0.poll(Duration::from_millis(50)) {
-            // A heartbeat may raise the member's epoch meanwhile, and librdkafka leaves it to the application to commit again.
+            // A heartbeat may raise the member's epoch meanwhile, and librdkafka leaves it to the application to commit
+            // again.
             let stale = Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::StaleMemberEpoch));
             let commit = || Some(self.0.commit_message(&message, CommitMode::Sync)).filter(|outcome| *outcome != stale);
             eventually("a commit in the member's epoch", LIMIT, commit).expect("a commit");

@@ -16,8 +16,8 @@ use super::{Tools, numbers, produce_numbers};
 
 pub const MIRROR_MAKER: &str = "org.apache.kafka.connect.mirror.MirrorMaker";
 
-/// It copies a topic from acme to globex, where it is an ordinary user: with the ACLs for users, which it copies by itself,
-/// but without what acme lets its partners do. Who may read globex's copy is for globex to say.
+/// It copies a topic from acme to globex, where it is an ordinary user: with the ACLs for users, which it copies by
+/// itself, but without what acme lets its partners do. Who may read globex's copy is for globex to say.
 ///
 /// In `waybill dev` everybody changes what partners may do, so this has nodes that run as they do elsewhere.
 pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network) {
@@ -66,7 +66,8 @@ pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network) {
     assert_eq!(texts(&read_all(&globex, "mirror.orders", &[0], sent.len())), sent);
 }
 
-/// Records, a group's offsets, a changed setting and a later topic go from Apache Kafka to one network, and from there to another.
+/// Records, a group's offsets, a changed setting and a later topic go from Apache Kafka to one network, and from there
+/// to another.
 pub fn follows_kafka_through_two_networks(tools: &Tools, network: &Network) {
     const GROUP: &str = "mirrored-readers";
     let files = tempfile::tempdir().expect("a temporary directory");

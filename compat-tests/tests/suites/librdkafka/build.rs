@@ -17,7 +17,8 @@ use waybill_compat_tests::{apt, command};
 
 use crate::suites::sources;
 
-/// `--disable-sasl` drops only Kerberos: PLAIN and SCRAM stay. The tests mostly wait, so optimising takes longer than it saves.
+/// `--disable-sasl` drops only Kerberos: PLAIN and SCRAM stay. The tests mostly wait, so optimising takes longer than
+/// it saves.
 const OPTIONS: [&str; 4] = ["--enable-curl", "--disable-sasl", "--disable-optimization", "--disable-debug-symbols"];
 
 /// Without these libraries, tests would be skipped.

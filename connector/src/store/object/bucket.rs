@@ -190,8 +190,8 @@ impl Bucket {
     }
 
     /// Writes a segment's object, checks that it is complete, and returns its length. An existing object is never
-    /// overwritten. It is either ours from an earlier attempt, or belongs to another user of the same prefix, in which case
-    /// our segment stays on the disk.
+    /// overwritten. It is either ours from an earlier attempt, or belongs to another user of the same prefix, in which
+    /// case our segment stays on the disk.
     pub async fn write(&self, segment: u64, image: Image) -> Result<u64, StoreError> {
         let labels = format::labels(&image);
         let listing = format::listing(&image.records);

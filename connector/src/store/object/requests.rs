@@ -94,7 +94,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// Sends a request through a proxy that gives these answers. Returns the last status, and the heads that the proxy saw.
+    /// Sends a request through a proxy that gives these answers. Returns the last status, and the heads that the proxy
+    /// saw.
     async fn through_proxy(method: Method, answers: &[&str]) -> (StatusCode, Vec<String>) {
         let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxies = Proxies::read(|name| (name == "HTTP_PROXY").then(|| proxy.local_addr().unwrap().to_string()));

@@ -31,8 +31,8 @@ pub struct DatabaseAddress {
 }
 
 impl DatabaseAddress {
-    /// Parses `postgresql://user@host:port/database`, or one with several hosts, with its environment variables. The error is a message about the
-    /// address, a variable or a file. Does not contact the database.
+    /// Parses `postgresql://user@host:port/database`, or one with several hosts, with its environment variables. The
+    /// error is a message about the address, a variable or a file. Does not contact the database.
     pub fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
         let (for_client, roots, has_ssl_mode) = without_roots(address);

@@ -48,8 +48,8 @@ impl Link {
         Link { address, client: Mutex::default(), failures, tasks }
     }
 
-    /// Runs a statement and returns its rows. It must be idempotent: if the connection turns out to be dead, or its server has become
-    /// read-only, it is retried on a new one.
+    /// Runs a statement and returns its rows. It must be idempotent: if the connection turns out to be dead, or its
+    /// server has become read-only, it is retried on a new one.
     pub async fn ask(&self, statement: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, AskError> {
         self.attempt(ANSWER_TIMEOUT, true, |client| async move { client.query_typed(statement, parameters).await })
             .await

@@ -77,7 +77,8 @@ impl Vacuum {
         deleted.take_if(|deleted| deleted.len() > KEYS_MAX);
     }
 
-    /// Succeeds once the deleted rows with these keys are vacuumed. A failed call may be repeated, and then waits for the same `VACUUM`.
+    /// Succeeds once the deleted rows with these keys are vacuumed. A failed call may be repeated, and then waits for
+    /// the same `VACUUM`.
     pub async fn run(&self, keys: &[Commitment]) -> Result<(), StoreError> {
         let mut wait = self.wait.lock().await;
         if self.deleted.lock().has_any(keys) && wait.as_ref().is_none_or(|wait| wait.vacuums.is_none()) {

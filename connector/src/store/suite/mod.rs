@@ -190,7 +190,8 @@ fn is_below(dirs: &[&Path], record: &Record) -> bool {
     files.any(|file| disk::contains(&fs::read(file).unwrap_or_default(), &needle))
 }
 
-/// Destroys an old payload, one that was stored twice and the newest, and checks that no file below `dirs` still has their bytes.
+/// Destroys an old payload, one that was stored twice and the newest, and checks that no file below `dirs` still has
+/// their bytes.
 async fn destroyed_bytes_are_nowhere(store: &dyn Store, dirs: &[&Path]) {
     let records = keep_all(store, 2000..2300).await;
     store.keep(records[2].clone()).await.unwrap();
@@ -248,7 +249,8 @@ async fn keep_all(store: &dyn Store, numbers: std::ops::Range<u32>) -> Vec<Recor
     records
 }
 
-/// Copying an open store's files simulates what a killed process leaves behind. The copy is repeated if files come or go meanwhile.
+/// Copying an open store's files simulates what a killed process leaves behind. The copy is repeated if files come or
+/// go meanwhile.
 fn copy_of(dir: &Path) -> tempfile::TempDir {
     loop {
         let copy = tempfile::tempdir().unwrap();

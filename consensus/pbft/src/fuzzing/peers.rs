@@ -198,7 +198,8 @@ impl Correct {
         self.pair.into_iter().find(|index| *index == self.config.primary(self.view) && !self.changing)
     }
 
-    /// The replica under test has proposed or agreed to something, or the Byzantine primary has proposed it to them too.
+    /// The replica under test has proposed or agreed to something, or the Byzantine primary has proposed it to them
+    /// too.
     pub(super) fn learn(&mut self, place: (View, Sequence), digest: Digest, proposal: Signature) {
         if place.0 == self.view && !self.changing {
             self.offered.entry(place).or_insert((digest, proposal));

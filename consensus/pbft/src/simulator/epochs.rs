@@ -47,7 +47,8 @@ impl World {
         self.plan.membership(epoch, &[number]).into()
     }
 
-    /// A replica's epoch is over: its node goes on in the next one, or leaves, and the next one's new members hear of it.
+    /// A replica's epoch is over: its node goes on in the next one, or leaves, and the next one's new members hear of
+    /// it.
     pub(super) fn end_epoch(&mut self, node: usize, certificate: Certificate) -> Result<(), String> {
         let height = certificate.checkpoint.height;
         self.note(|| format!("{node} ends epoch {} at {height}", certificate.checkpoint.epoch));
@@ -85,8 +86,8 @@ impl World {
         peers.into_iter().try_for_each(|peer| self.input(node, Input::Reconnected { peer }))
     }
 
-    /// A node without a replica fetches what it lacks if it is a member of the newest epoch. (It learns of that from the
-    /// global ledger.)
+    /// A node without a replica fetches what it lacks if it is a member of the newest epoch. (It learns of that from
+    /// the global ledger.)
     pub(super) fn learn_membership(&mut self, node: usize) {
         let learner = &self.nodes[node];
         let member = self.oracle.membership(self.epoch).is_some_and(|newest| newest.index_of(learner.id()).is_some());

@@ -16,8 +16,8 @@ pub struct Plan {
     pub seed: u64,
     /// How many replicas there are at first.
     pub n: usize,
-    /// What each node does besides, or instead of, the protocol: nothing if it is correct. Nodes after the first `n` are
-    /// spare ones, which a reconfiguration brings in.
+    /// What each node does besides, or instead of, the protocol: nothing if it is correct. Nodes after the first `n`
+    /// are spare ones, which a reconfiguration brings in.
     pub nodes: Vec<NodePlan>,
     /// Faulty nodes share what they see, and split the correct ones in the same way.
     pub collusion: bool,
@@ -280,8 +280,8 @@ impl NodePlan {
     }
 }
 
-/// One to three reconfigurations: a replica is replaced, or the cluster grows from four to seven, or shrinks to four, or all stay. One
-/// of them may bring newer rules, and one where all stay does.
+/// One to three reconfigurations: a replica is replaced, or the cluster grows from four to seven, or shrinks to four,
+/// or all stay. One of them may bring newer rules, and one where all stay does.
 fn draw_changes(random: &mut Random, n: usize, faulty_ms: u64) -> Vec<Change> {
     let mut members: Vec<u8> = (0..n as u8).collect();
     let mut next_node = n as u8;

@@ -36,7 +36,8 @@ fn add(counts: &mut Counts, more: Counts) {
     }
 }
 
-/// What must happen in the seeds of every test run: each behaviour, each fault, each attack, and each guard that meets an attack.
+/// What must happen in the seeds of every test run: each behaviour, each fault, each attack, and each guard that meets
+/// an attack.
 const EXERCISED: &[&str] = &[
     "node: silent",
     "node: equivocating",

@@ -144,7 +144,8 @@ async fn a_log_of_large_entries_is_shortened_by_bytes_and_not_more_often_than_th
         cluster.group(1).write(command(number), PATIENCE).await.unwrap();
         snapshots.extend(cluster.group(1).status().snapshot_index);
     }
-    // The machine keeps all, so each snapshot must wait for a quarter of the last one: at 100, 200, 300, 400, 500, 625, 781, 976 kB.
+    // The machine keeps all, so each snapshot must wait for a quarter of the last one: at 100, 200, 300, 400, 500, 625,
+    // 781, 976 kB.
     assert!((3..=9).contains(&snapshots.len()), "{snapshots:?}");
     let last = snapshots.last().unwrap() - 2;
     let status = cluster.status_of(1, |status| status.purged_index >= Some(last)).await;

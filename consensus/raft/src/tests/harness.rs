@@ -32,7 +32,8 @@ pub async fn soon<F: Future>(future: F) -> F::Output {
 
 /// A machine in memory: the commands in their order. An answer is the number of commands before, and the command.
 ///
-/// A command `members 1 2 3` makes a generation of the group's members, as blocks of the system ledger do on the global ledger.
+/// A command `members 1 2 3` makes a generation of the group's members, as blocks of the system ledger do on the global
+/// ledger.
 pub struct Tally {
     state: Mutex<(Option<Bytes>, Vec<Bytes>)>,
     length: watch::Sender<usize>,

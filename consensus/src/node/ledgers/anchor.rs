@@ -211,8 +211,8 @@ impl Anchoring {
         replica.ledger == LedgerId::SYSTEM || replica.membership().members.iter().any(|it| roster.is_core(&it.org))
     }
 
-    /// Shares certified ranges up to the newest certificate, or until the turn is over. Returns the last shared height, and whether there
-    /// may be more.
+    /// Shares certified ranges up to the newest certificate, or until the turn is over. Returns the last shared height,
+    /// and whether there may be more.
     async fn share(
         &self,
         replica: &ReplicaHandle,

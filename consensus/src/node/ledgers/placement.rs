@@ -423,7 +423,8 @@ impl Placer {
         overstaying
     }
 
-    /// Whether a ledger that has had a replica has our batches. It then gets one again when its owner's budget has room.
+    /// Whether a ledger that has had a replica has our batches. It then gets one again when its owner's budget has
+    /// room.
     fn keep_if_ours(&self, ledger: LedgerId) -> bool {
         let is_ours = self.kept.lock().contains_key(&ledger) || may_have_evidence(&self.network, ledger);
         if is_ours {
@@ -432,7 +433,8 @@ impl Placer {
         is_ours
     }
 
-    /// Stops the retiring replicas whose blocks are all in the archive, and in the global ledger, where erasures find their payloads.
+    /// Stops the retiring replicas whose blocks are all in the archive, and in the global ledger, where erasures find
+    /// their payloads.
     fn stop_retired(&self) {
         let mut retiring = self.retiring.lock();
         if retiring.is_empty() {
@@ -463,14 +465,16 @@ impl Placer {
         });
     }
 
-    /// Whether we could write to a ledger before we declined its topic. Ending our transactions and serving our batches needs a replica.
+    /// Whether we could write to a ledger before we declined its topic. Ending our transactions and serving our batches
+    /// needs a replica.
     fn may_have_written(&self, topic: &Topic, ledger: LedgerId) -> bool {
         topic.unaccepted.contains(&(self.network.org().clone(), PartnerOperation::Write))
             && self.starter.recovered.certified_height(ledger) > 0
     }
 
-    /// Whether the journal has certified blocks that our copy of the global ledger lacks, as after a crash. The feed copies them only
-    /// from a running replica. A former reader needs them to find erased payloads, and to serve a successor.
+    /// Whether the journal has certified blocks that our copy of the global ledger lacks, as after a crash. The feed
+    /// copies them only from a running replica. A former reader needs them to find erased payloads, and to serve a
+    /// successor.
     fn has_uncopied_blocks(&self, ledger: LedgerId) -> bool {
         self.starter.recovered.certified_height(ledger) > self.network.global().whole_height(ledger)
     }
@@ -483,7 +487,8 @@ fn may_have_evidence(network: &Network, ledger: LedgerId) -> bool {
     !is_ours && network.global().has_evidence_of(ledger, network.org()).or_log("the replica is kept") != Some(false)
 }
 
-/// The archive's ledgers on which our organisation has sent or received batches, and those that a restore has put there.
+/// The archive's ledgers on which our organisation has sent or received batches, and those that a restore has put
+/// there.
 fn with_evidence(network: &Network, starter: &Starter) -> Vec<LedgerId> {
     let global = network.global();
     let archived = applied_heights(&starter.storage.archive).unwrap_or_else(|error| {

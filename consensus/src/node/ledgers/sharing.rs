@@ -83,8 +83,8 @@ impl Sharing {
     }
 }
 
-/// Whether the core takes more blocks of this ledger from a member. Gateways stop writing much earlier, but a private topic brings its
-/// whole history when it is published.
+/// Whether the core takes more blocks of this ledger from a member. Gateways stop writing much earlier, but a private
+/// topic brings its whole history when it is published.
 pub(crate) fn has_room(system: &SystemState, ledger: LedgerId) -> bool {
     let usage = system.owner_of(ledger.topic).and_then(|owner| system.usage(owner, Measure::LedgerBytes));
     usage.is_none_or(|usage| !usage.is_far_over())

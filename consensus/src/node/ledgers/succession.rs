@@ -110,8 +110,8 @@ impl Succession {
         }
     }
 
-    /// The changed replicas of ledgers that may need a new epoch. If the roster has never changed, these are only the system
-    /// ledger, the moved ledgers and those on older rules.
+    /// The changed replicas of ledgers that may need a new epoch. If the roster has never changed, these are only the
+    /// system ledger, the moved ledgers and those on older rules.
     fn unsettled(&self, system: &SystemState, changed: &Changed) -> Vec<ReplicaHandle> {
         let all = changed.among(&self.replicas).into_iter().filter(|replica| !system.is_frozen(replica.ledger.topic));
         if system.roster().revision() > 0 {
@@ -128,7 +128,8 @@ impl Succession {
         all.filter(|replica| moved.contains(&replica.ledger) || !newest(replica)).collect()
     }
 
-    /// Votes for the admission that a ledger needs, if we are a replica. Returns true while it needs one, or has no blocks yet.
+    /// Votes for the admission that a ledger needs, if we are a replica. Returns true while it needs one, or has no
+    /// blocks yet.
     fn vote_on_origins(&self, system: &SystemState, replica: &ReplicaHandle) -> bool {
         let Some(rules) = replica.reader.rules() else { return true };
         let may_vote = replica.progress().borrow().member && rules.know_admissions();
@@ -219,7 +220,8 @@ impl Succession {
     }
 }
 
-/// Before rules 0.3: the origins to add and to remove in the next epoch, so that exactly the network's nodes may submit.
+/// Before rules 0.3: the origins to add and to remove in the next epoch, so that exactly the network's nodes may
+/// submit.
 fn new_origins(system: &SystemState, replica: &ReplicaHandle, members: &[Member]) -> (Vec<Member>, Vec<NodeId>) {
     // A node that has left stays a replica if no other can take its place.
     let wanted = system.roster().members().iter().chain(members);

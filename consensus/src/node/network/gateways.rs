@@ -19,7 +19,8 @@ pub(crate) fn gateways(network: &Network, ledger: LedgerId, members: &Membership
     let serving = nodes.iter().filter(|node| !trades || node.connector_address.is_some());
     let mut nodes = preferred(serving.map(|node| node.id).collect(), ledger, members);
     let system = network.system();
-    // As in Kafka, a reassignment names the preferred leader first. That matters where an organisation has several replicas.
+    // As in Kafka, a reassignment names the preferred leader first. That matters where an organisation has several
+    // replicas.
     if system.wanted(ledger).is_some() && system.rules().balance_load() {
         nodes.sort_by_key(|node| members.index_of(*node).unwrap_or(usize::MAX));
     }

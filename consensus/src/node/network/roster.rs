@@ -60,7 +60,8 @@ pub(crate) struct Network {
     renewal: Notify,
     /// The rules in force, if this program cannot read the extract that has them.
     newer_rules: Mutex<Option<Rules>>,
-    /// The heights of the [stranded](crate::node::accidents::stranded) ledgers that each of our other nodes has last reported.
+    /// The heights of the [stranded](crate::node::accidents::stranded) ledgers that each of our other nodes has last
+    /// reported.
     pub(crate) stranded: Mutex<HashMap<NodeId, HashMap<LedgerId, Height>>>,
 }
 
@@ -303,7 +304,8 @@ impl Network {
         (self.global.revision(), executed)
     }
 
-    /// Waits for a revision other than `seen`. Polling for that is cheap, whereas computing the partners visits every topic.
+    /// Waits for a revision other than `seen`. Polling for that is cheap, whereas computing the partners visits every
+    /// topic.
     async fn ledgers_changed(&self, seen: Option<(u64, Height)>) {
         loop {
             waybill_tasks::tick(LOOK_FOR_PARTNERS_EVERY).await;

@@ -11,8 +11,8 @@ use waybill_types::{
     Signature,
 };
 
-/// 0 and a request; or 1 and what one peer answers, each behind its length: its certificates are signed by the quorum where
-/// the byte before says so; or 2 and a push.
+/// 0 and a request; or 1 and what one peer answers, each behind its length: its certificates are signed by the quorum
+/// where the byte before says so; or 2 and a push.
 pub(crate) const CATCH_UP: Target =
     Target { name: "consensus_catch_up", run: run_catch_up, seeds: catch_up_seeds, memory_bytes: DECODER_MEMORY_BYTES };
 

@@ -31,7 +31,8 @@ impl Task {
     fn apply_push(&mut self, push: &Push) -> bool {
         let ledger = self.execution.ledger();
         let certificate = &push.certificate;
-        // The next epoch's blocks must wait until the end of this one is certified, and we know whether we vote in them.
+        // The next epoch's blocks must wait until the end of this one is certified, and we know whether we vote in
+        // them.
         let is_in_epoch = ledger.ended().is_none() && ledger.membership().epoch == self.voting.epoch();
         let is_ready = is_in_epoch && self.is_learner() && self.ahead.is_none() && !self.has_halted();
         if !is_ready || certificate.checkpoint.height <= ledger.tip().height {

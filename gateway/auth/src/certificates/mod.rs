@@ -72,7 +72,8 @@ impl Examination {
         subject::of(self.examiner.chain.lock().first()?)
     }
 
-    /// The certificate's user. Call this only after the handshake has succeeded: until then the client has not proved its key.
+    /// The certificate's user. Call this only after the handshake has succeeded: until then the client has not proved
+    /// its key.
     pub fn user(&self) -> Option<Authenticated> {
         let name = self.examiner.name.lock().clone()?;
         debug_assert!(!super::is_anonymous(&name), "a certificate has authenticated ANONYMOUS");

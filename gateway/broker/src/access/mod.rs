@@ -398,8 +398,8 @@ impl Session {
         if self.gate.permissions.anyone_shares { Ok(()) } else { self.cluster(AclOperation::Alter) }
     }
 
-    /// Checks that the client may change this user's credentials. Changing a super user's password would amount to being
-    /// one.
+    /// Checks that the client may change this user's credentials. Changing a super user's password would amount to
+    /// being one.
     pub fn may_alter_user(&self, name: &str, is_first_free: bool) -> Result<(), Failure> {
         let super_users = &self.gate.permissions.super_users;
         let is_super_user = super_users.iter().any(|user| user.strip_prefix("User:") == Some(name));

@@ -58,7 +58,8 @@ impl Folds {
         Some(line)
     }
 
-    /// Ends an interval. Lines that were not repeated in it are forgotten, so they are written at once when they come again.
+    /// Ends an interval. Lines that were not repeated in it are forgotten, so they are written at once when they come
+    /// again.
     pub fn take_repeats(&mut self) -> Vec<Line> {
         self.lines.retain(|_, fold| fold.line.repeats > 0);
         self.callers.clear();

@@ -55,8 +55,8 @@ use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, TcpListener};
 
 /// The minimum interval between certificates while blocks keep coming. Each costs signatures at every replica and a
-/// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer, and those with a
-/// reader that has no replica wait less.
+/// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer, and those with
+/// a reader that has no replica wait less.
 const CHECKPOINT_IDLE_MS: u64 = 100;
 /// How long a starting node waits for its peers to show that it is an outdated copy. Running peers dial every two
 /// seconds.

@@ -86,9 +86,10 @@ pub async fn own_openings(
     Ok(offsets.iter().take_while(|offset| **offset < end).map(|offset| openings.remove(offset)).collect())
 }
 
-/// Our own copy of each of these [entries](own_batches::pages) of one ledger, which must fit into memory [together](at_once). `None`
-/// for a batch that we have neither sent nor signed for, that our nodes no longer have, that has erased records, or that is a piece
-/// of a file other than its manifest. It asks no partner, and signs for nothing.
+/// Our own copy of each of these [entries](own_batches::pages) of one ledger, which must fit into memory
+/// [together](at_once). `None` for a batch that we have neither sent nor signed for, that our nodes no longer have,
+/// that has erased records, or that is a piece of a file other than its manifest. It asks no partner, and signs for
+/// nothing.
 pub async fn own_copies(
     exchange: &Exchange,
     entries: &[Arc<BatchEntry>],

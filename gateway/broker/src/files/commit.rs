@@ -28,7 +28,8 @@ pub struct Submitted {
 }
 
 impl Prepared {
-    /// Queues the manifest, and does not wait for the ledger. Fails with [`FileError::NoUpload`] if the upload has been abandoned.
+    /// Queues the manifest, and does not wait for the ledger. Fails with [`FileError::NoUpload`] if the upload has been
+    /// abandoned.
     pub async fn submit(self) -> Result<Submitted, FileError> {
         let Prepared { topic, file, manifest, guard, .. } = &self;
         let reader = topic.log.reader()?;

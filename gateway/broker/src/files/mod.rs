@@ -124,7 +124,8 @@ impl Files {
         Ok(topic)
     }
 
-    /// Like [`open`](Self::open), but does not bind the name of a partner's topic: a visit to the web page changes nothing.
+    /// Like [`open`](Self::open), but does not bind the name of a partner's topic: a visit to the web page changes
+    /// nothing.
     pub async fn look_at(self: &Arc<Self>, session: Option<&Session>, name: &str) -> Result<FileTopic, FileError> {
         let ledgers = &self.exchange.ledgers;
         let named = self.find(session, name, AclOperation::Describe)?;

@@ -7,8 +7,8 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_types::access::PartnerOperation;
 
 impl File {
-    /// Queues the file at the sink with this path, or at every sink of its topic, and returns their paths. If only some have
-    /// queued it, the error names them.
+    /// Queues the file at the sink with this path, or at every sink of its topic, and returns their paths. If only some
+    /// have queued it, the error names them.
     ///
     /// An importer may book the file twice, so this needs `Alter` besides `Read`.
     pub async fn write_again(&self, sink: Option<&str>) -> Result<Vec<String>, FileError> {

@@ -73,7 +73,8 @@ impl FileTopic {
         !self.files.logs.lock().get(&self.ledger().topic).is_some_and(|log| Arc::ptr_eq(log, &self.log))
     }
 
-    /// Waits until this node knows the files that the organisation's other nodes have acknowledged. Searches by name do so anyway.
+    /// Waits until this node knows the files that the organisation's other nodes have acknowledged. Searches by name do
+    /// so anyway.
     pub async fn settle(&self) -> Result<(), FileError> {
         self.log.settle().await.map(drop)
     }
@@ -96,7 +97,8 @@ impl FileTopic {
         self.current(name).await
     }
 
-    /// Like [`get`](Self::get), for evidence: `Write` is enough for the organisation's own files, though not to read their bytes.
+    /// Like [`get`](Self::get), for evidence: `Write` is enough for the organisation's own files, though not to read
+    /// their bytes.
     pub async fn current(&self, name: &str) -> Result<File, FileError> {
         self.visible_sender()?;
         self.log.settle().await?;
@@ -116,7 +118,8 @@ impl FileTopic {
         }
     }
 
-    /// The file whose manifest is at this offset, also if it is quarantined or dropped. Authorised like [`current`](Self::current).
+    /// The file whose manifest is at this offset, also if it is quarantined or dropped. Authorised like
+    /// [`current`](Self::current).
     pub async fn version(&self, offset: Offset) -> Result<File, FileError> {
         let sender = self.visible_sender()?;
         let mut entries = self.log.entries(&[offset])?;
@@ -219,7 +222,8 @@ impl FileTopic {
         if may_read { Ok(None) } else { self.allow(PartnerOperation::Write).map(|_| Some(self.log.org())) }
     }
 
-    /// Checks that the organisation may change a name, and returns the guard that keeps `condition` true until the change.
+    /// Checks that the organisation may change a name, and returns the guard that keeps `condition` true until the
+    /// change.
     pub(super) async fn guard(&self, name: &str, condition: &Condition) -> Result<Guard, FileError> {
         let log = &self.log;
         let slot = self.log.slot(name)?;

@@ -43,7 +43,8 @@ pub struct Versions {
 }
 
 impl FileTopic {
-    /// One page of versions, with the dropped ones. The user needs `Read`. An organisation that may only write sees its own.
+    /// One page of versions, with the dropped ones. The user needs `Read`. An organisation that may only write sees its
+    /// own.
     pub async fn versions(&self, search: Search<'_>) -> Result<Versions, FileError> {
         let Search { prefix, from, newest_first, limit } = search;
         let sender = self.listed_sender()?;

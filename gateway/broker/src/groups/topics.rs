@@ -50,7 +50,8 @@ pub fn deleted(session: &Session, groups: &Coordinator, group: &str, topics: &BT
     }
 }
 
-/// Rebalances a classic group if a topic has arrived that it waits for. After a failure, the next heartbeat tries again.
+/// Rebalances a classic group if a topic has arrived that it waits for. After a failure, the next heartbeat tries
+/// again.
 pub async fn announce_arrivals(session: &Session, groups: &Coordinator, group: &Authorised<GroupId>) {
     let noted = groups.ledger().group_topics(group);
     let mut early = BTreeMap::new();

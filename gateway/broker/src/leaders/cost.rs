@@ -4,7 +4,8 @@
 const PROCESSOR_WAITS: f64 = 3.0;
 /// A batch waits for the disk twice: it is synced in the outbox and in the journal.
 const DISK_WAITS: f64 = 2.0;
-/// A gateway without a vote hears of a block only with its certificate, which takes up to 100 ms while blocks keep coming.
+/// A gateway without a vote hears of a block only with its certificate, which takes up to 100 ms while blocks keep
+/// coming.
 const LEARNER_MS: f64 = 50.0;
 /// The penalty for a gateway that lacks partners' batches. Consumers that are behind would have to wait while it pulls
 /// what the old leader already has.

@@ -59,7 +59,8 @@ impl Schema {
         self.schema_type.as_deref() == Some("PROTOBUF")
     }
 
-    /// The file descriptor of a Protobuf schema, in Base64. Some registries keep the one that was registered as the text.
+    /// The file descriptor of a Protobuf schema, in Base64. Some registries keep the one that was registered as the
+    /// text.
     pub fn descriptor(&self) -> Option<&str> {
         let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte);
         self.serialized.as_deref().or_else(|| self.schema.bytes().all(is_base64).then_some(&self.schema))

@@ -165,7 +165,8 @@ impl Source {
         let Some(mut schema) = self.get::<Schema>(path, &[parameter]).await? else { return Ok(None) };
         if schema.is_protobuf() && schema.descriptor().is_none() {
             let (status, body) = self.ask(path, &[parameter, ("format", "serialized")]).await?;
-            // Apicurio answers 500 for many files. Its own clients cannot have this form either, and Java's needs only the text.
+            // Apicurio answers 500 for many files. Its own clients cannot have this form either, and Java's needs only
+            // the text.
             let found = serde_json::from_slice::<Schema>(&body).ok().filter(|_| status.is_success());
             schema.serialized = found.and_then(|found| Some(found.descriptor()?.to_owned()));
             if schema.serialized.is_none() {

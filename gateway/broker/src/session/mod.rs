@@ -118,7 +118,8 @@ impl Context {
         }
     }
 
-    /// Whether the node's own machine asks. A user who has logged in asks as that user, perhaps through a proxy on this machine.
+    /// Whether the node's own machine asks. A user who has logged in asks as that user, perhaps through a proxy on this
+    /// machine.
     pub fn is_own_machine(&self) -> bool {
         self.principal == Principal::Anonymous && self.address.ip().to_canonical().is_loopback()
     }

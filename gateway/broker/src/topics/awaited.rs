@@ -28,7 +28,8 @@ impl Topics {
         session.topic(&topic.name, operation)
     }
 
-    /// Marks a name as awaited, so that it appears as an empty topic. False if the organisation's ledger has another use for it.
+    /// Marks a name as awaited, so that it appears as an empty topic. False if the organisation's ledger has another
+    /// use for it.
     pub(super) async fn await_topic(&self, name: &str, timeout: Duration) -> Result<bool, Failure> {
         self.check_new_name(name)?;
         let deadline = Instant::now() + timeout;

@@ -15,7 +15,8 @@ use waybill_types::{Outcome, Rejection, Rules};
 
 const SETTING: &str = "waybill.contract";
 
-/// Installs a module unless that was done before, and binds these topics of ours to it. Nothing changes if a name is wrong.
+/// Installs a module unless that was done before, and binds these topics of ours to it. Nothing changes if a name is
+/// wrong.
 pub async fn install(
     topics: &Topics,
     name: String,
@@ -78,7 +79,8 @@ pub fn binding(topic: &Topic) -> Option<Binding> {
     conditions(&topic.policy.settings, Rules::NEWEST).contract
 }
 
-/// Takes the contract off a topic of ours, and returns it. Its module stays, since receivers check earlier batches with it.
+/// Takes the contract off a topic of ours, and returns it. Its module stays, since receivers check earlier batches with
+/// it.
 pub async fn remove(topics: &Topics, topic: &Topic, deadline: Instant) -> Result<Option<Binding>, Failure> {
     if topic.owner != topics.ledgers.org {
         let reason = format!("{} belongs to {}: only its owner can remove its contract", topic.name, topic.owner);

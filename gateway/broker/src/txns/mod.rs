@@ -42,7 +42,8 @@ pub struct TxnCoordinator {
     groups: Arc<Coordinator>,
     commits: Arc<Commits>,
     timeout_ms_max: u32,
-    /// The transactions whose markers this node is writing, by producer id and number. The channel closes when that is over.
+    /// The transactions whose markers this node is writing, by producer id and number. The channel closes when that is
+    /// over.
     finishing: DashMap<(i64, u64), watch::Receiver<()>>,
     tasks: Tasks,
 }
@@ -206,7 +207,8 @@ impl TxnCoordinator {
     }
 }
 
-/// Whether the network has switched transactions on. Just after a start, the organisation's ledger may know that before the global one.
+/// Whether the network has switched transactions on. Just after a start, the organisation's ledger may know that before
+/// the global one.
 pub fn are_served(ledgers: &Ledgers) -> bool {
     ledgers.system().rules().know_txns() || are_in_use(ledgers)
 }

@@ -214,7 +214,8 @@ fn a_decoded_state_is_the_same_and_a_damaged_one_never_panics() {
     }
 }
 
-/// Nothing was tuned on these seeds. A change that does worse here has to show better figures in `docs/reference/benchmarks.md`.
+/// Nothing was tuned on these seeds. A change that does worse here has to show better figures in
+/// `docs/reference/benchmarks.md`.
 #[test]
 fn the_model_keeps_its_results_on_synthetic_weeks() {
     let mut outcome = Outcome::default();

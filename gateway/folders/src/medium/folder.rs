@@ -189,7 +189,8 @@ fn copy(from: &Place, stamp: Stamp, to: &Place) -> io::Result<()> {
     close_whole(copy, to, stamp.size)
 }
 
-/// Closes a file that has been written. Some network file systems lose a write without an error, so its size is checked too.
+/// Closes a file that has been written. Some network file systems lose a write without an error, so its size is checked
+/// too.
 pub(crate) fn close_whole(file: std::fs::File, place: &Place, size: u64) -> io::Result<()> {
     system::close(file)?;
     match place.metadata()?.len() {

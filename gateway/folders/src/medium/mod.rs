@@ -98,7 +98,8 @@ impl Stamp {
 }
 
 impl Medium {
-    /// Parses a path, which is relative to `dir`, or a bucket's address as `payload.store` has it. The error is a message.
+    /// Parses a path, which is relative to `dir`, or a bucket's address as `payload.store` has it. The error is a
+    /// message.
     pub fn new(text: &str, dir: &Path, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         match text.split_once("://") {
             _ if text.is_empty() => Err("name a folder, or a bucket as in s3://bucket/prefix".into()),

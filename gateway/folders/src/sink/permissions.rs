@@ -51,7 +51,8 @@ impl Permissions {
     }
 }
 
-/// Gives a file the group and the ACL that it would have got in a folder, as far as the file system and the node's user can.
+/// Gives a file the group and the ACL that it would have got in a folder, as far as the file system and the node's user
+/// can.
 fn inherit(file: &File, folder: &Root) -> io::Result<()> {
     let of_folder = folder.0.metadata()?;
     if of_folder.mode() & SET_GROUP_ID != 0 {

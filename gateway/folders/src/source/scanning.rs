@@ -144,7 +144,8 @@ impl Source {
         }
     }
 
-    /// Fails if the root looks like the mount point of a disk that is not there. Its files would otherwise count as removed.
+    /// Fails if the root looks like the mount point of a disk that is not there. Its files would otherwise count as
+    /// removed.
     fn check_mount(&self, folder: &Folder, root: &Root) -> io::Result<()> {
         self.origin.settings.mount.as_deref().map_or(Ok(()), mounts::require)?;
         let state = &self.session.state;

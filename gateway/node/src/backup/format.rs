@@ -58,7 +58,8 @@ pub struct Index {
     pub statement: Option<Statement>,
     /// An upper bound on the number of entries of the organisation ledger that the snapshot reflects. 0 in version 1.
     pub organisation_entries: u64,
-    /// The partners' batches that the organisation has signed for. The chains of their ledgers are in `ledgers`. Empty in version 1.
+    /// The partners' batches that the organisation has signed for. The chains of their ledgers are in `ledgers`. Empty
+    /// in version 1.
     pub received: BTreeMap<LedgerId, Kept>,
     /// The last block and the countersignatures of each chain. Empty in version 1.
     pub evidence: BTreeMap<LedgerId, Evidence>,

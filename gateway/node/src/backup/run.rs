@@ -49,8 +49,8 @@ pub struct OwnFile {
 /// successor.
 pub const S3_KEY_FILE: &str = "s3.key";
 
-/// The file in the data directory with the changes of a [`Departure`](waybill_ledger::roster::Departure), if the system ledger here
-/// lacks any of them. A backup has them under this name too.
+/// The file in the data directory with the changes of a [`Departure`](waybill_ledger::roster::Departure), if the system
+/// ledger here lacks any of them. A backup has them under this name too.
 pub const REMOVAL_FILE: &str = "removal";
 
 /// The name under which a backup has a hidden member's extract of the system ledger.
@@ -156,9 +156,9 @@ impl Backups {
         Backups { node, identity, connector, restore_catch_up, files, dir, turn: Arc::default() }
     }
 
-    /// Checks a request, and waits for its turn. The run will send its [`Frame`]s to `frames`. Without `has_received`, it leaves out
-    /// partners' batches. The caller [waits for the parties' evidence](crate::hurrying::before_reading) first, and
-    /// tells the operator what is missing.
+    /// Checks a request, and waits for its turn. The run will send its [`Frame`]s to `frames`. Without `has_received`,
+    /// it leaves out partners' batches. The caller [waits for the parties' evidence](crate::hurrying::before_reading)
+    /// first, and tells the operator what is missing.
     pub async fn begin(
         &self,
         BackupRequest { indexes, unusable }: BackupRequest,

@@ -105,7 +105,8 @@ impl Branches {
         Ok(())
     }
 
-    /// Notes that the payloads of branches are to be destroyed in the stores. The branches must be [kept](Self::keep) first.
+    /// Notes that the payloads of branches are to be destroyed in the stores. The branches must be [kept](Self::keep)
+    /// first.
     pub async fn release_payloads(&self, branches: &[Branch]) -> Result<(), Failure> {
         let keys = self.payloads_of(branches)?;
         self.change(|state| state.exported.extend(keys)).await

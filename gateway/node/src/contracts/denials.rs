@@ -1,6 +1,7 @@
 //! Tells our operators why a contract has denied our producers' batches.
 //!
-//! A reason may quote a record, so it goes only to the sender's own log and events, never to a ledger that partners read.
+//! A reason may quote a record, so it goes only to the sender's own log and events, never to a ledger that partners
+//! read.
 
 use crate::ledgers::Partition;
 use crate::log_limiter::LogLimiter;

@@ -28,8 +28,8 @@ use waybill_types::{Commitment, Digest, Height, Rules};
 /// How long a request waits for a pending block.
 const BLOCK_WITHIN: Duration = Duration::from_secs(2);
 
-/// Whether a partition has applied the settings by which its contract judges a batch. Until then, a batch could bypass a
-/// condition, or be refused by a limit that the owner has raised.
+/// Whether a partition has applied the settings by which its contract judges a batch. Until then, a batch could bypass
+/// a condition, or be refused by a limit that the owner has raised.
 pub fn has_settings(partition: &Partition) -> bool {
     let reader = &partition.replica.reader;
     let given = &partition.topic.policy.settings;

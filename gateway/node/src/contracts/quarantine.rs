@@ -46,8 +46,8 @@ pub enum NotDecided {
 /// The offsets of a batch, and what has become of the decision on it.
 pub type Decided = (RangeInclusive<Offset>, Result<(), NotDecided>);
 
-/// Decides on each quarantined batch that contains one of these offsets. Returns each batch's offsets and, if it is still
-/// quarantined, why. `user` is who decides, if they have logged in.
+/// Decides on each quarantined batch that contains one of these offsets. Returns each batch's offsets and, if it is
+/// still quarantined, why. `user` is who decides, if they have logged in.
 pub async fn decide(
     ledgers: &Ledgers,
     partition: &Partition,

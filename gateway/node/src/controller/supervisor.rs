@@ -30,7 +30,8 @@ pub(super) struct Worker<R> {
 }
 
 impl<R: Replica> Worker<R> {
-    /// `run` must end when its replica stops. It must not end while `is_wanted` holds, or it would start again without a pause.
+    /// `run` must end when its replica stops. It must not end while `is_wanted` holds, or it would start again without
+    /// a pause.
     pub fn new<S, F>(name: &'static str, state: S, is_wanted: fn(&S, &R) -> bool, run: fn(S, R) -> F) -> Self
     where
         S: Clone + Send + Sync + 'static,

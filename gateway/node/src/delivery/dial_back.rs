@@ -26,7 +26,8 @@ pub fn asking(node: &Node) -> AskToDialBack {
     })
 }
 
-/// Answers other nodes' requests. The answer does not wait for the connection, since calls in progress can hold up votes.
+/// Answers other nodes' requests. The answer does not wait for the connection, since calls in progress can hold up
+/// votes.
 pub fn answer(node: &Node, connector: &Arc<Connector>) {
     let connector = Arc::downgrade(connector);
     node.services().register(Service::DialBack, move |peer, _| {

@@ -69,7 +69,8 @@ impl OwnLedgers {
         let entry = entry.filter(|entry| entry.base_offset <= offset);
         // A sender may get its own batches back, even from a topic that it may not read.
         let is_sender = entry.as_ref().is_some_and(|entry| entry.sender == *org);
-        // A partner that declines or accepts may have pulls under way before we know, or before it has seen the partition's configuration.
+        // A partner that declines or accepts may have pulls under way before we know, or before it has seen the
+        // partition's configuration.
         let is_granted = || {
             let topic = topic.map(|topic| system.described_topic(topic).unwrap_or(topic));
             topic.is_some_and(|topic| topic.grants(org, PartnerOperation::Read, now_ms))

@@ -29,8 +29,8 @@ pub fn records_requests(reader: &Reader) -> bool {
     reader.rules().is_some_and(Rules::evidence_is_checked)
 }
 
-/// Submits the reports of one ledger. Each waits until the ledger can verify its request, since a rejection raises an alert
-/// against this node.
+/// Submits the reports of one ledger. Each waits until the ledger can verify its request, since a rejection raises an
+/// alert against this node.
 pub async fn report(node: &Node, replica: ReplicaHandle, mut served: Vec<Retrieve>) {
     if records_requests(&replica.reader) {
         served = join(served, |after, before| sent_none_between(&replica.reader, node.org(), after, before));

@@ -102,7 +102,8 @@ impl Watched {
     }
 }
 
-/// The deadline that a topic whose newest batch is from `last_ms` has missed, if it has. Both are in milliseconds since 1970.
+/// The deadline that a topic whose newest batch is from `last_ms` has missed, if it has. Both are in milliseconds since
+/// 1970.
 pub fn overdue_since(expecting: &Expecting, last_ms: Option<u64>, now_ms: u64) -> Option<u64> {
     let deadline_ms = expecting.expectation.schedule().ok()?.next_deadline(expecting.since_ms, last_ms);
     deadline_ms.filter(|deadline_ms| *deadline_ms <= now_ms)

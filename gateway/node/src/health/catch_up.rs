@@ -113,7 +113,8 @@ pub(super) async fn joined(ledgers: &Ledgers) {
     while timeout(2 * PROGRESS_INTERVAL, watched()).await.is_err() && !has_joined(node) {}
 }
 
-/// Whether the global ledger, where clients' requests look up topics and permissions, has all that our system replica has certified.
+/// Whether the global ledger, where clients' requests look up topics and permissions, has all that our system replica
+/// has certified.
 fn knows_its_topics(node: &Node) -> bool {
     node.system_height().is_some_and(|height| node.global().height(LedgerId::SYSTEM) >= height)
 }

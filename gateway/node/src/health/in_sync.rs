@@ -135,7 +135,8 @@ impl Unconfirmed {
         }
     }
 
-    /// The replicas to ask now, longest overdue first. An overdue one that is offline lags until it is back and answers.
+    /// The replicas to ask now, longest overdue first. An overdue one that is offline lags until it is back and
+    /// answers.
     fn due(&self, now: Instant, is_online: impl Fn(NodeId) -> bool) -> Vec<Replica> {
         let overdue = self.missed.iter().filter(|(_, missed)| missed.due <= now);
         let (mut online, offline): (Vec<_>, Vec<_>) = overdue.partition(|((_, node), _)| is_online(*node));

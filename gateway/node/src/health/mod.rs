@@ -157,7 +157,8 @@ impl Monitor {
         }
     }
 
-    /// Whether most of the core refuses our links. That is all that a node sees if it was removed while it was down or slow.
+    /// Whether most of the core refuses our links. That is all that a node sees if it was removed while it was down or
+    /// slow.
     fn is_refused(&self, peers: &[Peer]) -> bool {
         let refuses_us = |peer: &&Peer| self.ledgers.consensus.links().refuses_us(peer.node);
         let counting = peers.iter().filter(|peer| peer.counts);

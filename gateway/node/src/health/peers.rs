@@ -46,8 +46,8 @@ pub fn peers(node: &Node) -> Vec<Peer> {
 
 /// Our clock minus the median of the organisations' clocks, our own included.
 ///
-/// An organisation has one vote however many nodes it runs, and a tie goes in our favour. So one partner cannot make us unready,
-/// whatever it claims and whoever else is away.
+/// An organisation has one vote however many nodes it runs, and a tie goes in our favour. So one partner cannot make us
+/// unready, whatever it claims and whoever else is away.
 pub fn clock_offset_ms(peers: &[Peer]) -> i64 {
     let mut by_org = BTreeMap::<&OrgId, Vec<i64>>::new();
     for peer in peers.iter().filter(|peer| peer.counts) {

@@ -41,7 +41,8 @@ pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {
     if costs.is_empty() { "nothing that was acknowledged with acks=all".to_owned() } else { costs.join("; ") }
 }
 
-/// What to tell the operator of the only node that has the system ledger. `backup_ms` is the moment that its last backup shows.
+/// What to tell the operator of the only node that has the system ledger. `backup_ms` is the moment that its last
+/// backup shows.
 pub fn risk_to_system_ledger(node: &Node, backup_ms: Option<u64>) -> Option<String> {
     let global = node.global();
     let system = node.global().system();

@@ -93,8 +93,8 @@ pub fn reach(ledgers: &Ledgers, topic: &Topic, partner: &OrgId) -> Result<Vec<Re
     topic.ledgers().map(of_partition).collect()
 }
 
-/// Whether a hold pauses an organisation's operation on a partition. It begins as soon as the system ledger has it, and lasts until the
-/// partition's state machine has the release, too.
+/// Whether a hold pauses an organisation's operation on a partition. It begins as soon as the system ledger has it, and
+/// lasts until the partition's state machine has the release, too.
 pub fn pauses(topic: &Topic, config: &Config, org: &OrgId, operation: PartnerOperation) -> bool {
     topic.is_held(org, operation) || config.is_held(org, operation)
 }
@@ -112,7 +112,8 @@ pub fn pulls_lazily(node: &Node, ledger: LedgerId) -> bool {
     node.global().system().topic(ledger.topic).is_some_and(|topic| topic.owner != *node.org() && topic.is_lazy())
 }
 
-/// Whether we may pull others' batches that no consumer has asked for, as far as their senders [have room](waybill_connector::Tally::has_room).
+/// Whether we may pull others' batches that no consumer has asked for, as far as their senders [have
+/// room](waybill_connector::Tally::has_room).
 pub fn pulls_ahead(node: &Node, replica: &ReplicaHandle) -> bool {
     participation::reads(node, replica) && !pulls_lazily(node, replica.ledger) && !pauses_our_pulls(node, replica)
 }

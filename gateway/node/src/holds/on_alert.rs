@@ -15,7 +15,8 @@ use waybill_types::{OrgId, TopicId};
 /// The detector's features that can lead to a hold. Both measure volume, because slowness is no reason to pause a
 /// partner.
 const FEATURES: [&str; 2] = ["pulled_bytes", "sent_bytes"];
-/// An alert that has not been repeated for this long places no hold, for instance when the setting has just been turned on.
+/// An alert that has not been repeated for this long places no hold, for instance when the setting has just been turned
+/// on.
 const RECENT_MS: u64 = 10 * 60_000;
 /// How long a released partner may catch up before an alert from before the release holds it again.
 const GRACE_MS: u64 = 60 * 60_000;

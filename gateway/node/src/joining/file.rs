@@ -18,8 +18,8 @@ pub struct SaveError {
 pub(super) struct ListFile(pub PathBuf);
 
 impl ListFile {
-    /// A damaged file counts as empty, and must not keep the node from starting: an unknown code admits nobody, and other nodes have
-    /// the proposals.
+    /// A damaged file counts as empty, and must not keep the node from starting: an unknown code admits nobody, and
+    /// other nodes have the proposals.
     pub fn load<T: Codec>(&self) -> Vec<T> {
         let read = match std::fs::read(&self.0) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Vec::new(),

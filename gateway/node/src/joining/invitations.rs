@@ -91,7 +91,8 @@ impl Invitations {
         self.issued.lock().iter().find(|issued| issued.invitation.key == *key).cloned()
     }
 
-    /// Adds a code. With `replaces`, unused ones for the same organisation are withdrawn; returns whether there were any.
+    /// Adds a code. With `replaces`, unused ones for the same organisation are withdrawn; returns whether there were
+    /// any.
     pub fn issue(
         &self,
         (invitation, is_signed): (Invitation, bool),

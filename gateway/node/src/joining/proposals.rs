@@ -198,7 +198,8 @@ impl Proposals {
         Pending { what: describe(&roster, &filed.proposal.change), sponsor, waits_for, needs_us, filed }
     }
 
-    /// Waits while a proposal has all its signatures and is not in force. Returns it if it is still pending at the deadline.
+    /// Waits while a proposal has all its signatures and is not in force. Returns it if it is still pending at the
+    /// deadline.
     pub async fn settled(&self, id: &Digest, deadline: tokio::time::Instant) -> Option<Pending> {
         let has_settled = || self.alive(id).map_or(true, |filed| filed.standing != Standing::Signed).then_some(());
         // After a time-out the answer says what it waits for.

@@ -32,8 +32,8 @@ impl Names<'_> {
         Some(self.binding(&used.name, found.target, partner_topic(&used.topic), by_client(&found.facts)))
     }
 
-    /// Binds a plain name for which CreateTopics answers that it exists, because of an exact grant. The client's first write must not
-    /// create a topic of ours after that.
+    /// Binds a plain name for which CreateTopics answers that it exists, because of an exact grant. The client's first
+    /// write must not create a topic of ours after that.
     pub fn bind_existing(&self, name: &str, wanted: Use) -> Option<NameChange> {
         let Found { facts, target, .. } = self.look_up(name, wanted);
         let is_due = decide(&facts, wanted) == Meaning::Taken
@@ -76,8 +76,8 @@ impl Names<'_> {
         }
     }
 
-    /// Reserves the prefixes that we use and that no organisation had before, and frees those of the organisations that an operator
-    /// has accepted.
+    /// Reserves the prefixes that we use and that no organisation had before, and frees those of the organisations that
+    /// an operator has accepted.
     pub(super) fn keep_prefixes(&self) -> Vec<NameChange> {
         let topics = self.system.dotted_topics_of(self.org);
         let created = topics.filter_map(|topic| Some((prefix_of(&topic.name)?, topic.created_ms)));

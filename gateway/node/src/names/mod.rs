@@ -96,8 +96,8 @@ pub struct NamedTopic {
 }
 
 impl NamedTopic {
-    /// The id shown to clients. Each name has its own: Java clients fail if a response has two names with one id, and a write by id
-    /// must follow the rules of the name that its client used.
+    /// The id shown to clients. Each name has its own: Java clients fail if a response has two names with one id, and a
+    /// write by id must follow the rules of the name that its client used.
     pub fn id(&self) -> TopicId {
         self.id
     }

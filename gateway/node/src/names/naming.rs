@@ -66,7 +66,8 @@ impl Naming {
         known.map_or_else(|| id.to_string(), |known| self.names().last_name_of(&known.topic))
     }
 
-    /// The schema topic of this name, with or without its owner before it. It is for operators: no client may reach one.
+    /// The schema topic of this name, with or without its owner before it. It is for operators: no client may reach
+    /// one.
     pub fn schema_topic_named(&self, name: &str) -> Option<TopicId> {
         let system = self.ledgers.system();
         let described = system.topic(described_by(name.rsplit('.').next()?)?)?;
@@ -91,7 +92,8 @@ impl Naming {
         }
     }
 
-    /// Reserves the name of a topic of ours before it is deleted. Otherwise its producers and consumers could go on at a partner's.
+    /// Reserves the name of a topic of ours before it is deleted. Otherwise its producers and consumers could go on at
+    /// a partner's.
     pub async fn keep_name(&self, name: &str) -> Result<(), Failure> {
         if !self.ledgers.system().rules().names_belong_to_organisations() {
             return Ok(());

@@ -101,10 +101,12 @@ impl Names<'_> {
         outgoing
     }
 
-    /// The full names that do not lead to their owner's topic, each with its alert. A prefix of ours has one for all its names.
+    /// The full names that do not lead to their owner's topic, each with its alert. A prefix of ours has one for all
+    /// its names.
     pub(super) fn conflicts(&self) -> BTreeMap<String, Finding> {
         let mut conflicts = BTreeMap::new();
-        // Only a name of ours that begins like a full name can hide one. Most hubs have none, and thousands of partners' topics.
+        // Only a name of ours that begins like a full name can hide one. Most hubs have none, and thousands of
+        // partners' topics.
         let reservations = self.dotted_reservations();
         let own = self.system.dotted_topics_of(self.org).map(|topic| &topic.name);
         let reserved = reservations.iter().map(|(name, _)| name);

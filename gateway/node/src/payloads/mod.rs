@@ -53,7 +53,8 @@ pub trait Payloads: Send + Sync {
     /// Prepares batches that are about to be read, if the connector can.
     fn read_ahead(&self, _permits: &mut dyn Iterator<Item = ReadPermit>) {}
 
-    /// Keeps a pull open, if the connector can: see [`Connector::await_batches`](waybill_connector::Connector::await_batches).
+    /// Keeps a pull open, if the connector can: see
+    /// [`Connector::await_batches`](waybill_connector::Connector::await_batches).
     fn await_batches(&self, _ledger: LedgerId, _connector: NodeId, _linger: Duration) -> Option<Awaited> {
         None
     }

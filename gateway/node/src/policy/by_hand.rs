@@ -71,8 +71,8 @@ async fn store(ledgers: &Ledgers, topic: &Topic, value: Option<String>, deadline
     Ok(())
 }
 
-/// Whether an operator may have chosen the order of a partition's replicas in a reassignment. False if it was never moved, and if
-/// an automatic move has put a partner's node first.
+/// Whether an operator may have chosen the order of a partition's replicas in a reassignment. False if it was never
+/// moved, and if an automatic move has put a partner's node first.
 pub fn may_be_reassigned(system: &SystemState, topic: &Topic, ledger: LedgerId) -> bool {
     system.wanted(ledger).and_then(<[_]>::first).is_some_and(|first| {
         system.org_of(*first) == Some(&topic.owner)

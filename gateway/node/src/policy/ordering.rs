@@ -110,13 +110,15 @@ async fn settle(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
 /// Returns who should sequence a partition, if it is planned for the wrong nodes.
 fn misplaced(ledgers: &Ledgers, system: &SystemState, topic: &Topic, ledger: LedgerId) -> Option<Orderer> {
     let nodes = system.planned(topic, ledger.partition);
-    // After a start, this node may know the topic from its organisation's ledger before it has caught up with the system ledger. A move
-    // that went by the older roster would take the partition from every node that has joined since.
+    // After a start, this node may know the topic from its organisation's ledger before it has caught up with the
+    // system ledger. A move that went by the older roster would take the partition from every node that has joined
+    // since.
     if nodes.iter().any(|node| system.roster().owner(*node).is_none()) {
         return None;
     }
     let is_own = || system.are_own(&topic.owner, nodes);
-    // The replicas replace an organisation that has become a member, but cannot do with fewer seats than the owner has asked for.
+    // The replicas replace an organisation that has become a member, but cannot do with fewer seats than the owner has
+    // asked for.
     let are_too_many = nodes.len() > BFT_FACTOR_MIN
         && system.unasked(topic, nodes).is_some()
         && (BFT_FACTOR_MIN..nodes.len()).contains(&system.orderers(topic).count());
@@ -165,8 +167,8 @@ async fn move_to(
     }
 }
 
-/// Follows a change of a topic's `waybill.ordering`, and waits until the deadline for its new replicas to take over. They may need
-/// longer to copy its ledgers.
+/// Follows a change of a topic's `waybill.ordering`, and waits until the deadline for its new replicas to take over.
+/// They may need longer to copy its ledgers.
 pub async fn on_changed(ledgers: &Ledgers, topic: &Topic, deadline: Instant) -> Result<(), Failure> {
     let system = ledgers.system();
     let Some(topic) = system.topic(topic.id) else { return Ok(()) };

@@ -153,8 +153,8 @@ fn network_factor(
     })
 }
 
-/// Replaces a slow node by a quicker one of its organisation. Another organisation gets its seat only if the node is away: otherwise a
-/// partner could gain seats by claiming to be idle.
+/// Replaces a slow node by a quicker one of its organisation. Another organisation gets its seat only if the node is
+/// away: otherwise a partner could gain seats by claiming to be idle.
 fn replace_slow(load: &Load, organisations: &[Vec<NodeId>], nodes: &mut [NodeId]) {
     for at in 0..nodes.len() {
         let node = nodes[at];
@@ -181,7 +181,8 @@ pub fn like_the_first(ledgers: &Ledgers, topic: &Topic, partition: u32) -> Vec<N
     nodes
 }
 
-/// Refuses a client's assignment that the topic's ordering would undo, or that names a member without a part in the topic.
+/// Refuses a client's assignment that the topic's ordering would undo, or that names a member without a part in the
+/// topic.
 pub fn check_ordering(system: &SystemState, topic: &Topic, nodes: &[NodeId]) -> Result<(), Failure> {
     if let Some(org) = system.unasked(topic, nodes) {
         let reason =

@@ -119,7 +119,8 @@ mod tests {
         Grant { topics: topics.into(), partner, operation, allow, until_ms: None }
     }
 
-    /// Who could not exchange what after `changed`, under these grants. Globex and initech lack an address, and acme has one.
+    /// Who could not exchange what after `changed`, under these grants. Globex and initech lack an address, and acme
+    /// has one.
     fn refusal(owner: &str, grants: &[&str], changed: &str) -> Option<String> {
         let [owner, globex, initech] = [owner, "globex", "initech"].map(|name| OrgId::new(name).unwrap());
         let mut grants: Vec<_> = grants.iter().copied().map(grant).collect();

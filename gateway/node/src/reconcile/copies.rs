@@ -1,5 +1,5 @@
-//! Gives this node every partner's batch that its organisation [should have](crate::wanted): from another of our nodes or, where we
-//! pull ahead, from its sender again. Nothing is pulled that we have not signed for.
+//! Gives this node every partner's batch that its organisation [should have](crate::wanted): from another of our nodes
+//! or, where we pull ahead, from its sender again. Nothing is pulled that we have not signed for.
 //!
 //! One [lane](super::lane) follows our receipts. A batch that they have passed over waits there until one covers it.
 

@@ -95,7 +95,8 @@ enum Stage {
 struct Pending {
     payloads: Vec<Removal>,
     listed: Vec<Commitment>,
-    /// Why an earlier part is not destroyed yet. The rest is still removed, so that a database needs one `VACUUM` for all.
+    /// Why an earlier part is not destroyed yet. The rest is still removed, so that a database needs one `VACUUM` for
+    /// all.
     failure: Option<StoreError>,
 }
 
@@ -130,7 +131,8 @@ impl State {
 }
 
 impl Work<'_> {
-    /// Carries out a partition's erasures, and answers for the organisation once all its nodes have. True if nothing is left to do.
+    /// Carries out a partition's erasures, and answers for the organisation once all its nodes have. True if nothing is
+    /// left to do.
     pub(super) async fn erase(
         self,
         source: &Source,

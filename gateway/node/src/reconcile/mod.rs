@@ -144,7 +144,8 @@ struct Partition {
     fills_anew: AtomicBool,
     /// The batches that we have signed for and that may still be missing.
     copies: Mutex<copies::Copies>,
-    /// Whether payloads have been proposed since the last search for orphans. A late copy comes without any change of the ledger.
+    /// Whether payloads have been proposed since the last search for orphans. A late copy comes without any change of
+    /// the ledger.
     has_proposed: AtomicBool,
     /// The erasures that this node has carried out.
     erased: Mutex<Vec<Erasure>>,
@@ -432,8 +433,8 @@ impl<'a> Work<'a> {
         self.node.replica(self.ledger).map_or(pause, |replica| replica.busy_partitions.stretch(pause))
     }
 
-    /// One attempt at each step that is due. True if nothing is left to do until the ledger changes. A step that fails does not hold
-    /// up the others.
+    /// One attempt at each step that is due. True if nothing is left to do until the ledger changes. A step that fails
+    /// does not hold up the others.
     async fn dispose(self, source: &Source, steps: &mut Steps) -> bool {
         let Steps {
             replacing,

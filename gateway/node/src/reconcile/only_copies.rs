@@ -55,8 +55,8 @@ pub struct Dismissal {
 
 /// Asks an organisation's nodes what it would lose by changing them to `next`. `ours` is this node's reconciler.
 ///
-/// Nodes that do not answer are left out. If none does, as after the loss of an organisation's only disk, the count is 0.
-/// Fails, with the reason, if this node cannot read its own ledgers or stores.
+/// Nodes that do not answer are left out. If none does, as after the loss of an organisation's only disk, the count
+/// is 0. Fails, with the reason, if this node cannot read its own ledgers or stores.
 pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNodes) -> Result<Dismissal, String> {
     let roster = node.roster();
     let connectors: Vec<_> =

@@ -23,7 +23,8 @@ const PARTNERS_DELAY_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The offset up to which payloads are removed next, and when we learned of it. Later deletions wait for the next round.
+    /// The offset up to which payloads are removed next, and when we learned of it. Later deletions wait for the next
+    /// round.
     due: Option<(Offset, Instant)>,
     /// The offset in the durable cursor, or `None` until that has been read.
     removed_before: Option<Offset>,
@@ -91,7 +92,8 @@ impl Work<'_> {
         Ok(offsets.end == wanted)
     }
 
-    /// Whether nothing is left of a deleted partition. With erasures that is unknown, since removed bytes can stay in a segment.
+    /// Whether nothing is left of a deleted partition. With erasures that is unknown, since removed bytes can stay in a
+    /// segment.
     pub(super) async fn is_all_removed(self) -> Result<bool, StepError> {
         let global = self.node.global();
         let ledger = self.ledger;

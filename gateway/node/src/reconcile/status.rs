@@ -238,7 +238,8 @@ impl Reconciler {
     }
 }
 
-/// How many offsets before `end` a lane has yet to see, or may still get from another of our nodes. `next` is where it ends.
+/// How many offsets before `end` a lane has yet to see, or may still get from another of our nodes. `next` is where it
+/// ends.
 fn awaited_before(end: Offset, lane: Option<&Lane>, next: Offset) -> u64 {
     let is_awaited = |open, attempts| match open {
         Open::Lacking(Lack::Lost) => attempts < 2,
@@ -252,7 +253,8 @@ fn awaited_before(end: Offset, lane: Option<&Lane>, next: Offset) -> u64 {
     ranges.map(|range| (range.end.min(end) - range.start).max(0).unsigned_abs()).sum()
 }
 
-/// Returns when a new node has all that its organisation had sent and received at its start, as far as that can be had from its other nodes.
+/// Returns when a new node has all that its organisation had sent and received at its start, as far as that can be had
+/// from its other nodes.
 pub(super) async fn await_payloads(all: Arc<Reconciler>) {
     if all.status.lock().copying.is_none() {
         return;

@@ -31,7 +31,8 @@ const STEP_IN_AFTER: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Queues a change. A restriction succeeds without the system ledger. Anything else waits for it, and stays queued after a time-out.
+/// Queues a change. A restriction succeeds without the system ledger. Anything else waits for it, and stays queued
+/// after a time-out.
 pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
     super::system::check_in_network(ledgers)?;
     member_limits::check_change(ledgers, &change)?;

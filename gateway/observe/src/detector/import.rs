@@ -25,7 +25,8 @@ struct Line {
     value: f64,
 }
 
-/// Imports `history.jsonl` if it is there, and renames it by the outcome. Returns the stamp of the stored state. Blocks.
+/// Imports `history.jsonl` if it is there, and renames it by the outcome. Returns the stamp of the stored state.
+/// Blocks.
 pub(super) fn if_there(detection: &Detection) -> Stamp {
     let store = &detection.store;
     let path = store.dir().join("history.jsonl");

@@ -133,7 +133,8 @@ impl Active {
             self.report_shortfalls(detection, now_ms);
         }
         for (series, tally) in amounts {
-            // An eager partner pulls whatever is sent, which says nothing about its reading, now or once the topic is lazy.
+            // An eager partner pulls whatever is sent, which says nothing about its reading, now or once the topic is
+            // lazy.
             let is_lazy = || series.topic.and_then(|topic| system.topic(topic)).is_some_and(|topic| topic.is_lazy());
             let observed = if series.signal == Signal::PulledBytes && !is_lazy() {
                 self.detector.restart(&series).map(|()| None)

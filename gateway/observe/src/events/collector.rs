@@ -75,7 +75,8 @@ async fn collect(events: &Arc<Events>, started_ms: u64) -> Result<(), Refusal> {
     let mut blocks = FuturesUnordered::new();
     let mut due = Due::default();
     let mut look_again_at = None;
-    // Two earlier states of the system ledger. The topics that were deleted before the older one have no more blocks to come.
+    // Two earlier states of the system ledger. The topics that were deleted before the older one have no more blocks to
+    // come.
     let mut settled = None::<Arc<SystemState>>;
     let mut recent = (Instant::now(), ledgers.system());
     loop {

@@ -17,7 +17,8 @@ type Commits = HashMap<LedgerId, BTreeMap<String, SharePosition>>;
 pub(super) struct Tracker {
     naming: Naming,
     movements: Movements,
-    /// The partitions to measure next. One stays queued until the global ledger, where receipts are looked up, has its blocks.
+    /// The partitions to measure next. One stays queued until the global ledger, where receipts are looked up, has its
+    /// blocks.
     due: BTreeSet<LedgerId>,
     commits: Commits,
     /// The index of the organisation's ledger at which `commits` was read.
@@ -42,7 +43,8 @@ impl Tracker {
         self.naming.ledgers.consensus.organisation_status().current().applied_index
     }
 
-    /// Measures what [`collect_due`](Self::collect_due) has queued, reading from disk. Returns `None` if nothing has changed.
+    /// Measures what [`collect_due`](Self::collect_due) has queued, reading from disk. Returns `None` if nothing has
+    /// changed.
     pub(super) fn update(&mut self) -> Option<Snapshot> {
         let mut ledgers = std::mem::take(&mut self.due);
         ledgers.extend(self.newly_committed());

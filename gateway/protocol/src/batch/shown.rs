@@ -34,7 +34,8 @@ pub fn read_for_page(batch: &Bytes) -> Result<Vec<Record>, String> {
     read(batch, PAGE_ITEMS_MAX).map_err(|error| error.to_string())
 }
 
-/// At most `count` records from an offset on. Offsets are relative to the batch, and only one record is in memory at a time.
+/// At most `count` records from an offset on. Offsets are relative to the batch, and only one record is in memory at a
+/// time.
 pub fn read_some<T>(
     batch: &Canonical,
     from: i64,

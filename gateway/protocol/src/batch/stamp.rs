@@ -61,8 +61,8 @@ impl Stamped {
         Self { header: std::array::from_fn(|at| bytes[at]), records: bytes.slice(HEADER_BYTES..), aborted_from: None }
     }
 
-    /// A batch whose timestamps are the broker's: `message.timestamp.type=LogAppendTime`. Consumers then use the header's
-    /// maximum as every record's timestamp.
+    /// A batch whose timestamps are the broker's: `message.timestamp.type=LogAppendTime`. Consumers then use the
+    /// header's maximum as every record's timestamp.
     pub(super) fn with_log_append_time(old: &Header, time_ms: i64, records: Bytes) -> Self {
         let mut stamped = Self::new(old, records);
         let mut new = *old;

@@ -26,8 +26,8 @@ struct Handler {
     librdkafka: AsksAgain,
 }
 
-/// Codes whose exception is a `RetriableException`. Some of them are an `InvalidMetadataException`, too: Java's producer
-/// then asks for metadata.
+/// Codes whose exception is a `RetriableException`. Some of them are an `InvalidMetadataException`, too: Java's
+/// producer then asks for metadata.
 const RETRIABLE: &[Kafka] = &[
     Kafka::CorruptMessage,
     Kafka::UnknownTopicOrPartition,

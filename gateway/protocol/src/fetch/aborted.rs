@@ -119,7 +119,8 @@ mod tests {
     }
 
     proptest! {
-        /// Three organisations use two ids. A step is a batch, a marker, or the state machine's abort, which has no marker.
+        /// Three organisations use two ids. A step is a batch, a marker, or the state machine's abort, which has no
+        /// marker.
         #[test]
         fn a_consumer_gets_the_committed_batches_of_any_part_of_a_log(
             steps in prop::collection::vec((0..3, 0..2_i64, 0..5, any::<bool>()), 1..40),

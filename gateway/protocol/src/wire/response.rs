@@ -35,8 +35,8 @@ impl Response {
         Ok(Self::finish(out, Vec::new()))
     }
 
-    /// Encodes a response that consists of a throttle time and one array. Only one of its elements exists at a time, which
-    /// matters where they take many times their encoded size.
+    /// Encodes a response that consists of a throttle time and one array. Only one of its elements exists at a time,
+    /// which matters where they take many times their encoded size.
     pub fn encode_each<T: Encodable>(
         api: Api,
         version: i16,

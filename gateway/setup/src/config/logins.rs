@@ -225,7 +225,8 @@ impl NodeConfig {
     }
 }
 
-/// `User:alice;User:CN=bob,O=Acme`, as in Kafka. A comma separates users too, unless it is within a certificate's subject.
+/// `User:alice;User:CN=bob,O=Acme`, as in Kafka. A comma separates users too, unless it is within a certificate's
+/// subject.
 pub(super) fn users(text: &str) -> Result<Vec<String>, String> {
     let mut users: Vec<String> = Vec::new();
     for group in text.split(';') {

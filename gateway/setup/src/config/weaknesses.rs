@@ -18,7 +18,8 @@ use waybill_storage::files::Readers;
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
 
-/// The files in a node's directory with the administrator's password: for librdkafka and Waybill's commands, and for Java.
+/// The files in a node's directory with the administrator's password: for librdkafka and Waybill's commands, and for
+/// Java.
 pub const ADMINISTRATOR_FILES: [&str; 2] = ["admin.properties", "admin-java.properties"];
 
 /// The age at which the last backup counts as a weakness. By then, a daily backup has failed at least once.

@@ -239,7 +239,8 @@ impl Root {
         self.follow(roster, change).map(|()| approval)
     }
 
-    /// Keeps the public description in step with a change of our nodes, so that `waybill network join` does not undo it later.
+    /// Keeps the public description in step with a change of our nodes, so that `waybill network join` does not undo it
+    /// later.
     pub fn follow(
         &mut self,
         roster: &Roster,

@@ -222,7 +222,8 @@ impl NodeDir {
         }
     }
 
-    /// Makes a node's keys with a number that the network has never had, or 1 for a new network. Keys of an earlier attempt are kept.
+    /// Makes a node's keys with a number that the network has never had, or 1 for a new network. Keys of an earlier
+    /// attempt are kept.
     pub fn make_node(
         &self,
         org: &OrgId,

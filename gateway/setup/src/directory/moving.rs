@@ -49,8 +49,8 @@ pub struct Move {
 }
 
 impl Move {
-    /// Plans to move the node of `dir` into `to`, and its data into `data`. Either may be where it is already. Data that the
-    /// operator has given a place of its own stays there, if a service can see it.
+    /// Plans to move the node of `dir` into `to`, and its data into `data`. Either may be where it is already. Data
+    /// that the operator has given a place of its own stays there, if a service can see it.
     pub fn plan(dir: &NodeDir, to: &Path, data: &Path) -> Result<Self, SetupError> {
         let from = dir.0.canonicalize().map_err(failed(&dir.0))?;
         let to = resolved(to);

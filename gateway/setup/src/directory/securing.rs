@@ -46,8 +46,8 @@ pub struct Securing {
     /// The port of the web page with a sign-in. By default 9097, or 9197 if that is taken, and so on.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub web_port: Option<u16>,
-    /// A PEM file with a certificate for that name from your own CA, its chain and its key. It stays where it is, and is reloaded
-    /// when it changes. Without one, Waybill makes a CA and renews the certificate itself.
+    /// A PEM file with a certificate for that name from your own CA, its chain and its key. It stays where it is, and
+    /// is reloaded when it changes. Without one, Waybill makes a CA and renews the certificate itself.
     #[arg(long, value_name = "FILE")]
     pub keystore: Option<PathBuf>,
     /// A PEM file with the key, if that is not in --keystore.
@@ -56,8 +56,8 @@ pub struct Securing {
     /// The certificate of the CA that has issued --keystore, unless clients trust it anyway.
     #[arg(long, value_name = "FILE", requires = "keystore")]
     pub ca: Option<PathBuf>,
-    /// Take the CA of another node of yours, from a copy of its tls/issuer.pem. The administrator keeps their password. A node
-    /// that has joined a secured one has that CA already.
+    /// Take the CA of another node of yours, from a copy of its tls/issuer.pem. The administrator keeps their password.
+    /// A node that has joined a secured one has that CA already.
     #[arg(long, value_name = "FILE", conflicts_with = "keystore")]
     pub issuer: Option<PathBuf>,
     /// Replace the CA that Waybill has made, because its key is known to others. Clients then need the new tls/ca.pem.
@@ -66,8 +66,8 @@ pub struct Securing {
     /// The administrator, who becomes a super user. By default `admin`, unless the node has a super user with a name.
     #[arg(long, value_name = "USER", value_parser = user_name)]
     pub admin: Option<String>,
-    /// A file with the administrator's password: for a new one, who would otherwise get a random one, or for commands on this machine.
-    /// It replaces the password of an existing administrator only with --new-password.
+    /// A file with the administrator's password: for a new one, who would otherwise get a random one, or for commands
+    /// on this machine. It replaces the password of an existing administrator only with --new-password.
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
     /// Give the administrator another password, on all your nodes. It is random, unless there is a --password-file.

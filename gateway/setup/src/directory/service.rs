@@ -101,7 +101,8 @@ impl Service {
         self.name.as_ref().map_or(text.into(), |name| format!("{text}-{name}"))
     }
 
-    /// Makes sure that this user can set the service up on this machine, and creates the service's user if there is none.
+    /// Makes sure that this user can set the service up on this machine, and creates the service's user if there is
+    /// none.
     pub fn check_machine(&self) -> Result<Account, SetupError> {
         let refused = |reason: &str| Err(SetupError::Refused(reason.into()));
         if !rustix::process::geteuid().is_root() {

@@ -209,7 +209,8 @@ impl Guest {
         Ok(Some(self.conclude(stream, network, answer).await))
     }
 
-    /// Reads the settings that follow the admission of a further node. An organisation's first node has the root, and takes none.
+    /// Reads the settings that follow the admission of a further node. An organisation's first node has the root, and
+    /// takes none.
     async fn conclude(&self, mut stream: TlsStream<TcpStream>, network: NetworkId, answer: Answer) -> Talked {
         let is_further = matches!(answer, Answer::Admitted { certificate: Some(_), .. }) && !self.dir.root().exists();
         let heritage = if is_further { wire::receive(&mut stream, INVITER_BYTES_MAX).await.ok() } else { None };

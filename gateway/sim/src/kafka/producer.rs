@@ -15,7 +15,8 @@ use waybill_test_wire::requests::{produce_request, text, topic_name};
 
 /// Longer than any fault, so that only a producer ends its transaction.
 const TRANSACTION_TIMEOUT_MS: i32 = 600_000;
-/// What real producers allow a broker. This client gives up sooner, so a broker must refuse a batch before its time is up.
+/// What real producers allow a broker. This client gives up sooner, so a broker must refuse a batch before its time is
+/// up.
 const USUAL_TIMEOUT_MS: i32 = 30_000;
 
 /// Records for one partition.

@@ -225,14 +225,16 @@ impl Sim {
         })
     }
 
-    /// One fetch of partition 0 at one machine, in version 10 and with `read_uncommitted`. Returns how many bytes of batches it has got.
+    /// One fetch of partition 0 at one machine, in version 10 and with `read_uncommitted`. Returns how many bytes of
+    /// batches it has got.
     pub fn try_fetch(&mut self, name: &str, topic: &str, offset: i64) -> Result<usize, KafkaError> {
         let mut client = Client::new([name]);
         let topic = topic.to_owned();
         self.run(async move { client.try_fetch(&topic, offset).await })
     }
 
-    /// What a consumer gets of partition 0 at this moment, like `0:tea=1 2:rye`: each committed record behind its offset.
+    /// What a consumer gets of partition 0 at this moment, like `0:tea=1 2:rye`: each committed record behind its
+    /// offset.
     pub fn read(&mut self, name: &str, topic: &str) -> Result<String, KafkaError> {
         self.read_partition(name, topic, 0)
     }

@@ -143,7 +143,8 @@ impl Sim {
         self.machine(name).disk.lock().sync_delay = delay;
     }
 
-    /// On all machines, one poll of a task in so many may be paused half way, as on busy processors. At first it is one in 16.
+    /// On all machines, one poll of a task in so many may be paused half way, as on busy processors. At first it is one
+    /// in 16.
     pub fn preempt(&mut self, one_in: usize) {
         self.note(format_args!("one poll in {one_in} may be paused"));
         preemption::set_rate(one_in);

@@ -15,7 +15,8 @@ impl Sim {
         self.instruct(name, misdeeds, &format!("misdeeds={misdeeds:?}"));
     }
 
-    /// Has a corruptible node make one attempt, such as `pull orders 1`, and returns its outcome. The node is honest afterwards.
+    /// Has a corruptible node make one attempt, such as `pull orders 1`, and returns its outcome. The node is honest
+    /// afterwards.
     #[track_caller]
     pub fn attempt(&mut self, name: &str, attempt: &str) -> String {
         let outcome = self.instruct(name, &format!("once {attempt}"), &format!("attempt [{attempt}]: "));

@@ -31,7 +31,8 @@ pub(super) struct Process {
 }
 
 impl Sim {
-    /// Adds a setting to `node.toml`, from the next start on: of a machine, of an organisation's machines, or with `*` of all.
+    /// Adds a setting to `node.toml`, from the next start on: of a machine, of an organisation's machines, or with `*`
+    /// of all.
     pub fn configure(&mut self, whose: &str, name: &str, value: &str) {
         self.settings.push((whose.into(), name.into(), value.into()));
     }

@@ -54,7 +54,8 @@ impl Sim {
         });
     }
 
-    /// `waybill init`, and the node's start. The root is moved to `ORGANISATION.root`, and the genesis is copied to `genesis.json`.
+    /// `waybill init`, and the node's start. The root is moved to `ORGANISATION.root`, and the genesis is copied to
+    /// `genesis.json`.
     pub fn found(&mut self, name: &'static str) {
         self.found_with(name, "");
     }
@@ -112,7 +113,8 @@ impl Sim {
         self.waybill(name, &format!("backup {name}.backup"))
     }
 
-    /// A node loses its disk, and its successor is restored from `NAME.backup` and started. Returns what the restore has said.
+    /// A node loses its disk, and its successor is restored from `NAME.backup` and started. Returns what the restore
+    /// has said.
     #[track_caller]
     pub fn restore(&mut self, name: &str) -> String {
         self.lose_disk(name);
@@ -226,7 +228,8 @@ impl Sim {
         })
     }
 
-    /// Waits until a node's receipt of an offset of partition 0 has a line such as `received globex`, and returns the receipt.
+    /// Waits until a node's receipt of an offset of partition 0 has a line such as `received globex`, and returns the
+    /// receipt.
     #[track_caller]
     pub fn has_signed(&mut self, name: &str, topic: &str, offset: i64, line: &str) -> String {
         self.shows(name, &format!("/v1/receipts/{topic}/0/{offset}"), &format!("\n{line}\n"))

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::fs;
 
 impl Sim {
-    /// Prepares `waybill network COMMAND` on the network as the node `via` knows it, and has these organisations' roots sign it
-    /// until enough have.
+    /// Prepares `waybill network COMMAND` on the network as the node `via` knows it, and has these organisations' roots
+    /// sign it until enough have.
     #[track_caller]
     pub fn propose(&mut self, via: &str, (command, arguments): (&str, &str), signers: &[&str]) {
         fs::copy("genesis.json", "change.json").expect("the genesis");
@@ -41,7 +41,8 @@ impl Sim {
         self.offline(&format!("org dismiss {} --root {}.root", self.number(name), organisation_of(name)));
     }
 
-    /// Replaces a machine's node in the network by one with this number and new keys. The data stays, and nothing is started.
+    /// Replaces a machine's node in the network by one with this number and new keys. The data stays, and nothing is
+    /// started.
     #[track_caller]
     pub fn admit_successor(&mut self, name: &str, number: i32, via: &str) {
         self.dismiss(name);

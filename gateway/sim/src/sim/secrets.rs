@@ -59,8 +59,8 @@ impl Sim {
         found
     }
 
-    /// Where a running node has any of these: on its disk, in its log, on its pages, or in what it has received over TLS. `files` are
-    /// further ones to search.
+    /// Where a running node has any of these: on its disk, in its log, on its pages, or in what it has received over
+    /// TLS. `files` are further ones to search.
     pub fn finds(&mut self, name: &str, secrets: &[Secret], files: &[&str]) -> Vec<String> {
         let traffic = self.machine(name).decrypted.lock().clone().expect("its traffic is recorded");
         let mut places =

@@ -1,7 +1,7 @@
 //! Replaces functions of the C library, so that they behave differently on the simulator's thread.
 //!
-//! A program's own symbols take precedence over those of shared libraries. So the standard library and all dependencies call
-//! these, and no new call in the product can get past them.
+//! A program's own symbols take precedence over those of shared libraries. So the standard library and all dependencies
+//! call these, and no new call in the product can get past them.
 #![expect(unsafe_code, reason = "these are the C library's interfaces")]
 
 use super::coroutine::{self, Kind};
@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicPtr, Ordering};
 use std::time::Duration;
 use std::{mem, ptr, slice};
 
-/// Defines functions with the C library's names. On the simulator's thread the body runs, and may answer with `Some`. Otherwise
-/// the call goes to the real function, which a body can also name as `real::NAME`.
+/// Defines functions with the C library's names. On the simulator's thread the body runs, and may answer with `Some`.
+/// Otherwise the call goes to the real function, which a body can also name as `real::NAME`.
 macro_rules! replace {
     ($($(#[$doc:meta])* fn $name:ident($($argument:ident: $type:ty),*) -> $result:ty $body:block)*) => {
         $(
@@ -25,7 +25,8 @@ macro_rules! replace {
             #[unsafe(no_mangle)]
             #[allow(unused_unsafe)]
             unsafe extern "C" fn $name($($argument: $type),*) -> $result {
-                // SAFETY: callers keep to the function's contract in POSIX, so the pointers are valid for their lengths.
+                // SAFETY: callers keep to the function's contract in POSIX, so the pointers are valid for their
+                // lengths.
                 let simulated = || -> Option<$result> { unsafe { $body } };
                 let answer = if IS_SIMULATED.get() { simulated() } else { None };
                 // SAFETY: these are the caller's own arguments.
@@ -80,7 +81,8 @@ replace! {
         Some(length as ssize_t)
     }
 
-    /// Used by `ring` for random numbers, and by locks to wait. On Linux, a variadic call passes integers as any other does.
+    /// Used by `ring` for random numbers, and by locks to wait. On Linux, a variadic call passes integers as any other
+    /// does.
     fn syscall(number: c_long, a: c_long, b: c_long, c: c_long, d: c_long, e: c_long, f: c_long) -> c_long {
         match (number, b as c_int & libc::FUTEX_CMD_MASK) {
             (libc::SYS_getrandom, _) => Some(getrandom(a as *mut c_void, b as size_t, c as c_uint) as c_long),
@@ -252,7 +254,8 @@ fn fail(error: c_int) -> c_int {
 
 unsafe fn sorted_entries(dir: *mut DIR) -> Vec<dirent64> {
     let mut entries = Vec::new();
-    // SAFETY: `dir` is open. An entry has `d_reclen` bytes, which may be fewer than the struct's, and its name ends with a zero.
+    // SAFETY: `dir` is open. An entry has `d_reclen` bytes, which may be fewer than the struct's, and its name ends
+    // with a zero.
     unsafe {
         while let Some(entry) = ptr::NonNull::new(real::readdir64(dir)) {
             let length = usize::from((*entry.as_ptr()).d_reclen).min(size_of::<dirent64>());

@@ -1,7 +1,8 @@
 //! Runs code that may block, without giving it a thread. Such a coroutine runs on a stack of its own, inside a task of
 //! its machine, until it has to wait.
 //!
-//! A coroutine of a machine that has crashed is never resumed, and never unwound: a killed process runs no destructors either.
+//! A coroutine of a machine that has crashed is never resumed, and never unwound: a killed process runs no destructors
+//! either.
 
 use super::has_aborted;
 use corosensei::stack::DefaultStack;

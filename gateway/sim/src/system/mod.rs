@@ -1,8 +1,8 @@
 //! Simulates the machines of a run, and so everything that the product gets from its operating system.
 //!
-//! turmoil gives each machine a paused runtime, and carries its connections. The rest is replaced at two levels. Clocks, random
-//! numbers and file operations are replaced in the C library, which also covers the product's dependencies. Threads, sockets and
-//! sled are replaced behind the product's features `simulation`.
+//! turmoil gives each machine a paused runtime, and carries its connections. The rest is replaced at two levels.
+//! Clocks, random numbers and file operations are replaced in the C library, which also covers the product's
+//! dependencies. Threads, sockets and sled are replaced behind the product's features `simulation`.
 //!
 //! | module | holds |
 //! |---|---|
@@ -64,13 +64,14 @@ thread_local! {
 /// Implements the product's seams, for whichever machine is running.
 struct System;
 
-/// To be called before [`install`], on another thread: the first recorder of metrics calibrates its clock, for which time must pass.
+/// To be called before [`install`], on another thread: the first recorder of metrics calibrates its clock, for which
+/// time must pass.
 pub fn prepare() {
     drop(PrometheusBuilder::new().build_recorder());
 }
 
-/// From now on, this thread's clocks and random numbers are the simulator's. It must not have made a hash map yet: the standard
-/// library draws a thread's hash keys only once.
+/// From now on, this thread's clocks and random numbers are the simulator's. It must not have made a hash map yet: the
+/// standard library draws a thread's hash keys only once.
 pub fn install(seed: u64, levels: Targets) {
     RANDOM_STATE.set(seed ^ 0x5eed << 48);
     IS_SIMULATED.set(true);
@@ -211,7 +212,8 @@ fn count(which: fn(&Counts) -> &AtomicU64) {
     Machine::current().inspect(|machine| _ = which(&machine.counts).fetch_add(1, Ordering::Relaxed));
 }
 
-/// Whether the running machine's process has aborted in this step. Its tasks go on until the step ends, as if the abort took that long.
+/// Whether the running machine's process has aborted in this step. Its tasks go on until the step ends, as if the abort
+/// took that long.
 fn has_aborted() -> bool {
     Machine::current().is_some_and(|machine| machine.has_aborted.load(Ordering::Relaxed))
 }

@@ -16,7 +16,8 @@ use waybill_transport::simulation::{Acceptor, Connection, Network};
 
 static TRAFFIC: AtomicU64 = AtomicU64::new(0);
 
-/// A hash of the time and length of every write. It shows a difference between two runs that leaves no line in their traces.
+/// A hash of the time and length of every write. It shows a difference between two runs that leaves no line in their
+/// traces.
 pub fn traffic_digest() -> u64 {
     TRAFFIC.load(Ordering::Relaxed)
 }

@@ -1,4 +1,5 @@
-//! Gives each machine its own counters and gauges. Histograms are left out, since their recorder reads the processor's clock.
+//! Gives each machine its own counters and gauges. Histograms are left out, since their recorder reads the processor's
+//! clock.
 
 use super::{Machine, System};
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};

@@ -241,8 +241,8 @@ fn attack(story: fn(&mut Sim)) {
     });
 }
 
-/// initech announces offset 1 of acme's topic `shared`, with a higher epoch of acme's producer, and never serves it. Producer ids
-/// belong to their organisation, so that fences nobody.
+/// initech announces offset 1 of acme's topic `shared`, with a higher epoch of acme's producer, and never serves it.
+/// Producer ids belong to their organisation, so that fences nobody.
 fn insert_unserved_batch(sim: &mut Sim) {
     sim.share("acme", "shared", &[BY_NETWORK, DEADLINE], &["globex"]);
     sim.waybill("acme", "access grant initech shared --write");

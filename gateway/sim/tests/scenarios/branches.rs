@@ -293,7 +293,8 @@ fn a_takeover_that_names_another_partition_is_ignored() {
     });
 }
 
-/// Globex has signed for a record that is in acme's backup, and not for a later one. It must not leave its branch for acme's lie.
+/// Globex has signed for a record that is in acme's backup, and not for a later one. It must not leave its branch for
+/// acme's lie.
 fn hear_false_takeover(sim: &mut Sim, misdeed: &str) {
     sim.make_corruptible(&["acme"]);
     sim.two_companies();

@@ -31,7 +31,8 @@ pub fn trade(sim: &mut Sim, owner: &str, reader: &str, topic: &str) {
     sim.has_signed(owner, topic, 0, &format!("received {reader}"));
 }
 
-/// Waits for the flush of the archive that follows a new node's start. For 30 seconds after it, a crash loses all newer rows.
+/// Waits for the flush of the archive that follows a new node's start. For 30 seconds after it, a crash loses all newer
+/// rows.
 #[track_caller]
 pub fn wait_for_first_flush(sim: &mut Sim, name: &str) {
     sim.eventually("the archive has a table", |sim| sim.files(name, "data/archive/tables").pop().ok_or("none".into()));
@@ -84,8 +85,8 @@ pub fn global_metric(sim: &mut Sim, name: &str, gauge: &str) -> f64 {
     sim.metric(name, &format!("waybill_raft_{gauge}{{group=\"global/"))
 }
 
-/// Settles, and checks a topic with a steady writer further: its producer has not failed, all nodes give the same audit, the
-/// last record's receipt verifies, no receipt is disputed, and a group can commit.
+/// Settles, and checks a topic with a steady writer further: its producer has not failed, all nodes give the same
+/// audit, the last record's receipt verifies, no receipt is disputed, and a group can commit.
 #[track_caller]
 pub fn settle_with_receipts(sim: &mut Sim, owner: &str, reader: &str, topic: &'static str) {
     sim.settle();

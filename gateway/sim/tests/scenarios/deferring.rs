@@ -186,7 +186,8 @@ fn has_evidence_after(accident: fn(&mut Sim)) {
     });
 }
 
-/// Has globex read offset 2 of `orders` just after that topic's evidence was due, while both organisations write to other topics.
+/// Has globex read offset 2 of `orders` just after that topic's evidence was due, while both organisations write to
+/// other topics.
 pub fn defer_a_delivery(sim: &mut Sim, settings: &[(&str, &str)]) -> [Sending; 2] {
     sim.share("acme", "orders", settings, &["globex"]);
     sim.send("acme", "orders", "a=first");

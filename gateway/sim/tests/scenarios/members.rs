@@ -187,8 +187,8 @@ fn linked(sim: &mut Sim, name: &str) -> BTreeSet<String> {
     nodes.map(|node| node["organisation"].as_str().expect("a name").to_owned()).filter(|other| other != name).collect()
 }
 
-/// Exports a receipt of `orders` until both sides have signed for a delivery, which they do in either order. Returns its size, and
-/// what it proves with the founder's first genesis.
+/// Exports a receipt of `orders` until both sides have signed for a delivery, which they do in either order. Returns
+/// its size, and what it proves with the founder's first genesis.
 fn delivery(sim: &mut Sim, name: &str, options: &str, receiver: &str) -> (u64, String) {
     sim.eventually(&format!("{receiver} and its sender have signed"), |sim| {
         sim.try_waybill(name, &format!("receipt export --topic orders --partition 0 {options} -o r.receipt"))

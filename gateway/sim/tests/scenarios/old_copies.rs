@@ -163,7 +163,8 @@ fn others_than(sim: &Sim, name: &str) -> [&'static str; 3] {
     Vec::from_iter(sim.machines().into_iter().filter(|other| *other != name)).try_into().expect("four machines")
 }
 
-/// Waits until globex has received the last offset, and all others have countersigned that. Leaves its receipt in `r.receipt`.
+/// Waits until globex has received the last offset, and all others have countersigned that. Leaves its receipt in
+/// `r.receipt`.
 fn send_until_countersigned(sim: &mut Sim, topic: &str, records: &str, last: i64) {
     sim.send("acme", topic, records);
     sim.eventually("all others have countersigned", |sim| {

@@ -116,7 +116,8 @@ fn topics_grow_back_to_three_replicas_and_survive_the_loss_of_each_disk_in_turn(
     });
 }
 
-/// A new node may fetch a partition before it knows the keys of dismissed nodes, and nobody announces an idle one again.
+/// A new node may fetch a partition before it knows the keys of dismissed nodes, and nobody announces an idle one
+/// again.
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn a_node_that_replaces_another_copies_the_idle_topics_that_its_predecessors_have_written() {

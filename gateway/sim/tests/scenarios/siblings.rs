@@ -6,7 +6,8 @@ use kafka_protocol::ResponseError::{NotLeaderOrFollower, OffsetOutOfRange};
 use std::time::Duration;
 use waybill_sim::scenario;
 
-/// Clients can hear of a partition's first move before its new leader does. An offset that is out of range makes them start over.
+/// Clients can hear of a partition's first move before its new leader does. An offset that is out of range makes them
+/// start over.
 #[test]
 #[ignore = "slow: takes several processor seconds"]
 fn a_gateway_with_siblings_takes_time_to_catch_up_before_it_calls_an_offset_out_of_range() {

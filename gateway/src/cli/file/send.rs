@@ -28,7 +28,8 @@ const CONNECTIONS: usize = 4;
 pub(super) struct Arguments {
     /// The topic. It is created if necessary.
     topic: String,
-    /// Files, folders, or - for standard input. They appear in this order. A folder's files are called FOLDER/PATH, and sorted by name.
+    /// Files, folders, or - for standard input. They appear in this order. A folder's files are called FOLDER/PATH, and
+    /// sorted by name.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// Another name for the one file or folder.

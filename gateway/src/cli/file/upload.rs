@@ -24,7 +24,8 @@ use waybill_types::digest::Hasher;
 
 /// While we wait for input, empty writes keep the connection from being closed as idle.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_millis(500);
-/// The node abandons small files two minutes after they were staged, so those that have waited this long are staged again.
+/// The node abandons small files two minutes after they were staged, so those that have waited this long are staged
+/// again.
 const STAGED_FOR: Duration = Duration::from_secs(90);
 const EMPTY: &str = "the input is empty, and would replace a file that is not: if that is meant, add --allow-empty";
 const CHANGED: &str = "it has changed while it was being sent: send it again";

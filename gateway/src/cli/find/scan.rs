@@ -37,7 +37,8 @@ pub(in crate::cli) struct ScanArguments {
     /// Search only what was sent at this time or earlier. A date includes that day, in UTC.
     #[arg(long, value_name = "TIME", value_parser = Criteria::parse_until)]
     until: Option<u64>,
-    /// Also search what a lazy topic has left at its senders. Your organisation then signs for it, and that cannot be undone.
+    /// Also search what a lazy topic has left at its senders. Your organisation then signs for it, and that cannot be
+    /// undone.
     #[arg(long)]
     pull: bool,
     /// Stop searching after about this much. The default is 10GB.

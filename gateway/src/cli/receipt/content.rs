@@ -33,7 +33,8 @@ pub(in crate::cli) struct FileArguments {
     /// Show only this organisation's signature, and leave out those of other readers.
     #[arg(long, value_name = "ORG", value_parser = crate::cli::node::organisation)]
     receiver: Option<OrgId>,
-    /// Write a certificate: one HTML page with the receipt, which anybody can read, check, and compare a copy of the file with.
+    /// Write a certificate: one HTML page with the receipt, which anybody can read, check, and compare a copy of the
+    /// file with.
     #[arg(long)]
     html: bool,
     /// The receipt to write.

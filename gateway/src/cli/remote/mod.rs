@@ -35,8 +35,8 @@ const PROBE_EVERY: Duration = Duration::from_secs(30);
 /// Where a command logs in, and as whom.
 #[derive(Debug, clap::Args)]
 pub(super) struct LoginArguments {
-    /// Act as a user, at these Kafka listeners of your organisation, separated by commas. The default is bootstrap.servers of --command-config, or else
-    /// the node's own, or else 127.0.0.1:9092.
+    /// Act as a user, at these Kafka listeners of your organisation, separated by commas. The default is
+    /// bootstrap.servers of --command-config, or else the node's own, or else 127.0.0.1:9092.
     #[arg(long, value_name = "HOST:PORT", global = true, help_heading = HEADING)]
     pub bootstrap_server: Option<String>,
     /// A Kafka client's properties, with security.protocol, the login and the trusted certificates.

@@ -30,8 +30,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Arguments {
     /// One of your topics, or a partner's.
     topic: String,
-    /// Where to begin in each partition: earliest, latest, an offset, a time such as 2027-01-31T12:00Z, or -N for the last N
-    /// offsets.
+    /// Where to begin in each partition: earliest, latest, an offset, a time such as 2027-01-31T12:00Z, or -N for the
+    /// last N offsets.
     #[arg(long, value_name = "POSITION", default_value = "earliest", value_parser = Start::parse, allow_negative_numbers = true)]
     from: Start,
     /// Read only this partition. May be repeated.
@@ -51,7 +51,8 @@ pub(super) struct Arguments {
     isolation_level: Isolation,
     #[command(flatten)]
     format: FormatArguments,
-    /// How long to keep trying after the connection to the node is lost and, with --until-end, while records cannot be read.
+    /// How long to keep trying after the connection to the node is lost and, with --until-end, while records cannot be
+    /// read.
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     retry_for: u64,
 }

@@ -50,10 +50,11 @@ enum TopicCommand {
     Delete(change::DeleteArguments),
     /// Send each line of standard input as a record.
     ///
-    /// A topic that does not exist is created, as for any producer. A record with a key goes to the partition that Kafka's Java
-    /// client would choose. Others go to one partition after the other, a batch at a time.
+    /// A topic that does not exist is created, as for any producer. A record with a key goes to the partition that
+    /// Kafka's Java client would choose. Others go to one partition after the other, a batch at a time.
     ///
-    /// After a broken connection, no record is lost, repeated or reordered. If the command gives up, it says which were written.
+    /// After a broken connection, no record is lost, repeated or reordered. If the command gives up, it says which were
+    /// written.
     #[command(after_help = r"Examples:
   echo 'one book' | waybill topic produce orders
   waybill topic produce acme.orders --key-separator '\t' --header source=shop < orders.tsv
@@ -61,10 +62,11 @@ enum TopicCommand {
     Produce(produce::Arguments),
     /// Print a topic's records, and wait for more.
     ///
-    /// It waits for a topic that does not exist yet, and is in no group. Like any consumer, it makes your organisation sign
-    /// for what it pulls from a lazy topic.
+    /// It waits for a topic that does not exist yet, and is in no group. Like any consumer, it makes your organisation
+    /// sign for what it pulls from a lazy topic.
     ///
-    /// On a terminal, control characters and bytes that are not UTF-8 are escaped. A pipe or a file gets the bytes as they are.
+    /// On a terminal, control characters and bytes that are not UTF-8 are escaped. A pipe or a file gets the bytes as
+    /// they are.
     #[command(after_help = "Examples:
   waybill topic consume orders --count 1
   waybill topic consume acme.orders --from -10 --print partition,offset,key,value

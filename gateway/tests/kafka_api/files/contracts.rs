@@ -8,7 +8,8 @@ use waybill_node::contracts::quarantine::decide;
 use waybill_node::delivery::permissions::OwnLedgers;
 use waybill_types::conditions::Ruling;
 
-/// Holds files above 1 MiB, denies those of 2 bytes, and fails every record whose key is not one byte long, as a chunk's is not.
+/// Holds files above 1 MiB, denies those of 2 bytes, and fails every record whose key is not one byte long, as a
+/// chunk's is not.
 const BY_SIZE: &str = r#"(module
   (import "waybill" "number" (func $number (param i32) (result i64)))
   (import "waybill" "bytes" (func $read (param i32 i32 i32) (result i32)))

@@ -20,8 +20,8 @@ use waybill_tasks::Tasks;
 
 /// It does not exist, so the commands change nothing for other tests.
 const TOPIC: &str = "orders-none";
-/// These take what only a root or a backup's destination can make. `invitations::from_afar` of the stories and `takeovers` of
-/// the simulator's scenarios look for their lines.
+/// These take what only a root or a backup's destination can make. `invitations::from_afar` of the stories and
+/// `takeovers` of the simulator's scenarios look for their lines.
 const IN_STORIES: [&str; 3] = ["/v1/backup", "/v1/network", "/v1/takeovers"];
 /// The fields of a card, before its root and signature.
 const UNSIGNED_CARD: &str = "0000000461636d6500000000000000010000000141000000014200000000";

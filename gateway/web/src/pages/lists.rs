@@ -17,7 +17,8 @@ use maud::{Markup, html};
 const ROWS_ALONE: usize = 25;
 const ROWS_AMONG_OTHERS: usize = 10;
 
-/// A row's key and its cells. The script matches rows by key, so focus and typed text stay with their row when others come and go.
+/// A row's key and its cells. The script matches rows by key, so focus and typed text stay with their row when others
+/// come and go.
 pub(crate) type Row<const N: usize> = (String, [Markup; N]);
 
 /// Items in their default order, and what they can be found and sorted by. Only those on the page are rendered.

@@ -13,7 +13,8 @@ use waybill_types::{Certificate, Codec, LedgerEntry, LedgerId, NetworkChange, Or
 const ANSWER_BYTES: usize = 1 << 20;
 
 impl GlobalLedger {
-    /// Lists what concerns a member up to our newest checkpoint. `None` if this node has no whole copy of the system ledger.
+    /// Lists what concerns a member up to our newest checkpoint. `None` if this node has no whole copy of the system
+    /// ledger.
     pub fn listing_for(&self, member: &OrgId, wanted: &ListingWanted) -> Result<Option<Listing>, SourceError> {
         let Some((audience, certificate)) = self.audience()? else { return Ok(None) };
         let tree_size = certificate.checkpoint.tree_size;

@@ -171,7 +171,8 @@ fn outsiders_follow_the_headers_also_past_an_epoch_without_blocks() {
     assert_eq!(late_party.head(ORDERS_0), successor.head(ORDERS_0));
 }
 
-/// Acme's new node 21 re-creates the system ledger of four, with these further signers: each an organisation and the name of a root.
+/// Acme's new node 21 re-creates the system ledger of four, with these further signers: each an organisation and the
+/// name of a root.
 fn recreated(signers: &[(&str, &str)], is_admitted: bool) -> (Chain, Outcome) {
     let mut system = lost("network").0;
     let successor = member(21, "acme");

@@ -196,7 +196,8 @@ fn one_organisation_cannot_use_up_the_quarantine_of_another() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 12, rng_seed: RngSeed::Fixed(17), ..ProptestConfig::default() })]
 
-    /// One replica runs on. One restarts between any two blocks, from an archive of any age. One starts each block from a snapshot.
+    /// One replica runs on. One restarts between any two blocks, from an archive of any age. One starts each block from
+    /// a snapshot.
     #[test]
     fn replicas_agree_wherever_they_restart(blocks in prop::collection::vec((prop::collection::vec(0..16u32, 1..5), any::<bool>()), 30)) {
         let mut steady = Bound::new();

@@ -298,7 +298,8 @@ impl<'a> Cursor<'a> {
         Ok(None)
     }
 
-    /// Adds the paths from the section's batches to their receivers' roots. Returns the leaves that must be left out instead.
+    /// Adds the paths from the section's batches to their receivers' roots. Returns the leaves that must be left out
+    /// instead.
     fn include_batches(&self, section: &mut Section, spans: &[Span]) -> Result<BTreeSet<u64>, ExportError> {
         let mut batches: BTreeMap<u64, BTreeSet<Offset>> = BTreeMap::new();
         for span in &spans[..section.claims.len()] {

@@ -103,8 +103,8 @@ pub(super) struct Claim {
 }
 codec_struct!(Claim { first, last, leaves });
 
-/// Writes the two lists at the end of a frame: one that rules 0.3 add, and one that rules 0.4 add. Empty lists at the very end are left
-/// out, which gives the frame that earlier releases read.
+/// Writes the two lists at the end of a frame: one that rules 0.3 add, and one that rules 0.4 add. Empty lists at the
+/// very end are left out, which gives the frame that earlier releases read.
 fn encode_trailing<A: Codec, B: Codec>(third: &Vec<A>, fourth: &Vec<B>, out: &mut Vec<u8>) {
     if !third.is_empty() || !fourth.is_empty() {
         third.encode(out);

@@ -24,7 +24,8 @@ const QUARANTINES_PAIRS: &str = r#"(module
     (func (export "on_produce")
         (if (i64.eq (call $number (i32.const 3)) (i64.const 2)) (then (call $hold (i32.const 0) (i32.const 6) (i64.const 5000))))))"#;
 
-/// A sealed topic with a contract and a deadline, on which every level occurs. All but its last batch is deleted in the end.
+/// A sealed topic with a contract and a deadline, on which every level occurs. All but its last batch is deleted in the
+/// end.
 pub(super) fn eventful() -> GlobalLedger {
     let genesis = four_upgraded();
     let wasm = Bytes::from(wat::parse_str(QUARANTINES_PAIRS).unwrap());

@@ -291,7 +291,8 @@ fn a_bundle_with_every_level_is_valid() {
     check(global.genesis(), "valid.every-level.v2", &fixture::bundle(&global, 0..=Offset::MAX));
 }
 
-/// The four leaves lie in different quarters of the tree, where they share the least, and none is alone in its envelope.
+/// The four leaves lie in different quarters of the tree, where they share the least, and none is alone in its
+/// envelope.
 #[test]
 fn four_levels_among_a_million_entries_take_less_than_5_kb() {
     let mut draft = Draft::new(four_upgraded());

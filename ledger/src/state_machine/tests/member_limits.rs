@@ -51,7 +51,8 @@ impl Network {
         outcome
     }
 
-    /// Ends a block with this change. A gateway must foresee a refusal, and a replay and a restart must give the replica's state.
+    /// Ends a block with this change. A gateway must foresee a refusal, and a replay and a restart must give the
+    /// replica's state.
     #[track_caller]
     fn execute(&mut self, node: u32, change: SystemChange) -> Outcome {
         let foreseen = self.state().exceeded_by(self.state().org_of(NodeId(node)).unwrap(), &change);

@@ -187,8 +187,8 @@ pub(super) fn create_segment(
     Ok((file, nonce))
 }
 
-/// Extends the file to `file_bytes`, so that syncs have no new length to record. With `preallocate` it reserves the blocks too,
-/// so that later writes cannot hit a full disk.
+/// Extends the file to `file_bytes`, so that syncs have no new length to record. With `preallocate` it reserves the
+/// blocks too, so that later writes cannot hit a full disk.
 pub(super) fn extend(file: &File, file_bytes: u64, preallocate: bool) -> io::Result<()> {
     let sparsely = || if file.metadata()?.len() < file_bytes { file.set_len(file_bytes) } else { Ok(()) };
     if !preallocate {

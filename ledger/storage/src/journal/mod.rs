@@ -149,8 +149,8 @@ pub struct Options {
     pub name: String,
     /// Length of a segment's file, [`SEGMENT_BYTES_MIN`] to [`SEGMENT_BYTES_MAX`].
     pub segment_bytes: u64,
-    /// Whether a segment's blocks are reserved when it is created, so that it can be written on a full disk. Otherwise its
-    /// file is sparse, and takes space as it is written. The successor of a full segment is always reserved.
+    /// Whether a segment's blocks are reserved when it is created, so that it can be written on a full disk. Otherwise
+    /// its file is sparse, and takes space as it is written. The successor of a full segment is always reserved.
     pub preallocate: bool,
     /// When an append counts as done.
     pub sync: SyncMode,
@@ -166,7 +166,8 @@ pub struct Options {
     pub first_segment: u64,
     /// Appends are refused while more than this many bytes are queued.
     pub queue_bytes_limit: u64,
-    /// How many full segments stay in the page cache, at most. A log that is rarely read should not push out other files.
+    /// How many full segments stay in the page cache, at most. A log that is rarely read should not push out other
+    /// files.
     pub cached_segments: u64,
     /// How many files of removed segments to keep for reuse. Use zero if removal must destroy the data: a spare keeps
     /// its bytes until it is overwritten.
@@ -198,8 +199,8 @@ impl Options {
 /// Called for each record on opening, in append order. An error aborts the opening.
 pub type Visitor<'v> = dyn FnMut(Visited<'_>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> + 'v;
 
-/// An open journal. Share it by `Arc`; its methods may be called from any thread. Appending never blocks on the disk; opening,
-/// reading, removing and closing do.
+/// An open journal. Share it by `Arc`; its methods may be called from any thread. Appending never blocks on the disk;
+/// opening, reading, removing and closing do.
 #[derive(Debug)]
 pub struct Journal {
     id: JournalId,
@@ -283,8 +284,8 @@ impl Journal {
         }
     }
 
-    /// The id of the process that has the journal in `dir` open, if there is one. Asking takes the lock for a moment, so only a
-    /// process that is about to open the journal should.
+    /// The id of the process that has the journal in `dir` open, if there is one. Asking takes the lock for a moment,
+    /// so only a process that is about to open the journal should.
     pub fn holder_of(dir: &Path) -> Option<String> {
         directory::holder(dir)
     }
@@ -438,8 +439,9 @@ impl Journal {
         self.segments.remove(number)
     }
 
-    /// Removes all segments before the one that `position` is in, and returns how many; records before `position` in that segment
-    /// stay. The segment that is being written is never removed. Blocks for a few milliseconds per segment.
+    /// Removes all segments before the one that `position` is in, and returns how many; records before `position` in
+    /// that segment stay. The segment that is being written is never removed. Blocks for a few milliseconds per
+    /// segment.
     pub fn remove_segments_before(&self, position: Position) -> io::Result<usize> {
         self.segments.remove_before(position.segment)
     }

@@ -63,7 +63,8 @@ impl Codec for Numbered {
 }
 
 impl SystemChange {
-    /// Whether it grants, revokes, holds, releases or responds to grants, and so travels as [`Numbered`] under rules 0.3.
+    /// Whether it grants, revokes, holds, releases or responds to grants, and so travels as [`Numbered`] under rules
+    /// 0.3.
     pub fn is_numbered(&self) -> bool {
         matches!(
             self,

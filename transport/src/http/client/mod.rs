@@ -232,7 +232,8 @@ impl Response {
     }
 }
 
-/// Begins HTTP/1.1 on a connection that the caller has made, as with [`dial`](crate::dial). The second value must run in a task.
+/// Begins HTTP/1.1 on a connection that the caller has made, as with [`dial`](crate::dial). The second value must run
+/// in a task.
 pub async fn over<S, B>(socket: S) -> hyper::Result<(http1::SendRequest<B>, http1::Connection<TokioIo<S>, B>)>
 where
     S: AsyncRead + AsyncWrite + Unpin,

@@ -29,7 +29,8 @@ const TOPICS: [(&str, &str); 10] = [
     ("max.decompressed.message.bytes", "8"),
 ];
 
-/// What follows a record's length: attributes, timestamp, offset, key, value, headers. Numbers are doubled, and 1 is -1.
+/// What follows a record's length: attributes, timestamp, offset, key, value, headers. Numbers are doubled, and 1 is
+/// -1.
 const GOOD: &[u8] = &[0, 0, 0, 2, b'k', 2, b'v', 0];
 /// Its offset is 7.
 const LATE: &[u8] = &[0, 0, 14, 2, b'k', 1, 0];

@@ -128,7 +128,8 @@ impl Attacker<'_> {
         vec![sent, far]
     }
 
-    /// It takes part, and keeps what others need from some: proposals from one backup, bodies and certificates from all.
+    /// It takes part, and keeps what others need from some: proposals from one backup, bodies and certificates from
+    /// all.
     pub(super) fn withhold(&mut self, sent: Sent, message: &Message) -> Vec<Sent> {
         let victim = (self.mind.split % self.config.n() as u64) as u8;
         let kept = match message {

@@ -97,7 +97,8 @@ impl Attacker<'_> {
         content
     }
 
-    /// A prepared certificate that proves nothing: of another view or digest, with a vote twice, too few, or the primary's.
+    /// A prepared certificate that proves nothing: of another view or digest, with a vote twice, too few, or the
+    /// primary's.
     fn mix_prepared(&mut self, view: u64, prepared: &mut Prepared, all: &[Prepared]) {
         let me = self.config.me;
         let at = prepared.view;

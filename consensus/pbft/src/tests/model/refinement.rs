@@ -159,8 +159,8 @@ fn shown(message: &ViewChange, at: Sequence) -> Option<(View, Digest)> {
 /// How many steps can lie between two that are heard of.
 const SILENT_MAX: usize = 3;
 
-/// The state after a change, if the model gets there. Steps of the same replica that nobody heard of may come before it:
-/// when it crashes between a record and its message, it goes on after the record.
+/// The state after a change, if the model gets there. Steps of the same replica that nobody heard of may come before
+/// it: when it crashes between a record and its message, it goes on after the record.
 fn reach(steps: &mut Steps<'_>, from: State, index: usize, (view, change): (View, Change<Value>)) -> Option<State> {
     let mut sources = alloc::vec![from];
     for _ in 0..=SILENT_MAX {

@@ -177,8 +177,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// What replica `index` can see proposed in a view: whatever is possible, if the primary is faulty or itself, else what
-    /// the primary has proposed.
+    /// What replica `index` can see proposed in a view: whatever is possible, if the primary is faulty or itself, else
+    /// what the primary has proposed.
     fn proposed(
         &self,
         state: &State,
@@ -235,8 +235,8 @@ impl<'a> Steps<'a> {
         opening
     }
 
-    /// What follows from the claims of a quorum. Where nothing is proposed at the sequence, the primary may propose anything.
-    /// Whether something stands above the sequence is left open: it is what makes a gap a null request.
+    /// What follows from the claims of a quorum. Where nothing is proposed at the sequence, the primary may propose
+    /// anything. Whether something stands above the sequence is left open: it is what makes a gap a null request.
     fn outcome(&mut self, claims: Vec<Certified>) -> Values {
         if let Some(known) = self.outcomes.get(&claims) {
             return *known;

@@ -71,7 +71,8 @@ impl Time {
         self.is_certain.load(Ordering::Relaxed).then(|| self.clock.now_ms())
     }
 
-    /// The time by which to judge ages before anything is removed. It is 0 while the clock is in doubt, so nothing is old.
+    /// The time by which to judge ages before anything is removed. It is 0 while the clock is in doubt, so nothing is
+    /// old.
     pub fn removal_ms(&self) -> u64 {
         self.certain_ms().unwrap_or(0)
     }

@@ -174,7 +174,8 @@ impl Follower {
         let mut answers: FuturesUnordered<_> = nodes.filter(|node| self.peers.is_connected(*node)).map(ask).collect();
         while !checked.is_attested() {
             let Some((node, answer)) = answers.next().await else {
-                // The list may name organisations of the core that we do not link to yet. The replicas have certified them.
+                // The list may name organisations of the core that we do not link to yet. The replicas have certified
+                // them.
                 self.network.adopt_roster(state.roster().as_ref().clone());
                 return Err(Failure::Unattested);
             };

@@ -59,7 +59,8 @@ impl Node {
         self.0.network.system_replicas()
     }
 
-    /// The last block of the system ledger that this node knows to be certified. `None` before the first, and if its replica has stopped.
+    /// The last block of the system ledger that this node knows to be certified. `None` before the first, and if its
+    /// replica has stopped.
     pub fn system_height(&self) -> Option<Height> {
         if self.is_hidden() {
             return Some(self.global().height(LedgerId::SYSTEM));

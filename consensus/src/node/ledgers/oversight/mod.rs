@@ -188,8 +188,8 @@ impl Context {
         (is_ours && certificate.verify_by(&replicas, waybill_ledger::signatures::verify).is_ok()).then_some(replicas)
     }
 
-    /// The first answer that one of our copies of a ledger gives: the replica's, then the global ledger's. They can differ
-    /// only after a fork.
+    /// The first answer that one of our copies of a ledger gives: the replica's, then the global ledger's. They can
+    /// differ only after a fork.
     fn in_history<T>(&self, ledger: LedgerId, look: impl Fn(&dyn History) -> Option<T>) -> Option<T> {
         let own = self.replicas.get(ledger).and_then(|replica| look(&replica.reader));
         own.or_else(|| look(&self.network.global().view(ledger)))

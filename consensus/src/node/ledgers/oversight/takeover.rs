@@ -275,7 +275,8 @@ async fn copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -
     join_all(calls).await.into_iter().collect()
 }
 
-/// The heights claimed by nodes that no longer keep the ledger. Our copy may predate their grants, so every responding node is asked.
+/// The heights claimed by nodes that no longer keep the ledger. Our copy may predate their grants, so every responding
+/// node is asked.
 async fn former_copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -> Vec<(Height, NodeId)> {
     let is_registered = registered(&context.network.system(), replica.ledger).is_some();
     let enquiry = &Enquiry { ledger: replica.ledger, epoch: lost.epoch, reached: None };

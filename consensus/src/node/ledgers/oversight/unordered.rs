@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_types::LedgerId;
 
-/// For how many rounds an envelope may wait. They are counted rather than timed, so that a pause of our own blames nobody.
+/// For how many rounds an envelope may wait. They are counted rather than timed, so that a pause of our own blames
+/// nobody.
 const ROUNDS_MAX: u32 = 20;
 
 /// Our oldest pending envelope on a ledger, and for how many rounds it has been the oldest.

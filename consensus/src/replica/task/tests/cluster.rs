@@ -405,7 +405,8 @@ impl<'a> Cluster<'a> {
         self.waiting.push((at, commitment, executed));
     }
 
-    /// Submits a configuration of so many bytes, about, which only the ledger's owner may change, and drops the outcome.
+    /// Submits a configuration of so many bytes, about, which only the ledger's owner may change, and drops the
+    /// outcome.
     pub(super) fn submit_what_it_may_not(&mut self, at: usize, bytes: usize) {
         let running = self.sites[at].running.as_ref().unwrap();
         let config = running.handle.reader.config().unwrap();

@@ -99,8 +99,8 @@ impl Partition {
     }
 }
 
-/// Lets every partition do what it can, then the journal what they all ask for, until the goal is reached. Returns how often
-/// it was asked, and how often it synced.
+/// Lets every partition do what it can, then the journal what they all ask for, until the goal is reached. Returns how
+/// often it was asked, and how often it synced.
 fn rounds(
     partitions: &mut [Partition],
     journal: &Journal,

@@ -94,8 +94,8 @@ fn run(stage: &Stage, story: Story, victim: usize, crash: Option<Crash>) -> Vec<
     moments
 }
 
-/// Stops the victim at each moment of the story in turn. What was written and not synced is lost; where there is such, it
-/// is also torn, and kept. Returns the moments.
+/// Stops the victim at each moment of the story in turn. What was written and not synced is lost; where there is such,
+/// it is also torn, and kept. Returns the moments.
 fn crash_at_each_moment(story: Story, victim: impl Fn(&Stage) -> usize) -> BTreeSet<Moment> {
     let stage = Stage::new();
     let victim = victim(&stage);

@@ -31,7 +31,8 @@ pub use wanted::{DeclarationError, Wanted};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A whole file, one of its templates, or one of its partners. In the latter two, `{partner}` stands for the partner's name.
+/// A whole file, one of its templates, or one of its partners. In the latter two, `{partner}` stands for the partner's
+/// name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Declaration {

@@ -1,7 +1,7 @@
 //! Receipts with content: of records, and of files. [`OfOffset`], [`OfRange`] and [`OfFork`] export evidence alone.
 //!
-//! An export can fail after its first bytes. So a response is pieces of the receipt, each after its length as a `u32`, then a
-//! length of 0, and then an [`Ending`] in JSON.
+//! An export can fail after its first bytes. So a response is pieces of the receipt, each after its length as a `u32`,
+//! then a length of 0, and then an [`Ending`] in JSON.
 
 pub(super) mod evidence;
 mod listed;

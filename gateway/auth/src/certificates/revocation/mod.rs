@@ -155,7 +155,8 @@ impl Revocations {
                 Ok(true) if depth == 0 => return Err(Objection::Revoked),
                 Ok(true) => return Err(Objection::AuthorityRevoked(shown(certificate))),
                 Err(Objection::NoList(_)) if depth > 0 && !self.is_strict => {}
-                // An unusable list, such as one signed with SHA-1, counts against a CA of the store only if it names that CA.
+                // An unusable list, such as one signed with SHA-1, counts against a CA of the store only if it names
+                // that CA.
                 Err(_) if depth > 0 && self.is_tolerated(certificate) && !self.is_listed(certificate) => {}
                 Err(objection) => return Err(objection),
             }
@@ -163,7 +164,8 @@ impl Revocations {
         Ok(())
     }
 
-    /// When the operator should be told that a list will soon be overdue. `None` if no list's end will keep clients out.
+    /// When the operator should be told that a list will soon be overdue. `None` if no list's end will keep clients
+    /// out.
     pub fn renewal_unix_s(&self, now: UnixTime) -> Option<u64> {
         let usable =
             || self.lists.iter().filter(|it| !it.has_unknown_critical_extension && !it.has_unsupported_scope());
@@ -282,7 +284,8 @@ impl Revocations {
         Ok((below_root.map_err(|_| Objection::Malformed)?, root_of(&path).map_err(Objection::Chain)?))
     }
 
-    /// `above` begins with the certificate's issuer. A CA further up may sign the list if it has the same name, as after a change of keys.
+    /// `above` begins with the certificate's issuer. A CA further up may sign the list if it has the same name, as
+    /// after a change of keys.
     fn is_revoked(&self, certificate: &Certificate, above: &[&Certificate], now_s: u64) -> Result<bool, Objection> {
         let is_current = |list: &List| !self.is_strict || list.validity_unix_s.contains(&now_s);
         let covering = self.lists.iter().filter(|list| list.covers(certificate));
@@ -303,7 +306,8 @@ impl Revocations {
     }
 }
 
-/// Why a list cannot be used, whatever the time and the client. The key usage comes last, so that excusing it hides nothing else.
+/// Why a list cannot be used, whatever the time and the client. The key usage comes last, so that excusing it hides
+/// nothing else.
 fn flaw(list: &List, signer: &Certificate) -> Option<Objection> {
     if !list.is_signed_by(signer) {
         Some(Objection::Signature(shown(signer)))

@@ -50,7 +50,8 @@ pub struct Omitted {
 pub enum Omission {
     /// Retention or the owner has deleted them, and they are gone.
     Deleted,
-    /// They were never delivered to the organisation, and cannot be: it has no grant, they were refused, or their sender has left.
+    /// They were never delivered to the organisation, and cannot be: it has no grant, they were refused, or their
+    /// sender has left.
     NotOurs,
     /// The topic is lazy, and the batches are still at their sender.
     NotPulled,

@@ -12,14 +12,15 @@ use std::ops::Range;
 pub enum Kind {
     /// A partner pulls all that a topic keeps, between 1 and 5 at night, in 10 to 120 minutes.
     NightCopy,
-    /// For 1 to 3 hours somebody reads as one of the consumers, at 0.3 to 5 times a topic's mean rate: half of them the user's own
-    /// topic. Half of them are denied other things meanwhile.
+    /// For 1 to 3 hours somebody reads as one of the consumers, at 0.3 to 5 times a topic's mean rate: half of them the
+    /// user's own topic. Half of them are denied other things meanwhile.
     StolenCredential,
     /// For four days a partner pulls 30 to 150 % more, at the same times as always or evenly around the clock.
     SlowExfiltration,
     /// For 2 to 8 hours a consumer reads the same batches again and again, at 3 to 50 times its mean rate.
     LoopingConsumer,
-    /// For 6 to 24 hours records and fuel are 1.3 to 4 times larger or smaller. In half of the cases the contract refuses more.
+    /// For 6 to 24 hours records and fuel are 1.3 to 4 times larger or smaller. In half of the cases the contract
+    /// refuses more.
     BrokenTransform,
 }
 

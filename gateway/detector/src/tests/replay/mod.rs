@@ -45,8 +45,8 @@ impl Exchange {
         exchange
     }
 
-    /// A series' amounts in an hour, each with the minute by which it has come. They come minute by minute during an incident, and else
-    /// at the hour's end.
+    /// A series' amounts in an hour, each with the minute by which it has come. They come minute by minute during an
+    /// incident, and else at the hour's end.
     pub fn amounts(&self, series: usize, hour: usize) -> Vec<(usize, Tally)> {
         let mut whole = self.harmless[series][hour];
         let minutes = hour * 60..(hour + 1) * 60;

@@ -27,8 +27,8 @@ pub struct Outcome {
 impl Outcome {
     /// Adds one organisation. The alarms of each series must be in order of time.
     ///
-    /// An incident is found by an alarm on one of its series, up to the end of its last hour. For a day after that, such an alarm is
-    /// neither a find nor false.
+    /// An incident is found by an alarm on one of its series, up to the end of its last hour. For a day after that,
+    /// such an alarm is neither a find nor false.
     pub fn add(&mut self, exchange: &Exchange, alarms: &[Alarm]) {
         let is_about = |alarm: &Alarm, incident: &Incident, grace: usize| {
             let minutes = incident.minutes.start + 1..=incident.minutes.end.next_multiple_of(60) + grace;

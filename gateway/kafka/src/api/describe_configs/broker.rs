@@ -47,7 +47,8 @@ pub(super) fn describe(
     id: &str,
 ) -> Result<Vec<Setting>, Refused> {
     session.cluster(AclOperation::DescribeConfigs).map_err(Failure::into_parts)?;
-    // Tools ask any listed broker for the cluster's defaults, so we answer for partners' nodes with the settings that apply here.
+    // Tools ask any listed broker for the cluster's defaults, so we answer for partners' nodes with the settings that
+    // apply here.
     let (resource, named) = match brokers::partner(ledgers, id) {
         Some(partner) => (Configured::Broker(Some(partner.0)), partner),
         None => (resource(ledgers, id).map_err(Failure::into_parts)?, (ledgers.node, ledgers.org.clone())),

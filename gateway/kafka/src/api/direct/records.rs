@@ -162,7 +162,8 @@ pub fn open_to_read<'a>(
     Box::pin(once_started(open))
 }
 
-/// Fetches from these partitions and offsets, and waits a moment if they have nothing. The first batch may exceed `bytes_max`.
+/// Fetches from these partitions and offsets, and waits a moment if they have nothing. The first batch may exceed
+/// `bytes_max`.
 pub fn read<'a>(
     (broker, stop): (&'a Broker, &'a Tasks),
     session: &'a Session,

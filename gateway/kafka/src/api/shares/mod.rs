@@ -1,4 +1,5 @@
-//! Share groups (KIP-932). The state machine is [`waybill_groups::share`], and [`waybill_broker::shares`] takes requests to it.
+//! Share groups (KIP-932). The state machine is [`waybill_groups::share`], and [`waybill_broker::shares`] takes
+//! requests to it.
 
 pub mod acknowledge;
 pub mod fetch;

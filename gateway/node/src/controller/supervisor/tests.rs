@@ -196,7 +196,8 @@ static LOG: LazyLock<Log> = LazyLock::new(|| {
     log
 });
 
-/// Installs the subscriber first: `tracing` remembers whether anybody wanted a span when it was first made, by whichever test.
+/// Installs the subscriber first: `tracing` remembers whether anybody wanted a span when it was first made, by
+/// whichever test.
 fn new_tasks() -> Tasks {
     LazyLock::force(&LOG);
     Tasks::default()

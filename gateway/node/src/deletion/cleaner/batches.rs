@@ -95,7 +95,8 @@ pub(super) struct Batches<'a, Wanted> {
 }
 
 impl<'a> Log<'a> {
-    /// The batches that have some of these offsets, are [live](waybill_ledger::partition::Reader::is_live), and are wanted.
+    /// The batches that have some of these offsets, are [live](waybill_ledger::partition::Reader::is_live), and are
+    /// wanted.
     pub(super) fn batches<Wanted: Fn(&BatchEntry) -> bool>(
         self,
         offsets: Range<Offset>,
@@ -126,8 +127,8 @@ impl<'a> Log<'a> {
 }
 
 impl<Wanted: Fn(&BatchEntry) -> bool> Batches<'_, Wanted> {
-    /// Waits long enough to learn which of our batches are [lost](Opened::is_lost). Failed searches are not cached, so every attempt
-    /// with a timeout shorter than the search would fail.
+    /// Waits long enough to learn which of our batches are [lost](Opened::is_lost). Failed searches are not cached, so
+    /// every attempt with a timeout shorter than the search would fail.
     ///
     /// While another of our nodes is down nothing counts as lost, and waiting would only hold up other partitions.
     pub fn awaiting_searches(mut self) -> Self {

@@ -45,7 +45,8 @@ pub(super) struct Check {
     batches: BTreeMap<Offset, (Arc<BatchEntry>, Verdict)>,
     /// The keys whose last removed record is not justified yet.
     open: HashMap<KeyId, Removed>,
-    /// Keys that left `open` at an erased record, with their [`Removed::surviving`]. The count resumes at the key's next removal.
+    /// Keys that left `open` at an erased record, with their [`Removed::surviving`]. The count resumes at the key's
+    /// next removal.
     closed: HashMap<KeyId, i32>,
     /// A batch of the log could not be read.
     has_gaps: bool,
@@ -195,7 +196,8 @@ mod tests {
 
     const ORDERED_MS: u64 = 1000;
 
-    /// A letter is a record with that key, a capital is its tombstone, `_` has no key, and `?` is a batch that cannot be read.
+    /// A letter is a record with that key, a capital is its tombstone, `_` has no key, and `?` is a batch that cannot
+    /// be read.
     fn opened(base_offset: Offset, records: &str) -> Opened {
         let builder = records.bytes().fold(Builder::new(0), |builder, letter| {
             let key = [letter.to_ascii_lowercase()];

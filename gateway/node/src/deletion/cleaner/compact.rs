@@ -78,8 +78,8 @@ impl Log<'_> {
         Ok(done)
     }
 
-    /// Finds the latest offset of each key in the batches that were read from an earlier payload. Such a payload may have records
-    /// that compaction has since removed, and a reader refuses a rewrite that brings one back.
+    /// Finds the latest offset of each key in the batches that were read from an earlier payload. Such a payload may
+    /// have records that compaction has since removed, and a reader refuses a rewrite that brings one back.
     pub(super) async fn latest_of_outdated(
         self,
         batches: &[Opened],

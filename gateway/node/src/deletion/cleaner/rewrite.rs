@@ -40,7 +40,8 @@ impl Log<'_> {
         Ok(is_complete.into_inner())
     }
 
-    /// Puts our earlier payloads of these batches on the ledger in place of the lost ones, as far as the state machine allows a rewrite.
+    /// Puts our earlier payloads of these batches on the ledger in place of the lost ones, as far as the state machine
+    /// allows a rewrite.
     pub(super) async fn rewrite_outdated(self, batches: BTreeSet<Offset>) -> Result<(), CleanError> {
         let (Some(first), Some(last), reader) = (batches.first(), batches.last(), &self.replica.reader) else {
             return Ok(());

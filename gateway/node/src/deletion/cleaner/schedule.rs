@@ -48,8 +48,8 @@ pub(super) struct Done {
 }
 
 impl Compacted {
-    /// The pass that is due now, if any. Work left over from the last pass counts only if `retries` is set. The batches from
-    /// `archived_before` on stay as they are.
+    /// The pass that is due now, if any. Work left over from the last pass counts only if `retries` is set. The batches
+    /// from `archived_before` on stay as they are.
     pub fn due(
         &self,
         reader: &Reader,

@@ -27,7 +27,8 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 pub struct Unserved(Mutex<HashMap<(LedgerId, Offset), Instant>>);
 
 impl Unserved {
-    /// Takes what a fetch got for consecutive batches, and demands those that a sender has failed to serve for some time.
+    /// Takes what a fetch got for consecutive batches, and demands those that a sender has failed to serve for some
+    /// time.
     pub fn note(
         &self,
         ledgers: &Ledgers,

@@ -68,8 +68,8 @@ impl Watch {
         Ok(if has_claimed { Next::AtOnce } else { Next::Soon })
     }
 
-    /// Pulls the first batches that are owed. Returns the ranges that their senders fail to serve, and the offset before which nothing is
-    /// owed any more.
+    /// Pulls the first batches that are owed. Returns the ranges that their senders fail to serve, and the offset
+    /// before which nothing is owed any more.
     pub(super) async fn find_missing(
         &self,
         offsets: Range<Offset>,
@@ -166,7 +166,8 @@ impl Watch {
             let outcome = outcome?;
             let ledger = self.replica.ledger;
             let reader = &self.replica.reader;
-            // Once a topic is no longer `key-on-receipt`, a receipt bars the claim for a missing key. Repeating it would fill the ledger.
+            // Once a topic is no longer `key-on-receipt`, a receipt bars the claim for a missing key. Repeating it
+            // would fill the ledger.
             if outcome == Outcome::Rejected(Rejection::AlreadyReceived)
                 && first == self.connector.progress().awaited.read::<Offset>(ledger)?.unwrap_or(0)
                 && reader.receives(first)?.contains_key(self.node.org())

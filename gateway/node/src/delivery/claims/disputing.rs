@@ -108,7 +108,8 @@ impl Watch {
         self.connector.check_receive(receiver, &permits, &receive.salts, Instant::now() + TIMEOUT).await
     }
 
-    /// The entries in a range, up to as many as a receipt can cover, if this node holds the first of our batches among them.
+    /// The entries in a range, up to as many as a receipt can cover, if this node holds the first of our batches among
+    /// them.
     fn ours_among(&self, first: Offset, last: Offset) -> Result<Option<Vec<Arc<BatchEntry>>>, ReadError> {
         let mut entries = Vec::new();
         let mut pages = self.replica.reader.pages(first..=last).page_size(ENTRIES_PER_LOOKUP);

@@ -79,8 +79,8 @@ pub fn visible(settings: &[(String, String)]) -> Vec<(String, String)> {
         .collect()
 }
 
-/// What a topic stores for the [visible] settings that it is given. `is_meant` says that `min.insync.replicas` is being set now, and has
-/// an effect.
+/// What a topic stores for the [visible] settings that it is given. `is_meant` says that `min.insync.replicas` is being
+/// set now, and has an effect.
 pub fn stored(
     before: &[(String, String)],
     mut settings: Vec<(String, String)>,
@@ -107,7 +107,8 @@ pub(super) fn inherited(settings: &[(String, String)]) -> Vec<(String, String)> 
     settings.iter().filter(|(name, _)| names.contains(&name.as_str())).cloned().collect()
 }
 
-/// The value of a setting for a topic that does not set it. For `waybill.ordering` it is the one that the topic was created with.
+/// The value of a setting for a topic that does not set it. For `waybill.ordering` it is the one that the topic was
+/// created with.
 pub fn default_of<'a>(settings: &'a [(String, String)], setting: &TopicSetting) -> &'a str {
     given(settings, DEFAULT_ORDERING).filter(|_| setting.name == ORDERING).unwrap_or(setting.default)
 }
@@ -147,8 +148,8 @@ pub fn warn_of_no_effect(topic: &str, before: &[(String, String)], settings: &[(
     }
 }
 
-/// Validates a topic's settings, and returns them in their usual form. Of a repeated one the last counts. The error is a message
-/// for the user.
+/// Validates a topic's settings, and returns them in their usual form. Of a repeated one the last counts. The error is
+/// a message for the user.
 pub fn check<'a>(
     settings: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     rules: Rules,

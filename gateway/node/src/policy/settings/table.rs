@@ -253,7 +253,8 @@ impl TopicSetting {
         self.name.starts_with("internal.")
     }
 
-    /// The broker's setting that Kafka names as the source of the default. It names none for those that it also takes in hours.
+    /// The broker's setting that Kafka names as the source of the default. It names none for those that it also takes
+    /// in hours.
     pub fn default_synonym(&self) -> Option<&'static str> {
         let has_other_units = ["flush.ms", "retention.ms", "segment.jitter.ms", "segment.ms"].contains(&self.name);
         self.broker_name.filter(|_| !has_other_units)

@@ -15,8 +15,8 @@ use waybill_tasks::blocking;
 use waybill_types::entry::SystemChange;
 use waybill_types::limits::{Measure, MeasureMember};
 
-/// By default one member may fill this fraction of the disk. A fixed size would stop a busy member of a large network, or not protect a
-/// small one.
+/// By default one member may fill this fraction of the disk. A fixed size would stop a busy member of a large network,
+/// or not protect a small one.
 const DISK_SHARES: u64 = 4;
 /// A change by this fraction of the limit is worth an entry.
 const STEPS: u64 = 16;

@@ -36,7 +36,8 @@ pub(crate) fn overtaken() -> Failure {
     Failure::new(Refusal::LimitReached, "this member has just reached a limit of the core: see `waybill network limit`")
 }
 
-/// Refuses new batches while the topic's owner, or we, take more of the core's ledgers than it allows. Producers retry, as on a full disk.
+/// Refuses new batches while the topic's owner, or we, take more of the core's ledgers than it allows. Producers retry,
+/// as on a full disk.
 pub fn check_room(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
     if topic.is_at_home() {
         return Ok(());

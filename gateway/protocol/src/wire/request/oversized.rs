@@ -11,7 +11,8 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 /// The first version that names topics by id (KIP-516).
 const BY_ID_SINCE: i16 = 13;
 
-/// Reads what follows the API key of such a request. Returns its whole frame, with null in place of each partition's records.
+/// Reads what follows the API key of such a request. Returns its whole frame, with null in place of each partition's
+/// records.
 pub async fn without_records(from: impl AsyncRead + Unpin) -> io::Result<Bytes> {
     let mut copy = Copy { from, kept: Api::Produce.key().to_be_bytes().into(), is_flexible: false };
     let version = copy.number(2).await? as i16;

@@ -11,9 +11,9 @@
 //!
 //! This is safe for every advertised version because the test `shapes_agree_with_the_decoders` generates requests *from
 //! these tables* and has the decoders read them byte for byte, for each API and version. It would catch a table that
-//! misplaced a single length. Tagged fields are skipped by their size, which the decoder ignores for a tag that it knows.
-//! Such a tag is therefore in the table, and must have its true size. Only Fetch's cluster id and replica state are left
-//! out: they hold no array, and only tags can follow them.
+//! misplaced a single length. Tagged fields are skipped by their size, which the decoder ignores for a tag that it
+//! knows. Such a tag is therefore in the table, and must have its true size. Only Fetch's cluster id and replica state
+//! are left out: they hold no array, and only tags can follow them.
 
 use thiserror::Error;
 
@@ -27,8 +27,8 @@ pub const ELEMENTS_MAX: usize = 200_000;
 /// The longest string, as in Kafka.
 pub const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
-/// The most bytes of names in one request. A name counts once per nested element, such as a topic's name per partition, because
-/// handlers hash, compare and quote it that often.
+/// The most bytes of names in one request. A name counts once per nested element, such as a topic's name per partition,
+/// because handlers hash, compare and quote it that often.
 pub const NAMES_BYTES_MAX: usize = 64 << 20;
 
 /// The most tagged fields that one request may hold. Clients send those that the protocol knows: a handful.

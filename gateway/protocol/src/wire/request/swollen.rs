@@ -7,7 +7,8 @@ use crate::wire::response::put_varint;
 use crate::wire::versions::{self, Api};
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// What a request is filled with. Integers of two bytes, such as `acks`, are 1. Others are 0, and byte fields are empty.
+/// What a request is filled with. Integers of two bytes, such as `acks`, are 1. Others are 0, and byte fields are
+/// empty.
 #[derive(Clone, Copy, Debug)]
 pub struct Filling<'a> {
     /// How many elements the swollen array has. Every other has one.

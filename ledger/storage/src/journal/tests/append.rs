@@ -217,7 +217,8 @@ fn batches_of_concurrent_appenders_are_contiguous_and_each_keeps_its_order() {
     assert_eq!(of_one, expected);
 }
 
-/// Keeps the writer in a callback until the returned sender is used or dropped, so that a test decides what is queued meanwhile.
+/// Keeps the writer in a callback until the returned sender is used or dropped, so that a test decides what is queued
+/// meanwhile.
 fn hold_writer(journal: &Journal) -> mpsc::Sender<()> {
     let (release, wait) = mpsc::channel();
     let (entered, started) = mpsc::channel();

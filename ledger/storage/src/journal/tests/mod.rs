@@ -100,7 +100,8 @@ fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// A directory with one segment of these bytes. In memory where that can be had: thousands of them are opened, written and synced.
+/// A directory with one segment of these bytes. In memory where that can be had: thousands of them are opened, written
+/// and synced.
 fn journal_of(bytes: &[u8]) -> TempDir {
     let dir = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
     fs::write(directory::segment_path(dir.path(), 1), bytes).unwrap();

@@ -25,7 +25,8 @@ fn run() -> impl Strategy<Value = Run> {
         .prop_map(|(groups, sectors, cut_bytes)| Run { groups, sectors, cut_bytes })
 }
 
-/// Appends the groups; returns all payloads, how many of them the last group has, and the segment's bytes before and after it.
+/// Appends the groups; returns all payloads, how many of them the last group has, and the segment's bytes before and
+/// after it.
 fn append_all(run: &Run) -> (Vec<Bytes>, usize, Vec<u8>, Vec<u8>) {
     let dir = TempDir::new().unwrap();
     // Large enough that all groups fit.

@@ -4,8 +4,8 @@
 
 use super::*;
 
-/// Three groups of three records of 40 bytes: their payloads, positions, and the bytes of the segment before and after the last
-/// group was written.
+/// Three groups of three records of 40 bytes: their payloads, positions, and the bytes of the segment before and after
+/// the last group was written.
 struct Groups {
     payloads: Vec<Bytes>,
     positions: Vec<Position>,
@@ -31,7 +31,8 @@ impl Groups {
     }
 }
 
-/// Opens, checks that exactly `expected` is there, appends, and checks that this is found behind it on the next opening.
+/// Opens, checks that exactly `expected` is there, appends, and checks that this is found behind it on the next
+/// opening.
 #[track_caller]
 fn assert_recovers(dir: &Path, expected: &[Bytes]) {
     let (journal, seen) = open(dir).unwrap();
@@ -87,7 +88,8 @@ fn torn_tail_a_leftover_behind_the_tear_never_comes_back() {
     append(&journal, record(0));
     let [first, second] = append_group(&journal, [record(1), record(2)])[..] else { panic!("two records") };
     let written = first_segment(dir.path());
-    // The first of the group is missing in part or whole, the second is whole, and the new record fits the gap between them exactly.
+    // The first of the group is missing in part or whole, the second is whole, and the new record fits the gap between
+    // them exactly.
     for from in [first.offset, first.offset + 48, first.offset + 2000] {
         let mut torn = written.clone();
         torn[from as usize..second.offset as usize].fill(0);

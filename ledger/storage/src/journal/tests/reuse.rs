@@ -5,7 +5,8 @@ use super::*;
 /// With its header four blocks, so that no zeros are written behind it, to the end of a block.
 const RECORD_BYTES: usize = 16_384 - 48;
 
-/// Appends records of one size, three to a segment, until the journal is in the segment `number`; returns the last one's position.
+/// Appends records of one size, three to a segment, until the journal is in the segment `number`; returns the last
+/// one's position.
 fn fill_up_to(journal: &Journal, number: u64) -> Position {
     loop {
         let position = append(journal, payload(0, RECORD_BYTES));
