@@ -68,6 +68,7 @@ impl Deferred {
 
     /// Waits until some ledgers' events are due. Cancel-safe.
     pub async fn next_due(&mut self) -> Vec<Due> {
+        debug_assert_eq!(self.waits.len(), self.events.len(), "each ledger with deferred events must have one wait");
         let Some(first) = self.waits.next().await else { return std::future::pending().await };
         std::iter::once(first).chain(std::iter::from_fn(|| self.waits.next().now_or_never().flatten())).collect()
     }

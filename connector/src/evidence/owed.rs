@@ -47,12 +47,17 @@ impl Owed {
 
     /// Allocates the id of a new row, which has no entries yet.
     pub fn new_row(&mut self, ledger: LedgerId) -> RowId {
+        debug_assert!(
+            !self.rows.contains_key(&(ledger, self.next_number)),
+            "a new row must not replace one that is still owed"
+        );
         self.next_number += 1;
         (ledger, self.next_number - 1)
     }
 
     /// Replaces a row's entries in memory.
     pub fn set(&mut self, row: RowId, entries: Vec<LedgerEntry>) {
+        debug_assert!(row.1 < self.next_number, "a row's number must have been allocated");
         let count = self.counts.entry(row.0).or_default();
         *count += entries.len();
         *count -= self.rows.insert(row, entries).map_or(0, |earlier| earlier.len());
@@ -64,6 +69,11 @@ impl Owed {
     pub fn remove(&mut self, row: RowId) -> Vec<LedgerEntry> {
         let entries = self.rows.remove(&row).unwrap_or_default();
         let left = self.count(row.0) - entries.len();
+        debug_assert_eq!(
+            left > 0,
+            self.of(row.0).any(|(_, entries)| !entries.is_empty()),
+            "a ledger must count as owed exactly while its rows have entries"
+        );
         match left {
             0 => self.counts.remove(&row.0),
             _ => self.counts.insert(row.0, left),

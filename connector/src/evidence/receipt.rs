@@ -45,6 +45,14 @@ impl Receipt {
 
 /// Merges receipts of one ledger into as few entries as possible. The receipts must be sorted by offset.
 pub(crate) fn join(receiver: &OrgId, receipts: &[Receipt], ledgers: &dyn NodeLedgers) -> Vec<LedgerEntry> {
+    debug_assert!(
+        receipts.iter().all(|receipt| receipt.ledger == receipts[0].ledger),
+        "receipts that are joined must belong to one ledger"
+    );
+    debug_assert!(
+        receipts.is_sorted_by_key(|receipt| (receipt.is_recheck, receipt.batch.first)),
+        "receipts must ascend by offset, with the rechecks last"
+    );
     let runs = receipts.chunk_by(Receipt::is_followed_by).flat_map(|run| run.chunks(BatchesRoot::COUNT_MAX));
     let entry = |run: &[Receipt]| {
         let oldest = &run[0];

@@ -175,6 +175,10 @@ impl<'a> Signing<'a> {
                 () = sleep_until(self.noted_at + NOTE_EVERY), if self.is_note_due && !self.is_flushing => {}
                 () = &mut closing, if !queue.is_closed() => queue.close(),
             }
+            debug_assert!(
+                self.is_note_due || self.note_waiters.is_empty(),
+                "a note must be due while a caller waits for one"
+            );
             if self.is_note_due && !self.is_flushing && self.noted_at.elapsed() >= NOTE_EVERY {
                 let flush = self.note();
                 self.waits.push(flush);
@@ -228,6 +232,7 @@ impl<'a> Signing<'a> {
     }
 
     fn on_wake(&mut self, wake: Wake) {
+        debug_assert!(!matches!(wake, Wake::Flushed) || self.is_flushing, "a flush must have begun before it ends");
         match wake {
             Wake::DeferralEnded(ledger, guard) => {
                 self.end_group(ledger, Due::Deferred);
@@ -292,6 +297,10 @@ impl<'a> Signing<'a> {
     }
 
     fn attempt(&mut self, ledger: LedgerId) {
+        debug_assert!(
+            self.submitting.contains_key(&ledger),
+            "a ledger's attempt must be registered, or a second one could start"
+        );
         let mut rows = Vec::new();
         let mut entries = Vec::new();
         for (row, of_row) in self.due_rows(ledger) {
@@ -317,6 +326,10 @@ impl<'a> Signing<'a> {
 
     /// Writes the rows that have changed, and returns the flush that makes them durable.
     fn note(&mut self) -> BoxFuture<'a, Wake> {
+        debug_assert!(
+            self.linger_until.is_some() || self.groups.keys().all(|(_, due)| *due == Due::Deferred),
+            "lingering receipts must have a deadline"
+        );
         self.is_note_due = false;
         self.is_flushing = true;
         self.noted_at = Instant::now();
@@ -354,6 +367,7 @@ impl<'a> Signing<'a> {
         if timeout(LAST_ATTEMPTS_WITHIN, last_attempts).await.is_err() {
             tracing::info!(partitions = self.submitting.len(), "some receipts are left to the next start");
         }
+        debug_assert!(self.groups.is_empty(), "every group must be closed before the last note");
         self.note().await;
     }
 }

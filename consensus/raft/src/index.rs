@@ -70,6 +70,7 @@ impl Index {
 
     /// Adds an entry that recovery found.
     pub fn push_stored(&mut self, log_id: LogId, position: Position, bytes: u64) -> Result<(), Gap> {
+        debug_assert_eq!(self.cached_bytes, 0, "recovered entries must precede all new ones");
         self.push(Slot { log_id, position: Some(position), bytes, bytes_before: 0, entry: None })?;
         self.cached_from = self.next();
         Ok(())
@@ -107,6 +108,10 @@ impl Index {
     }
 
     fn evict(&mut self) {
+        debug_assert!(
+            (self.first..=self.next()).contains(&self.cached_from),
+            "eviction must resume within the log, or the cache would grow without bound"
+        );
         while self.cached_bytes > self.cached_bytes_limit {
             let at = self.cached_from;
             let Some(slot) = self.slot_mut(at).filter(|slot| slot.position.is_some()) else { return };
@@ -122,6 +127,7 @@ impl Index {
             let slot = self.slots.pop_back();
             self.forget(slot);
         }
+        debug_assert!(!self.slots.is_empty() || self.cached_bytes == 0, "a truncation must release the cached entries");
         self.bytes_total = self.slots.back().map_or(self.bytes_total, |slot| slot.bytes_before + slot.bytes);
         self.cached_from = self.cached_from.min(self.next());
     }
@@ -132,6 +138,7 @@ impl Index {
             let slot = self.slots.pop_front();
             self.forget(slot);
         }
+        debug_assert!(!self.slots.is_empty() || self.cached_bytes == 0, "a purge must release the cached entries");
         let purged = self.base.purged.map_or(upto, |purged| purged.max(upto));
         self.base.purged = Some(purged);
         self.first = self.slots.front().map_or(purged.index + 1, |slot| slot.log_id.index);
@@ -161,10 +168,15 @@ impl Index {
         let mut bytes = 0;
         for index in start..end {
             let Some(slot) = self.slot(index) else { break };
+            debug_assert_eq!(slot.log_id.index, index, "an entry must sit in the slot of its index");
             bytes += slot.bytes;
             if bytes > bytes_limit && !found.is_empty() {
                 break;
             }
+            debug_assert!(
+                slot.entry.is_some() || slot.position.is_some(),
+                "an entry must stay cached until it is written"
+            );
             match (&slot.entry, slot.position) {
                 (Some(entry), _) => found.push(Found::Cached(entry.clone())),
                 (None, Some(position)) => found.push(Found::Stored(slot.log_id, position)),

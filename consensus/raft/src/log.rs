@@ -158,6 +158,7 @@ impl LogStore {
             let done = Arc::clone(&done);
             let plug = self.shared.journal.append_batch(records.clone(), move |positions| {
                 let mut index = shared.index.lock();
+                debug_assert_eq!(positions.len(), log_ids.len(), "each appended entry must get a position");
                 log_ids.iter().zip(positions).for_each(|(log_id, position)| index.settle(log_id, *position));
                 drop(index);
                 if let Some(done) = done.lock().take() {

@@ -166,6 +166,10 @@ impl Recorder {
         bodies: Vec<(Height, Digest, Position)>,
         certificate: &Certificate,
     ) -> Result<(), Halt> {
+        debug_assert!(
+            bodies.iter().all(|(height, ..)| *height <= certificate.checkpoint.height),
+            "a fetched body must be certified before it counts as decided"
+        );
         for (height, digest, position) in bodies {
             self.places.insert((height, digest), Place::At(position));
             self.note_decided(height, digest)?;

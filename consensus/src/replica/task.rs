@@ -287,6 +287,11 @@ impl Task {
             forked: self.progress.borrow().forked,
             relayed: self.relaying.oldest(),
         };
+        debug_assert!(now.stable <= now.executed, "only executed blocks can be stable");
+        debug_assert!(
+            now.executed >= self.progress.borrow().executed && now.stable >= self.progress.borrow().stable,
+            "the published heights must not move back"
+        );
         self.progress.send_if_modified(|progress| std::mem::replace(progress, now) != now);
         self.announcing.tell_node(now, ledger.membership().epoch);
     }

@@ -35,6 +35,12 @@ impl Waiters {
 
     /// The number of the oldest envelope in flight.
     pub(super) fn oldest(&self) -> Option<u64> {
+        debug_assert!(
+            self.outstanding
+                .front()
+                .is_none_or(|first| first.number + self.outstanding.len() as u64 == self.next_number),
+            "the envelopes in flight must be the newest ones, without gaps"
+        );
         (!self.outstanding.is_empty()).then(|| self.next_number.saturating_sub(self.outstanding.len() as u64))
     }
 

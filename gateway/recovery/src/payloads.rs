@@ -55,6 +55,7 @@ pub(super) async fn import(
         let replica = node.replica(ledger);
         for batches in source.batches(origin, piece).await?.chunks(AT_ONCE) {
             let here = importer.has_intact(batches).await?;
+            debug_assert_eq!(here.len(), batches.len(), "each batch must have an answer, or the import would skip it");
             let mut keeping = Vec::new();
             for ((sender, batch), is_here) in batches.iter().zip(here) {
                 if is_gone(node, ledger, sender, batch)? {
@@ -120,6 +121,11 @@ pub(super) async fn missing(
         let entries = wanted::required(node, replica, origin, page?)?;
         let versions = entries.iter().flat_map(|entry| payloads(entry).map(|payload| (&**entry, payload)));
         let mut here = importer.has(&Vec::from_iter(versions)).await?.into_iter();
+        debug_assert_eq!(
+            here.len(),
+            entries.iter().map(|entry| payloads(entry).count()).sum::<usize>(),
+            "each version of each batch must have an answer"
+        );
         for entry in entries {
             if here.by_ref().take(payloads(&entry).count()).filter(|is_here| *is_here).count() > 0 {
                 continue;

@@ -106,6 +106,11 @@ impl GlobalLedger {
             if row.tip.ledger == LedgerId::SYSTEM && row.headers.is_none() {
                 memory.shared = memory.ledgered.clone();
             }
+            debug_assert!(row.removed <= row.sifted.height, "blocks must be sifted before they are removed");
+            debug_assert!(
+                row.sifted.height <= row.cut.height && row.cut.height <= row.tip.height,
+                "the sifted part must end by the cut, and the cut by the tip"
+            );
             memory.know_ledger(row);
         }
         // Renew the directory only after storing the ledger's row, because the row's height says whether the blocks
@@ -204,6 +209,7 @@ impl GlobalLedger {
             Err(reason) => return Ok(Err(reason)),
         };
         let Some(last) = blocks.last().map(|block| &block.header) else { return Ok(Ok(())) };
+        debug_assert_eq!(blocks[0].header.height, shared.height + 1, "the new blocks must follow the last shared one");
         let (fed, unfed) = blocks.split_at(blocks.partition_point(|block| block.header.height <= row.tip.height));
         let unproved = |error: VerifyError| Ok(Err((Reason::Unproved, error.to_string())));
         if let Some(end) = terms.end_of(shared.height + 1).filter(|end| *end < last.height) {
@@ -309,6 +315,7 @@ impl GlobalLedger {
         }
         self.stage_range(stage, change, (row, terms), blocks, &verified)?;
         stage.put(&Key::Certificate(tip.ledger, tip.height), certificate);
+        debug_assert_eq!(tip.height, row.tip.height + blocks.len() as u64, "the tip must advance by the staged blocks");
         row.tip = tip;
         Ok(Ok(()))
     }
@@ -375,6 +382,7 @@ impl GlobalLedger {
         blocks: &[Block],
         verified: &[VerifiedBlock],
     ) -> Result<(), StoreError> {
+        debug_assert_eq!(blocks.len(), verified.len(), "every staged block must have been verified");
         let before = &row.tip;
         let ledger = before.ledger;
         let hashes = verified.iter().flat_map(|block| &block.leaves).map(Leaf::hash);

@@ -150,6 +150,7 @@ impl GlobalLedger {
         stage.put(&Key::Certificate(ledger, cut.height()), &cut.certificate);
         change.epochs.extend(cut.ended().filter_map(|end| stage_epoch(stage, ledger, end.index, &end.signed.leaf)));
         tracing::info!(%ledger, first = row.tip.height + 1, last = cut.height(), "skipping blocks that another node has cut off");
+        debug_assert!(cut.height() > row.tip.height, "another node's cut must not replace blocks that are here");
         row.cut = cut.tip.boundary();
         row.tip = cut.tip;
         Ok(())

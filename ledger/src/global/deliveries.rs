@@ -174,6 +174,7 @@ impl<'a> Indexer<'a> {
     /// Appends a batch to this command's latest row, or starts a new row.
     fn add(&mut self, stage: &mut Stage<'_>, batch: &SentBatch) {
         let (first, count) = self.run.filter(|(_, count)| *count < BATCHES_PER_ROW).unwrap_or((batch.base_offset, 0));
+        debug_assert!(first <= batch.base_offset, "a row's key must not lie beyond any of its batches");
         self.run = Some((first, count + 1));
         stage.append(&Key::Sent(self.ledger, first), batch);
     }
@@ -193,6 +194,7 @@ impl<'a> Indexer<'a> {
             }
             let next = stage.at_or_after::<Covered>(&key(at))?.map(|(_, next)| next.first - 1);
             let last = next.map_or(range.last, |before_next| before_next.min(range.last));
+            debug_assert!(at <= last, "a track's ranges must not be empty or overlap");
             stage.put(&key(at), &Covered { first: at, last, ..range.clone() });
             at = last.saturating_add(1);
         }

@@ -154,6 +154,10 @@ impl GlobalLedger {
         // Do not remove part of an envelope: move back to its first leaf.
         let around = Stage::new(&self.archive).at_or_before::<Excerpt>(&Key::Excerpt(ledger, leaf))?;
         let tree_size = around.filter(|(_, it)| it.indices().contains(&leaf)).map_or(leaf, |(first, _)| first);
+        debug_assert!(
+            next_offset <= sifted.next_offset && tree_size <= sifted.tree_size,
+            "evidence must be sifted before it is forgotten"
+        );
         Ok(Forgotten { next_offset, time_ms: newest_ms.max(before.time_ms), tree_size, is_done: false })
     }
 

@@ -45,6 +45,7 @@ impl LedgerRow {
 
     /// Notes that a command has brought whole blocks up to here.
     pub fn share(&mut self, end: ChainEnd) {
+        debug_assert!(end.height <= self.tip.height, "whole blocks must be stored before they count as shared");
         self.headers = (end.height < self.tip.height).then_some(end);
     }
 }

@@ -35,6 +35,7 @@ impl Sift<'_> {
     /// Sifts this part of the ledger. The order matters, because each step depends on the rows that the previous steps
     /// kept.
     pub fn run(&self) -> Result<(), StoreError> {
+        debug_assert!(self.from.height <= self.to.height, "sifting must move forward");
         self.batches()?;
         self.envelopes()?;
         self.tracks()?;
@@ -86,6 +87,10 @@ impl Sift<'_> {
 
     /// The first and last offset of each of our own batches among `batches`, which must be in ascending order.
     fn own_among(&self, batches: Vec<&SentBatch>) -> Result<BTreeMap<Offset, Offset>, StoreError> {
+        debug_assert!(
+            batches.is_sorted_by_key(|batch| batch.base_offset),
+            "the batches must ascend, since they are searched by bisection"
+        );
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(BTreeMap::new()) };
         let offsets = first.base_offset..=*last.offsets().end();
         let mut own: Vec<_> = batches.iter().filter(|batch| batch.sender == *self.org).collect();

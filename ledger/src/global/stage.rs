@@ -104,6 +104,7 @@ pub(super) fn stored<'a, T: Codec>(
     first: &Key<'_>,
     last: &Key<'_>,
 ) -> impl Iterator<Item = Result<(u64, T), StoreError>> + use<'a, T> {
+    debug_assert_eq!(first.prefix(), last.prefix(), "a range of rows must stay within one kind of key");
     archive.range(first.encode()..=last.encode()).map(|row| {
         let (key, row) = row?;
         Ok((crate::keys::trailing_number(&key).unwrap_or(0), decode(&key, &row)?))

@@ -284,6 +284,10 @@ impl Execution for Executing<'_> {
         };
         match self.executed.envelopes.last_mut() {
             Some(envelope) if index > 0 => {
+                debug_assert!(
+                    envelope.header == header && envelope.outcomes.len() == index as usize,
+                    "an envelope's leaves must arrive in order, or submitters would get each other's outcomes"
+                );
                 envelope.outcomes.end = place + 1;
                 envelope.wasted_bytes += wasted_bytes;
                 envelope.overhead_bytes += overhead_bytes;

@@ -82,6 +82,10 @@ impl Flush {
                 put(Key::BlockOfLeaf(self.ledger, block.first_leaf()), height.to_be_bytes().into());
             }
         }
+        debug_assert!(
+            self.entries.is_sorted_by(|one, next| one.entry.last_offset() + 1 == next.entry.base_offset),
+            "flushed batches must be consecutive, since a row stores only its first offset"
+        );
         for run in self.entries.chunks(ENTRIES_PER_ROW) {
             if let Some(first) = run.first() {
                 put(Key::Entries(self.ledger, first.entry.base_offset), entries_row(run));
@@ -99,12 +103,20 @@ impl Flush {
         for aborted in &self.aborted {
             put(Key::Aborted(self.ledger, aborted.first_offset), aborted.end.to_bytes().into());
         }
+        debug_assert!(
+            self.notices.is_sorted_by_key(|notice| notice.height),
+            "a block's notices must be adjacent, since they share one row"
+        );
         for of_block in self.notices.chunk_by(|one, next| one.height == next.height) {
             put(Key::Notices(self.ledger, of_block[0].height), of_block.to_vec().to_bytes().into());
         }
         for first in self.notices.iter().filter_map(Notice::rejected) {
             put(Key::Rejected(self.ledger, first), Vec::new());
         }
+        debug_assert!(
+            self.drops.is_sorted_by_key(|dropped| dropped.height),
+            "a block's drops must be adjacent, since they share one row"
+        );
         for of_block in self.drops.chunk_by(|one, next| one.height == next.height) {
             put(Key::Drops(self.ledger, of_block[0].height), of_block.to_vec().to_bytes().into());
         }

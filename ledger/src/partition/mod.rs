@@ -229,6 +229,7 @@ impl Partition {
             Ok(header) => header,
             Err(never) => match never {},
         };
+        debug_assert_eq!(header.height, sequence, "a block's height must be the sequence that was decided");
         let mut executed = executing.finish();
         self.totals = executed.totals;
         let BlockEnd { next_membership, expired_txns, notices } =
@@ -284,6 +285,7 @@ impl Partition {
         let certificate = Arc::new(certificate.clone());
         let mut overlay = self.shared.overlay.write();
         let header = overlay.block(height).map(|row| row.block.header.clone());
+        debug_assert!(header.is_some(), "a block must stay in memory until it is certified");
         overlay.certified = self
             .stable
             .clone()
@@ -297,6 +299,10 @@ impl Partition {
     /// Takes everything up to the stable height that is not in the archive yet. Returns `None` if there is nothing, or
     /// a flush is in progress.
     pub fn take_flush(&mut self) -> Option<Flush> {
+        debug_assert!(
+            self.stable.as_ref().is_none_or(|stable| stable.tip.height == self.stable_height),
+            "the state to flush must be that of the newest certificate"
+        );
         self.stable.clone().filter(|_| !self.is_flushing()).map(|applied| self.flush_of(applied))
     }
 
@@ -313,9 +319,14 @@ impl Partition {
     }
 
     fn flush_of(&self, applied: Arc<AppliedRow>) -> Flush {
+        debug_assert!(!self.is_flushing(), "a partition must have one flush at a time");
         let height = applied.tip.height;
         let tree_size = applied.tip.tree.size();
         let overlay = self.shared.overlay.read();
+        debug_assert!(
+            overlay.blocks.front().is_none_or(|first| first.block.header.height == self.flushed_height + 1),
+            "a flush must continue where the archive ends"
+        );
         let new_entries = overlay.entries.partition_point(|timed| timed.entry.height <= self.flushed_height);
         let tiles = tiles::tiles_between(self.flushed_tree_size, tree_size.min(overlay.tree_size)).filter_map(|tile| {
             let hashes = overlay.tiles.get(tile, 0..tile.width(tree_size) as usize)?;
@@ -343,6 +354,7 @@ impl Partition {
     pub fn flushed(&mut self, flushed: Flushed) {
         debug_assert!(flushed.height >= self.flushed_height, "a flush has overtaken an earlier one");
         debug_assert!(flushed.height <= self.stable_height, "the archive has rows that no certificate covers");
+        debug_assert!(flushed.tree_size >= self.flushed_tree_size, "the archived tree must not shrink");
         self.flushed_height = flushed.height;
         self.flushed_tree_size = flushed.tree_size;
         self.flushed_state_bytes = flushed.state_bytes;
@@ -476,6 +488,24 @@ impl Partition {
     fn publish(&self, header: &Header, body: Bytes, executed: &execute::Executed, state_machine: &StateMachine) {
         let block = Block { header: header.clone(), body, outcomes: executed.outcomes.clone() };
         let mut overlay = self.shared.overlay.write();
+        debug_assert_eq!(
+            overlay.tree_size + executed.outcomes.len() as u64,
+            header.tree_size,
+            "each leaf must have one outcome"
+        );
+        debug_assert_eq!(
+            executed.entries.first().map_or(header.next_offset, |first| first.entry.base_offset),
+            overlay.next_offset,
+            "a block's batches must begin at the end of the log"
+        );
+        debug_assert!(
+            executed.entries.is_sorted_by(|one, next| one.entry.last_offset() + 1 == next.entry.base_offset),
+            "a block's batches must be consecutive, since a row stores only its first offset"
+        );
+        debug_assert!(
+            executed.entries.last().is_none_or(|last| last.entry.last_offset() + 1 == header.next_offset),
+            "a block's batches must end where its header says"
+        );
         overlay.push_block(BlockRow { block, skipped: executed.skipped_indices() });
         overlay.entries.extend(executed.entries.iter().cloned());
         overlay.deliveries.extend(executed.deliveries.iter().cloned());

@@ -124,6 +124,12 @@ impl Overlay {
     }
 
     pub fn push_block(&mut self, block: BlockRow) {
+        debug_assert_eq!(
+            block.block.header.height,
+            self.height + 1,
+            "blocks must be consecutive, since they are indexed by height"
+        );
+        debug_assert!(block.block.header.next_offset >= self.next_offset, "the end of the log must not move back");
         self.height = block.block.header.height;
         self.next_offset = block.block.header.next_offset;
         self.tree_size = block.block.header.tree_size;
@@ -133,10 +139,20 @@ impl Overlay {
 
     /// Drops the rows that a flush has archived: everything up to `height`, at which the tree had `tree_size` leaves.
     pub fn flushed(&mut self, height: Height, tree_size: u64) {
+        debug_assert!(
+            height <= self.height && tree_size <= self.tree_size,
+            "a flush must not reach beyond the executed blocks"
+        );
         while let Some(block) = self.blocks.front().filter(|block| block.block.header.height <= height) {
             self.block_bytes = self.block_bytes.saturating_sub(bytes_of(block));
             self.blocks.pop_front();
         }
+        debug_assert_eq!(self.blocks.len() as u64, self.height - height, "every unflushed block must stay in memory");
+        debug_assert_eq!(
+            self.blocks.is_empty(),
+            self.block_bytes == 0,
+            "the blocks' size must be counted as they come and go"
+        );
         while self.entries.len() > RECENT_ENTRIES
             && self.entries.front().is_some_and(|timed| timed.entry.height <= height)
         {

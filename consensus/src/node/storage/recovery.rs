@@ -317,6 +317,10 @@ impl Shortener {
             recovery.ledgers.remove(&stream_of(ledger));
         }
         let Some(note) = recovery.note(id) else { return Ok(()) };
+        debug_assert!(
+            Recovery::from_note(org, id, &Bytes::copy_from_slice(&note)).is_ok_and(|read| read.last == recovery.last),
+            "a note must be readable, since it replaces the segments that are removed"
+        );
         notes.replace(&note, org, id)?;
         if !self.network.system().rules().journals_can_be_cut() {
             return Ok(());

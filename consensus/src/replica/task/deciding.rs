@@ -67,6 +67,7 @@ impl Task {
             return self.halt("a decided body is missing from the journal");
         }
         if let Some(applied) = self.apply(height, body) {
+            debug_assert_eq!(applied.header.body, digest, "the ledger must execute the body that the core has decided");
             // Throttle origins that waste space. Fetched blocks skip this step: they are old, and the other replicas
             // have already throttled their origins.
             let mut wasted = applied.wasted();
@@ -88,6 +89,7 @@ impl Task {
         let Some(ahead) = &mut self.ahead else { return };
         let advanced = ahead.execute(height, body);
         let (Some(Some(advanced)), Some(ahead)) = (self.or_halt(advanced), &self.ahead) else { return };
+        debug_assert_eq!(advanced.header.body, digest, "the head must execute the body that the core has decided");
         if advanced.config_changed {
             self.voting.tell(Input::SetOrigins(ahead.head().origins()));
         }

@@ -257,6 +257,7 @@ impl Work<'_> {
             let bytes: u64 = run.iter().map(|entry| u64::from(entry.send.size_bytes)).sum();
             paces.entry(sender.clone()).or_insert_with(Pace::new).fresh_bytes += bytes;
         }
+        debug_assert!(pages.position() >= filling.next, "the search for new batches must not move back");
         filling.next = pages.position();
         Ok(entries.len() == PAGE_SIZE)
     }
@@ -280,6 +281,10 @@ impl Work<'_> {
         let first_lost = outcome.first(Open::Lacking(Lack::Lost));
         let mut filling = self.partition.filling.lock();
         let lane = filling.lanes.entry(sender.clone()).or_default();
+        debug_assert!(
+            if attempt.kind == Kind::Reserved { pace.reserved > 0 } else { pace.busy == Some(attempt.kind) },
+            "an outcome must belong to an attempt that is under way"
+        );
         lane.note(attempt, outcome, Instant::now());
         match attempt.kind {
             Kind::Reserved => pace.reserved -= 1,
@@ -337,6 +342,7 @@ impl Work<'_> {
             self.all.await_siblings_copies().await;
             self.sort_partners(replica, &entries).await?
         };
+        debug_assert_eq!(needs.len(), entries.len(), "each batch must have one need");
         let mut wanted: Vec<_> =
             entries.iter().zip(&needs).filter(|(_, need)| **need == Need::Get).map(|it| it.0.clone()).collect();
         let room = if is_ours { u64::MAX } else { self.connector.tally().room(sender) };
@@ -350,6 +356,7 @@ impl Work<'_> {
         } else {
             self.acquirer(replica).pull_ahead(&wanted).await
         };
+        debug_assert_eq!(obtained.len(), wanted.len(), "each wanted batch must have one result");
         let mut obtained = obtained.into_iter();
         let mut open = Vec::new();
         let mut follows = false;
@@ -369,6 +376,7 @@ impl Work<'_> {
             open.extend(state.map(|state| (entry.base_offset..entry.last_offset() + 1, state, follows)));
             follows = state.is_some();
         }
+        debug_assert_eq!(obtained.len(), 0, "each result must have gone to its batch");
         Ok(Outcome { end, open })
     }
 
@@ -465,6 +473,7 @@ pub(super) fn page(
             break;
         }
     }
+    debug_assert!(entries.last().is_none_or(|last| last.base_offset < end), "a page's end must lie beyond its batches");
     Ok((entries, end))
 }
 
@@ -476,6 +485,10 @@ impl Pace {
 
 impl Filling {
     fn cursor(&self) -> Cursor {
+        debug_assert!(
+            self.lanes.values().filter_map(Lane::start).all(|start| start < self.next),
+            "an open batch must lie before the cursor, or a restart would drop it"
+        );
         (self.next, self.lanes.iter().filter_map(|(sender, lane)| Some((sender.clone(), lane.start()?))).collect())
     }
 }

@@ -103,6 +103,10 @@ pub(super) struct Lane {
 impl Lane {
     /// Adds fresh offsets, which must come after all earlier ones.
     pub fn extend(&mut self, offsets: Range<Offset>) {
+        debug_assert!(
+            self.fresh.is_empty() || self.fresh.end <= offsets.end,
+            "new offsets must not cut off those that no attempt has seen"
+        );
         self.fresh = if self.fresh.is_empty() { offsets } else { self.fresh.start..offsets.end };
     }
 
@@ -170,6 +174,14 @@ impl Lane {
     /// Returns the next attempt, if one is due. The caller must not take another until this attempt's outcome is
     /// [noted](Self::note).
     pub fn attempt(&mut self, now: Instant, fresh_at: Instant) -> Option<Attempt> {
+        debug_assert!(
+            self.runs().is_sorted_by(|one, next| one.offsets.end <= next.offsets.start),
+            "runs must not overlap"
+        );
+        debug_assert!(
+            self.runs.iter().all(|(first, run)| *first == run.offsets.start),
+            "each run must be filed under its first offset"
+        );
         let due: Vec<_> = self.runs().filter(|run| run.due <= now).map(|run| run.offsets.clone()).collect();
         let fresh = self.fresh().filter(|_| fresh_at <= now && (self.was_repeated || due.is_empty()));
         self.was_repeated = fresh.is_none();
@@ -192,6 +204,14 @@ impl Lane {
 
     pub fn note(&mut self, attempt: &Attempt, Outcome { end, open }: Outcome, now: Instant) {
         debug_assert!(open.is_sorted_by_key(|(offsets, ..)| offsets.start), "the open batches are not ascending");
+        debug_assert!(
+            attempt.ranges.is_sorted_by(|one, next| one.end <= next.start),
+            "an attempt's ranges must ascend without overlap"
+        );
+        debug_assert!(
+            attempt.kind == Kind::Repeated || attempt.ranges.len() == 1,
+            "an attempt at fresh offsets must have exactly one range"
+        );
         let mut before = Vec::new();
         for range in attempt.ranges.iter().filter(|range| range.start < end) {
             before.extend(self.take(range.start..range.end.min(end)));

@@ -150,6 +150,7 @@ impl Work<'_> {
         for origin in &origins {
             let below = decided.entry(*origin).or_default();
             let (now_below, is_complete) = self.search(replica, *origin, *below, all_below.is_some()).await?;
+            debug_assert!(now_below >= *below, "a node's cursor must not move back");
             undecided.extend((!is_complete).then_some(*origin));
             if std::mem::replace(below, now_below) != now_below {
                 notes.write(self.ledger, &decided)?;

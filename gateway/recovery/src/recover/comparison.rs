@@ -48,6 +48,7 @@ pub(super) async fn compare(
     });
     let copies: Vec<_> = asked.buffered(LEDGERS_AT_ONCE).collect().await;
 
+    debug_assert_eq!(copies.len(), replicas.len(), "every ledger must be compared with its copies");
     let mut comparison = Comparison::default();
     comparison
         .rewinds

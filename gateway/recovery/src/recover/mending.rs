@@ -134,6 +134,7 @@ fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Op
 }
 
 async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor, tasks: &Tasks) -> Result<(), Failure> {
+    debug_assert!(asked.is_confirmed, "a takeover needs the operator's confirmation");
     let restore = &asked.restore;
     let prepared = directory.load()?;
     let successor =
@@ -189,6 +190,7 @@ fn plan_time_steps(node: &Node, plan: &mut Plan) -> bool {
 /// Sets back the time of the ledgers where it has run ahead. The node runs without links, so no block can come between
 /// planning a step and the root's signature on it.
 async fn set_time_back(case: Case<'_>) -> Result<(), Failure> {
+    debug_assert!(case.asked.is_confirmed, "setting a ledger's time back needs the operator's confirmation");
     let root = Root::load(&case.asked.restore.root)?;
     let node = Node::start_alone(case.directory.parts_alone()?).await?;
     let stepped = async {

@@ -126,6 +126,7 @@ pub(super) async fn replace(
     if !asked.present(&plan, say) {
         return Ok(());
     }
+    debug_assert!(asked.is_confirmed, "replacing a node needs the operator's confirmation");
     handover.lost = plan.lost;
     handover.store(case)?;
     handover.carry_out(case).await

@@ -42,6 +42,11 @@ impl Group {
         self.chunks.is_empty()
     }
 
+    /// Returns how many bytes the group will write.
+    pub fn bytes(&self) -> u64 {
+        self.chunks.iter().map(|chunk| self.bytes_of(chunk).len() as u64).sum()
+    }
+
     /// Appends a copy of `bytes`.
     pub fn push_copy(&mut self, bytes: &[u8]) {
         if bytes.is_empty() {

@@ -114,6 +114,10 @@ impl Segments {
 
     /// Creates the segment `number` with room for `file_bytes`, in a spare file if one is left and `reuse` allows it.
     pub fn create(&self, number: u64, file_bytes: u64, reuse: bool, preallocate: bool) -> io::Result<Arc<Segment>> {
+        debug_assert!(
+            self.set.lock().known.keys().next_back() < Some(&number),
+            "a new segment must follow all existing ones"
+        );
         let spare = if reuse { self.set.lock().spares.pop() } else { None };
         let (file, nonce) = directory::create_segment(&self.dir, number, file_bytes, spare, preallocate)?;
         let path = directory::segment_path(&self.dir, number);
@@ -155,6 +159,7 @@ impl Segments {
     }
 
     fn remove_one(&self, number: u64) -> io::Result<bool> {
+        debug_assert!(self.removal.is_locked(), "segments must be removed one at a time, or a crash could leave a gap");
         let reusable = {
             let mut set = self.set.lock();
             if !set.known.contains_key(&number) || set.known.keys().next_back() == Some(&number) {
@@ -184,6 +189,10 @@ impl Segments {
 
 impl Set {
     fn keep_open(&mut self, segment: &Arc<Segment>) {
+        debug_assert!(
+            self.known.get(&segment.number).and_then(Weak::upgrade).is_none_or(|known| Arc::ptr_eq(&known, segment)),
+            "a segment must be open only once, or its file could be reused under a reader"
+        );
         self.clock += 1;
         self.known.insert(segment.number, Arc::downgrade(segment));
         let last_used = self.clock;

@@ -91,6 +91,10 @@ impl Writer {
     pub fn new(segments: Arc<Segments>, queue: Arc<Queue>, options: Options, tail: Tail, memory: Memory) -> Self {
         let label = [metrics::Label::new("journal", options.name.clone())];
         let Tail { segment, end, capacity } = tail;
+        debug_assert!(
+            FIRST_RECORD <= end && end + RECORD_HEADER_BYTES <= capacity,
+            "recovery must leave room for the end mark"
+        );
         Self {
             segments,
             queue,
@@ -120,6 +124,7 @@ impl Writer {
                 writer.write_group(&mut taken, &mut group);
             }
         }
+        debug_assert_eq!(queue.bytes(), 0, "a drained queue must have released all its space");
         writer.lock().mark_clean_end();
     }
 
@@ -130,6 +135,10 @@ impl Writer {
 
     /// Writes an entry that needs no sync, and runs its callback.
     pub fn write_now(&mut self, entry: Entry) {
+        debug_assert!(
+            !self.needs_sync(&entry) && self.has_room(&entry),
+            "a write on the caller's thread must not need a sync"
+        );
         crate::vital::run(|| {
             let completion = self.place_entry(entry);
             self.flush();
@@ -140,6 +149,10 @@ impl Writer {
     /// Writes the entries in `taken`, up to [`GROUP_BYTES_MAX`], as one group with at most one final sync, and runs
     /// their callbacks.
     fn write_group(&mut self, taken: &mut VecDeque<Entry>, done: &mut Completions) {
+        debug_assert!(
+            done.written.is_empty() && done.synced.is_empty(),
+            "the previous group's callbacks must have run"
+        );
         let mut group_bytes = 0;
         while let Some(entry) = taken.pop_front() {
             group_bytes += entry.bytes();
@@ -163,6 +176,7 @@ impl Writer {
         if completions.is_empty() {
             return;
         }
+        debug_assert_eq!(self.group_at, self.end, "records must be written before they are reported");
         if let Err(error) = self.probe(Step::Report) {
             self.fail("report", &self.segment.path, &error);
         }
@@ -221,6 +235,7 @@ impl Writer {
     }
 
     fn push_header(&mut self, kind: Kind, stream: StreamId, length: u32, payload_crc: u32) {
+        debug_assert!(self.end.is_multiple_of(8), "a header must be aligned, or a search after damage would miss it");
         let offset = offset_u32(self.end);
         let synced = offset_u32(self.synced);
         let nonce = self.segment.nonce;
@@ -278,6 +293,15 @@ impl Writer {
         if self.group.is_empty() {
             return;
         }
+        debug_assert!(
+            self.synced <= self.group_at && self.end <= self.capacity,
+            "a write must lie between the synced records and the end of the file"
+        );
+        debug_assert_eq!(
+            self.group_at + self.group.bytes(),
+            self.end,
+            "a group must fill exactly the positions that it was given"
+        );
         let block_end = self.end.next_multiple_of(BLOCK_BYTES).min(self.capacity);
         self.group.push_copy(&[0; BLOCK_BYTES as usize][..block_end.saturating_sub(self.end) as usize]);
         let written = self.probe(Step::Write).and_then(|()| self.group.write_to(&self.segment.file, self.group_at));
@@ -291,6 +315,7 @@ impl Writer {
     /// Writes zeros ahead of small writes: see [`ZEROS_AHEAD`]. They are written block by block, because the page cache
     /// would otherwise hold them as one large page and go over all of it in each sync.
     fn write_ahead(&mut self, from: u64) -> io::Result<()> {
+        debug_assert!(from >= self.end, "the zeros ahead must not overwrite a record");
         if from <= self.touched || self.sync_bytes > SMALL_SYNC_BYTES {
             return Ok(());
         }
