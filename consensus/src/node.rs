@@ -20,8 +20,8 @@ mod storage;
 
 pub use crate::events::{Changed, TopicEvents};
 pub use accidents::copies::{Seeded, Seeding, Stretch};
-pub use accidents::ending::{ShownBy, Stop, Superseded};
 pub use accidents::history::{History, Statement};
+pub use accidents::stop_signal::{ShownBy, Stop, Superseded};
 pub use accidents::survey::{Survey, TheirCopy};
 pub use accidents::time::{CLOCK_OFFSET_MS_MAX, DOUBT_DAYS_MAX, Doubt, Time};
 pub use accidents::waits::{Waiter, Waits};
@@ -99,7 +99,7 @@ struct Parts {
     announcer: Arc<accidents::history::Announcer>,
     peer_statements: Arc<accidents::history::PeerStatements>,
     time: Arc<Time>,
-    ending: accidents::ending::Ending,
+    ending: accidents::stop_signal::Ending,
     /// How long the node waited for its peers at startup.
     waited: Duration,
     waits: Waits,

@@ -1,8 +1,8 @@
 //! Assembles a node from its parts, and starts its tasks.
 
-use super::accidents::ending::{Ending, Superseded};
 use super::accidents::history::{Announcer, History, PeerStatements};
 use super::accidents::repair::Repairer;
+use super::accidents::stop_signal::{Ending, Superseded};
 use super::accidents::stranded::Stranded;
 use super::accidents::time;
 use super::accidents::time::Time;

@@ -13,10 +13,10 @@
 //! | `recovering` | offers all this as methods of [`Node`](super::Node) |
 
 pub(super) mod copies;
-pub(super) mod ending;
 pub(super) mod history;
 pub(super) mod recovering;
 pub(super) mod repair;
+pub(super) mod stop_signal;
 pub(super) mod stranded;
 pub(super) mod survey;
 pub(super) mod time;

@@ -10,7 +10,7 @@ use waybill_storage::parity::Condition;
 use waybill_storage::table::TableError;
 use waybill_tasks::blocking;
 
-use super::ending::Ending;
+use super::stop_signal::Ending;
 use crate::node::ledgers::replicas::Replicas;
 use waybill_links::Peers;
 

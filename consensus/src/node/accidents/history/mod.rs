@@ -29,7 +29,7 @@ use waybill_identity::Identity;
 use waybill_storage::journal::Journal;
 use waybill_types::NetworkId;
 
-use super::ending::{Ending, ShownBy, Superseded};
+use super::stop_signal::{Ending, ShownBy, Superseded};
 use crate::node::storage::small_file::SmallFile;
 pub(crate) use announcing::Announcer;
 use chain::Chain;

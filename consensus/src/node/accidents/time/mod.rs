@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use waybill_types::OrgId;
 
-use super::ending::Ending;
 use super::history::History;
+use super::stop_signal::Ending;
 use crate::node::network::pings::Liveness;
 use crate::node::network::roster::Network;
 use crate::node::storage::small_file::SmallFile;

@@ -15,14 +15,14 @@
 mod doubt;
 mod forks;
 mod offering;
-mod orphans;
+mod quorumless;
 mod takeover;
 mod time_step;
 mod unordered;
 pub(crate) mod wire;
 mod witness;
 
-pub use orphans::Diverged;
+pub use quorumless::Diverged;
 pub use takeover::{Obstacle, Plan};
 
 use super::replicas::Replicas;
@@ -82,8 +82,8 @@ impl Oversight {
         tasks.restarting("forks", forks.clone(), Forks::drive);
         let hurried = Arc::new(Notify::new());
         tasks.restarting("countersigning", (context.clone(), hurried.clone()), offering::drive);
-        orphans::register(&context, services);
-        tasks.restarting("orphans", context.clone(), orphans::drive);
+        quorumless::register(&context, services);
+        tasks.restarting("orphans", context.clone(), quorumless::drive);
         tasks.restarting("unordered", context.clone(), unordered::drive);
         Oversight { context, witness, forks, hurried }
     }

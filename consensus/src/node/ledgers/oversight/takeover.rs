@@ -1,4 +1,4 @@
-//! Makes this node the successor of the lost replicas of [orphans](super::orphans).
+//! Makes this node the successor of the lost replicas of [orphans](super::quorumless).
 //!
 //! ```text
 //! plan: ask parties and witnesses how far the ledger got -> fetch up to there -> the step -> the root signs it -> carry it out
@@ -7,7 +7,7 @@
 //! has no predetermined successor. It counts as lost while no quorum of its replicas responds, and the roots choose the
 //! node of the core that re-creates it.
 
-use super::orphans::{self, LEDGERS_AT_A_TIME};
+use super::quorumless::{self, LEDGERS_AT_A_TIME};
 use super::wire::{Enquiry, Standing};
 use super::{Context, Oversight, registered};
 use crate::replica::ReplicaHandle;
@@ -92,7 +92,7 @@ impl Oversight {
     pub async fn plan_takeovers(&self, without: &BTreeSet<OrgId>) -> Vec<Plan> {
         let deadline = Instant::now() + LIMIT;
         let mut plans = Vec::new();
-        for (replica, lost) in orphans::among(&self.context, self.context.replicas.all()) {
+        for (replica, lost) in quorumless::among(&self.context, self.context.replicas.all()) {
             if lost.is_only_of(self.context.network.org()) {
                 plans.push(async move { (replica.ledger, self.plan(&replica, &lost, without, deadline).await) });
             }
@@ -186,7 +186,7 @@ impl Oversight {
             root: roster.part(own).ok_or(Obstacle::NotLost)?.org.root_key,
             successor,
             certified,
-            last: orphans::header_at(context, replica, replica.reader.executed_height()).ok_or(Obstacle::NoCopy)?,
+            last: quorumless::header_at(context, replica, replica.reader.executed_height()).ok_or(Obstacle::NoCopy)?,
             without: left_out.into_iter().collect(),
             skipped: GAP,
             set_back_to_ms: None,
@@ -267,7 +267,7 @@ async fn copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -
         if node != context.network.me() && replica.keeps_it(node) {
             let responds = responding.contains(&node);
             calls.push(async move {
-                let standing = if responds { orphans::ask(context, node, replica, lost).await.ok() } else { None };
+                let standing = if responds { quorumless::ask(context, node, replica, lost).await.ok() } else { None };
                 (node, standing.map(|standing| standing.height))
             });
         }

@@ -8,7 +8,7 @@ use waybill_ledger::witness::CLOCK_TOLERANCE_MS;
 use waybill_types::{Member, Membership, Signature, Takeover};
 
 use super::takeover::certified;
-use super::{Context, Obstacle, Oversight, Plan, orphans};
+use super::{Context, Obstacle, Oversight, Plan, quorumless};
 use crate::replica::ReplicaHandle;
 
 impl Oversight {
@@ -43,7 +43,7 @@ fn plan(context: &Context, replica: &ReplicaHandle) -> Result<Takeover, Obstacle
         root: context.network.roster().part(&successor.org).ok_or(Obstacle::NotAlone)?.org.root_key,
         successor,
         certified: certified(replica),
-        last: orphans::header_at(context, replica, replica.reader.executed_height()).ok_or(Obstacle::NoCopy)?,
+        last: quorumless::header_at(context, replica, replica.reader.executed_height()).ok_or(Obstacle::NoCopy)?,
         without: Vec::new(),
         skipped: 1,
         set_back_to_ms: Some(time_ms),

@@ -4,7 +4,7 @@
 //! some, the checkpoint must agree with them too.
 
 use super::forks::Forks;
-use super::{Context, orphans, registered};
+use super::{Context, quorumless, registered};
 
 use super::wire::{LEDGERS_PER_CALL_MAX, Offer, Verdict};
 use crate::node::Services;
@@ -137,7 +137,7 @@ impl Witness {
             .of(checkpoint.epoch)
             .map_or(epoch < checkpoint.epoch, |term| checkpoint.epoch > 0 && signed.verify(&term.membership).is_err());
         let mut takeovers = (checkpoint.epoch + 1..=epoch)
-            .filter_map(|epoch| orphans::takeover_of(&self.context, checkpoint.ledger, epoch));
+            .filter_map(|epoch| quorumless::takeover_of(&self.context, checkpoint.ledger, epoch));
         is_forgotten || takeovers.any(|takeover| takeover.set_back_to_ms.is_none())
     }
 
