@@ -7,7 +7,7 @@ use serde_json::Value;
 use waybill_test_servers::HeldPort;
 
 use crate::command::{self, Finished};
-use crate::harness::{Harness, Process, Readiness, Running};
+use crate::harness::{BackgroundProcess, Harness, Process, Readiness};
 use crate::librdkafka::{produce_texts, read_all, texts, topics};
 use crate::wait::{LIMIT, eventually};
 use crate::{binary, http};
@@ -170,7 +170,7 @@ impl Machine {
     }
 
     /// Starts a command in the background.
-    pub fn spawn(&self, words: &str) -> Running {
+    pub fn spawn(&self, words: &str) -> BackgroundProcess {
         let name = words.split(' ').next().unwrap_or_default();
         self.home.start(&format!("{name}.log"), &mut self.command(words))
     }

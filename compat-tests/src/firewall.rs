@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::command;
-use crate::harness::{Harness, Running};
+use crate::harness::{BackgroundProcess, Harness};
 use crate::internet::{self, Internet};
 use crate::wait::{LIMIT, eventually};
 
@@ -48,7 +48,7 @@ pub fn enclose(_: &Internet, machine: &str, proxy_machine: &str) {
 /// A running proxy. Killed when dropped.
 #[derive(Debug)]
 pub struct Squid {
-    running: Running,
+    running: BackgroundProcess,
     address: String,
 }
 

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::command::{self, Finished};
-use crate::harness::{Harness, Running};
+use crate::harness::{BackgroundProcess, Harness};
 use crate::organisations::free_port;
 use crate::wait::{LIMIT, eventually};
 use crate::{apt, binary, http};
@@ -24,7 +24,7 @@ pub fn promtool(arguments: &[&str], stdin: &[u8]) -> Finished {
 #[derive(Debug)]
 pub struct Prometheus {
     address: String,
-    running: Running,
+    running: BackgroundProcess,
 }
 
 impl Prometheus {

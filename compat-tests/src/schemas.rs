@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 
 use crate::client::{Installed, JAVA_OPTIONS, Toolchain};
-use crate::harness::{Harness, Running};
+use crate::harness::{BackgroundProcess, Harness};
 use crate::organisations::{Organisations, free_port};
 use crate::wait::{LIMIT, eventually};
 use crate::{command, http};
@@ -21,7 +21,7 @@ const API: &str = "/apis/ccompat/v7";
 /// Apicurio Registry, with its schemas in memory. It gives out ids from 1, and is killed when dropped.
 #[derive(Debug)]
 pub struct Apicurio {
-    running: Running,
+    running: BackgroundProcess,
     address: String,
 }
 

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 
 use crate::command;
 use crate::disk::Disk;
-use crate::harness::{Harness, Running};
+use crate::harness::{BackgroundProcess, Harness};
 use crate::wait::LIMIT;
 
 const SFTP_SERVER: &str = "/usr/lib/openssh/sftp-server";
@@ -35,7 +35,7 @@ pub struct Share {
     /// Where the node's machine has it.
     pub mount_point: PathBuf,
     mount: Mount,
-    processes: Mutex<Vec<Running>>,
+    processes: Mutex<Vec<BackgroundProcess>>,
     harness: Harness,
 }
 
@@ -87,7 +87,7 @@ impl Share {
         *self.processes.lock().expect("no panic") = vec![client, server];
     }
 
-    fn start_on(&self, socket: UnixStream, log: &str, mut command: Command) -> Running {
+    fn start_on(&self, socket: UnixStream, log: &str, mut command: Command) -> BackgroundProcess {
         let socket = OwnedFd::from(socket);
         self.harness.start_redirected(log, &mut command, |command| {
             command.stdin(socket.try_clone().expect("a second handle")).stdout(socket);

@@ -38,7 +38,7 @@ use crate::storage::Storage;
 use crate::store::Disposal;
 use crate::store::StoreError;
 use crate::verified_store::{Expected, VerifiedStore};
-use flights::{FlightGuard, Flights, Waiting};
+use flights::{FlightGuard, FlightWaiter, Flights};
 use keys::KeyQueues;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -332,7 +332,7 @@ impl Delivery {
 
     /// Starts fetching the batches that are not in flight yet, from the inbox or their senders. Returns a waiter for
     /// each.
-    fn fetch(self: &Arc<Self>, batches: Vec<BatchRef>, deadline: Instant, cause: Cause) -> Vec<Waiting> {
+    fn fetch(self: &Arc<Self>, batches: Vec<BatchRef>, deadline: Instant, cause: Cause) -> Vec<FlightWaiter> {
         let mut groups: BTreeMap<(NodeId, LedgerId), Vec<(BatchRef, FlightGuard)>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(batches.len());
         for batch in batches {
@@ -408,7 +408,7 @@ fn lacks_own_key(payload: &Result<Verified, DeliverError>) -> bool {
     matches!(payload, Err(DeliverError::KeyLost))
 }
 
-async fn wait_until(deadline: Instant, waiting: Option<Waiting>, node: NodeId) -> Result<Verified, DeliverError> {
+async fn wait_until(deadline: Instant, waiting: Option<FlightWaiter>, node: NodeId) -> Result<Verified, DeliverError> {
     let Some(waiting) = waiting else { return Err(DeliverError::ShuttingDown) };
     timeout_at(deadline, waiting.outcome()).await.unwrap_or(Err(DeliverError::Late { node }))
 }

@@ -20,12 +20,12 @@ const PARKED_MAX: Duration = Duration::from_secs(60);
 /// A node's proposals. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Proposals {
-    ledgers: Arc<Mutex<HashMap<LedgerId, OfLedger>>>,
+    ledgers: Arc<Mutex<HashMap<LedgerId, LedgerProposals>>>,
     parked: Arc<Mutex<Parked>>,
 }
 
 #[derive(Debug)]
-struct OfLedger {
+struct LedgerProposals {
     /// The number of open proposals, by the height of the last executed block when they began.
     open: BTreeMap<Height, usize>,
     /// The number of proposals that were dropped without an outcome. It starts at 1, which stands for all proposals of
@@ -36,9 +36,9 @@ struct OfLedger {
     has_unused: bool,
 }
 
-impl Default for OfLedger {
+impl Default for LedgerProposals {
     fn default() -> Self {
-        OfLedger { open: BTreeMap::new(), abandoned: 1, shut_out: 0, has_unused: false }
+        LedgerProposals { open: BTreeMap::new(), abandoned: 1, shut_out: 0, has_unused: false }
     }
 }
 
@@ -54,7 +54,7 @@ struct Parked {
 /// dropped.
 #[derive(Debug)]
 pub struct Proposal {
-    ledgers: Arc<Mutex<HashMap<LedgerId, OfLedger>>>,
+    ledgers: Arc<Mutex<HashMap<LedgerId, LedgerProposals>>>,
     ledger: LedgerId,
     after: Height,
     from: Offset,

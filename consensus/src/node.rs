@@ -99,7 +99,7 @@ struct Parts {
     announcer: Arc<accidents::history::Announcer>,
     peer_statements: Arc<accidents::history::PeerStatements>,
     time: Arc<Time>,
-    ending: accidents::stop_signal::Ending,
+    stop_signal: accidents::stop_signal::StopSignal,
     /// How long the node waited for its peers at startup.
     waited: Duration,
     waits: Waits,

@@ -150,7 +150,7 @@ pub struct Cursor {
     height: Height,
     /// The ledger's epoch when those blocks were read.
     epoch: Epoch,
-    again: Vec<Again>,
+    again: Vec<DueAgainRange>,
     /// Whether we may have sent one of the batches reached. If not, and we have signed for none either, new blocks need
     /// not be read.
     has_sent: bool,
@@ -160,7 +160,7 @@ pub struct Cursor {
     /// The first batch that was written while its transaction was open.
     undecided_from: Option<Offset>,
     /// The batches that were written without a countersignature, and the leaf that a countersignature has to cover.
-    unwitnessed: Option<Again>,
+    unwitnessed: Option<DueAgainRange>,
     /// The batches that were written without content, because an erasure's rewrite had yet to bring back their other
     /// records.
     unrewritten: BTreeSet<Offset>,
@@ -179,7 +179,7 @@ codec_struct!(Cursor {
 
 /// A range of offsets whose receipts must be written again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Again {
+struct DueAgainRange {
     first: Offset,
     last: Offset,
     cause: Cause,
@@ -189,7 +189,7 @@ struct Again {
     /// sent.
     is_of_others: bool,
 }
-codec_struct!(Again { first, last, cause, leaf_index, is_of_others });
+codec_struct!(DueAgainRange { first, last, cause, leaf_index, is_of_others });
 
 impl Cursor {
     /// Continues where another node's archive was complete.
@@ -234,7 +234,7 @@ impl Cursor {
             let (first, last) = batch.offsets().into_inner();
             let (first, last) = self.unwitnessed.map_or((first, last), |it| (it.first.min(first), it.last.max(last)));
             self.unwitnessed =
-                Some(Again { first, last, cause: Cause::Countersigned, leaf_index, is_of_others: false });
+                Some(DueAgainRange { first, last, cause: Cause::Countersigned, leaf_index, is_of_others: false });
         }
     }
 
@@ -257,7 +257,7 @@ impl Cursor {
         self.give_up_rewrite(offset);
         let first = offset;
         let last = offset;
-        self.again.push(Again { first, last, cause: Cause::Rewritten, leaf_index: 0, is_of_others: false });
+        self.again.push(DueAgainRange { first, last, cause: Cause::Rewritten, leaf_index: 0, is_of_others: false });
     }
 
     /// Stops waiting for the rewritten payload of the batch at this offset.
@@ -306,13 +306,13 @@ impl Cursor {
         Ok(())
     }
 
-    fn again_for(&mut self, news: News, us: &OrgId) -> Option<Again> {
+    fn again_for(&mut self, news: News, us: &OrgId) -> Option<DueAgainRange> {
         let (level, org, covered) = match news {
             News::Report { level, org, covered } => (level, org, covered),
             News::TxnEnd(leaf_index) => {
                 let first = self.undecided_from.take()?;
                 let last = self.next_offset - 1;
-                return Some(Again { first, last, cause: Cause::TxnEnded, leaf_index, is_of_others: false });
+                return Some(DueAgainRange { first, last, cause: Cause::TxnEnded, leaf_index, is_of_others: false });
             }
         };
         let cause = match level {
@@ -322,7 +322,7 @@ impl Cursor {
         };
         let (reached_from, reached_leaves) = self.reached;
         let end = if covered.leaf_index < reached_leaves { reached_from } else { self.next_offset };
-        Some(Again {
+        Some(DueAgainRange {
             first: covered.first,
             last: covered.last.min(end - 1),
             cause,
@@ -360,7 +360,7 @@ impl Cursor {
             let mut walk = step.global.walk(step.ledger, again.first);
             while let Some(batch) = walk.next_batch()?.filter(|batch| batch.base_offset <= again.last) {
                 if step.is_full() {
-                    left.push_front(Again { first: batch.base_offset, ..again });
+                    left.push_front(DueAgainRange { first: batch.base_offset, ..again });
                     break;
                 }
                 if !step.is_ours(&mut walk, &batch)? || again.is_of_others && batch.sender != *step.org {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use waybill_types::entry::SendEntry;
 use waybill_types::files::{Chunk, DropReason, PieceKind};
 use waybill_types::receive::ReceivedBatch;
-use waybill_types::txn::Ending;
+use waybill_types::txn::TxnOutcome;
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId};
 
 /// An appended batch or transaction marker: its metadata and its position.
@@ -69,7 +69,7 @@ pub struct InTxn {
     /// The offset of the transaction's first entry on this partition.
     pub first_offset: Offset,
     /// How the transaction ended. `None` if it was still open when the entry was read.
-    pub ending: Option<Ending>,
+    pub ending: Option<TxnOutcome>,
 }
 
 impl BatchEntry {
@@ -119,12 +119,12 @@ impl BatchEntry {
 
     /// Whether the batch is outside any transaction, or in a committed one.
     pub fn is_committed(&self) -> bool {
-        self.txn.is_none_or(|txn| txn.ending == Some(Ending::Commit))
+        self.txn.is_none_or(|txn| txn.ending == Some(TxnOutcome::Commit))
     }
 
     /// Whether it is in an aborted transaction.
     pub fn is_aborted(&self) -> bool {
-        self.txn.is_some_and(|txn| txn.ending == Some(Ending::Abort))
+        self.txn.is_some_and(|txn| txn.ending == Some(TxnOutcome::Abort))
     }
 
     /// The current payload.

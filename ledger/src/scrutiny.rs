@@ -8,7 +8,7 @@
 use crate::epochs::{Terms, admitted, decided, taken_over};
 use crate::findings::{Check, Finding, Findings, Subject};
 use crate::keyring::Keyring;
-use crate::partition::{Proved, Tip, VerifiedBlock, VerifiedCut, VerifyError, verify_range_by};
+use crate::partition::{ProvedLeaf, Tip, VerifiedBlock, VerifiedCut, VerifyError, verify_range_by};
 use crate::signatures;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
@@ -200,7 +200,7 @@ impl Scrutiny {
 
     /// Whether roots have certified the replicas of these epochs, and signed the takeovers among the leaves that began
     /// them.
-    pub(crate) fn are_certified(&self, ledger: LedgerId, terms: &Terms, ends: &[Proved]) -> bool {
+    pub(crate) fn are_certified(&self, ledger: LedgerId, terms: &Terms, ends: &[ProvedLeaf]) -> bool {
         let mut takeovers = ends.iter().filter_map(|end| taken_over(&end.signed.leaf));
         takeovers.all(|takeover| self.keyring().knows_parties_of(takeover))
             && terms.iter().all(|term| self.check_members(ledger, &term.membership.members).is_ok())

@@ -19,7 +19,7 @@ pub use crate::batch_entry::Version;
 
 /// A recorded [`Rewrite`].
 #[derive(Clone, Debug)]
-pub(crate) struct Recorded {
+pub(crate) struct RecordedRewrite {
     pub height: Height,
     pub leaf_index: u64,
     pub org: OrgId,
@@ -39,7 +39,7 @@ pub(crate) struct Claim {
 }
 codec_struct!(Claim { leaf_index, org, node, erased_through, batch });
 
-impl Recorded {
+impl RecordedRewrite {
     pub fn claims(&self) -> impl Iterator<Item = Claim> {
         self.rewrite.batches.iter().map(|batch| Claim {
             leaf_index: self.leaf_index,

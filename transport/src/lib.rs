@@ -42,6 +42,6 @@ pub use arrival::{Arrival, linger};
 pub use dial::{Route, dial};
 pub use error::DialError;
 pub use host::host_of;
-pub use port::{Arrivals, Asks, Port};
+pub use port::{AlpnMatch, Arrivals, Port};
 pub use proxy::is_loopback;
 pub use socket::{ReadHalf, Socket, TcpListener, TcpStream, WriteHalf};

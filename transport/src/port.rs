@@ -31,12 +31,12 @@ struct Shared {
     listener: Mutex<Option<TcpListener>>,
     listens: bool,
     route: Route,
-    services: Mutex<HashMap<Asks, mpsc::Sender<Arrival>>>,
+    services: Mutex<HashMap<AlpnMatch, mpsc::Sender<Arrival>>>,
 }
 
 /// Which connections a service takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Asks {
+pub enum AlpnMatch {
     /// The service takes connections that offer this ALPN name.
     For(&'static [u8]),
     /// The service takes connections that offer no ALPN name.
@@ -91,7 +91,7 @@ impl Port {
     }
 
     /// Registers a service, in the place of an earlier one for the same connections.
-    pub fn arrivals(&self, asks: &[Asks]) -> Arrivals {
+    pub fn arrivals(&self, asks: &[AlpnMatch]) -> Arrivals {
         let (sender, receiver) = mpsc::channel(PLACES);
         self.0.services.lock().extend(asks.iter().map(|asks| (*asks, sender.clone())));
         Arrivals(receiver)
@@ -110,7 +110,7 @@ impl Port {
         tls.alpn_protocols = vec![name.to_vec()];
         let tls = Arc::new(tls);
         let talk = Arc::new(talk);
-        let mut arrivals = self.arrivals(&[Asks::For(name)]);
+        let mut arrivals = self.arrivals(&[AlpnMatch::For(name)]);
         let jobs = tasks.clone();
         tasks.essential("strangers", async move {
             loop {
@@ -146,12 +146,13 @@ impl Port {
 
     fn hand_over(&self, arrival: Arrival) {
         let services = self.0.services.lock();
-        let named = |name: &[u8]| services.iter().find(|(asks, _)| matches!(asks, Asks::For(ours) if *ours == name));
+        let named =
+            |name: &[u8]| services.iter().find(|(asks, _)| matches!(asks, AlpnMatch::For(ours) if *ours == name));
         let service = match arrival.names() {
-            Some(names) if names.is_empty() => services.get(&Asks::Nothing),
+            Some(names) if names.is_empty() => services.get(&AlpnMatch::Nothing),
             names => names.into_iter().flatten().find_map(named).map(|(_, service)| service),
         };
-        if let Some(service) = service.or_else(|| services.get(&Asks::Otherwise)) {
+        if let Some(service) = service.or_else(|| services.get(&AlpnMatch::Otherwise)) {
             // If the service has stopped or its queue is full, the connection is dropped and thus closed.
             let _ = service.try_send(arrival);
         }
@@ -240,10 +241,10 @@ mod tests {
     #[tokio::test]
     async fn a_connection_goes_to_the_service_of_its_first_known_name() {
         let world = World::start().await;
-        let mut links = world.port.arrivals(&[Asks::Otherwise]);
+        let mut links = world.port.arrivals(&[AlpnMatch::Otherwise]);
         world.expect(&[], &mut links).await;
-        let mut pulls = world.port.arrivals(&[Asks::For(b"pull"), Asks::Nothing]);
-        let mut joins = world.port.arrivals(&[Asks::For(b"join")]);
+        let mut pulls = world.port.arrivals(&[AlpnMatch::For(b"pull"), AlpnMatch::Nothing]);
+        let mut joins = world.port.arrivals(&[AlpnMatch::For(b"join")]);
         world.expect(&[], &mut pulls).await;
         world.expect(&["later", "pull", "join"], &mut pulls).await;
         world.expect(&["join", "pull"], &mut joins).await;

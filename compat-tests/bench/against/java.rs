@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use waybill_compat_tests::client::{Installed, Toolchain};
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::internet;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -50,7 +50,7 @@ pub fn command_on(machine: Option<&str>, options: &[&str]) -> Command {
 }
 
 /// Starts a Java program.
-pub fn spawn(command: &mut Command) -> Running {
+pub fn spawn(command: &mut Command) -> BackgroundProcess {
     Harness::new().start("java.log", command)
 }
 
@@ -109,7 +109,7 @@ pub fn share_consumers(target: Target, backlog_records: usize, count: usize, tim
 }
 
 /// The rest of one of the lines that begin like this. It looks often, since the line's arrival is timed.
-fn await_line(program: &mut Running, beginning: &str, place: usize) -> String {
+fn await_line(program: &mut BackgroundProcess, beginning: &str, place: usize) -> String {
     let deadline = Instant::now() + PASS_LIMIT;
     loop {
         let log = program.log();
@@ -124,7 +124,7 @@ fn await_line(program: &mut Running, beginning: &str, place: usize) -> String {
 }
 
 /// Waits for another line like `4000 records sent, ...`, and adds up all of them.
-fn records_at_next_report(producer: &mut Running) -> u64 {
+fn records_at_next_report(producer: &mut BackgroundProcess) -> u64 {
     let mut records = || {
         producer.expect_running();
         producer.log().lines().filter_map(|line| line.split_once(" records sent, ")?.0.parse::<u64>().ok()).sum()

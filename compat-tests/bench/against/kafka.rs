@@ -9,7 +9,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use tempfile::TempDir;
 use waybill_compat_tests::client::JAVA_OPTIONS;
 use waybill_compat_tests::command;
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::librdkafka::config;
 use waybill_compat_tests::organisations::free_port;
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -37,7 +37,7 @@ pub struct Kafka {
     flush: Flush,
     bootstrap: String,
     /// Each is killed before its directory is removed.
-    brokers: Vec<(Running, TempDir)>,
+    brokers: Vec<(BackgroundProcess, TempDir)>,
 }
 
 impl Kafka {
@@ -97,7 +97,7 @@ pub fn spawn(
     controllers: &[String],
     machine: Option<&str>,
     settings: &str,
-) -> (Running, TempDir) {
+) -> (BackgroundProcess, TempDir) {
     let directory = TempDir::with_prefix("waybill-bench-kafka-").expect("a temporary directory");
     let file = directory.path().join("server.properties");
     fs::write(&file, properties(id, listener, controllers, &directory.path().join("data")) + settings)

@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::internet;
 use waybill_compat_tests::librdkafka::topics;
 use waybill_compat_tests::organisations::free_port;
@@ -41,13 +41,13 @@ pub struct TwoKafkas {
     /// Where consumers connect.
     pub globex: String,
     site: Site,
-    brokers: [(Running, TempDir); 2],
+    brokers: [(BackgroundProcess, TempDir); 2],
 }
 
 /// A running MirrorMaker.
 pub struct MirrorMaker {
     /// Its process.
-    pub process: Running,
+    pub process: BackgroundProcess,
     _directory: TempDir,
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use waybill_test_servers::free_port;
 
 use super::Engine;
-use crate::harness::{Harness, Running};
+use crate::harness::{BackgroundProcess, Harness};
 use crate::wait::LIMIT;
 use crate::{command, conda};
 
@@ -34,7 +34,7 @@ const ARGUMENTS: [&str; 14] = [
 
 #[derive(Debug)]
 pub(super) struct Driver {
-    running: Running,
+    running: BackgroundProcess,
     port: u16,
     session: String,
 }

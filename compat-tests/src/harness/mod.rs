@@ -1,8 +1,9 @@
 //! Starts the stories' background processes, and keeps their logs if a story fails.
 //!
-//! Nodes, commands and other people's servers all start here. Any process is a [`Running`]. A node is a [`Process`],
-//! which also knows when it is ready. The modules [`network`](crate::network), [`organisations`](crate::organisations)
-//! and [`companies`](crate::companies) differ only in the commands with which they set their nodes up.
+//! Nodes, commands and other people's servers all start here. Any process is a [`BackgroundProcess`]. A node is a
+//! [`Process`], which also knows when it is ready. The modules [`network`](crate::network),
+//! [`organisations`](crate::organisations) and [`companies`](crate::companies) differ only in the commands with which
+//! they set their nodes up.
 
 mod node;
 
@@ -65,12 +66,17 @@ impl Harness {
     }
 
     /// Starts a process, which appends both of its output streams to the file `log` in the directory.
-    pub fn start(&self, log: &str, command: &mut Command) -> Running {
+    pub fn start(&self, log: &str, command: &mut Command) -> BackgroundProcess {
         self.start_redirected(log, command, |_| ())
     }
 
     /// The same, but `redirect` may connect some of its streams elsewhere.
-    pub fn start_redirected(&self, log: &str, command: &mut Command, redirect: impl FnOnce(&mut Command)) -> Running {
+    pub fn start_redirected(
+        &self,
+        log: &str,
+        command: &mut Command,
+        redirect: impl FnOnce(&mut Command),
+    ) -> BackgroundProcess {
         let path = self.path().join(log);
         let output = File::options().create(true).append(true).open(&path).expect("a log file");
         let log_start = output.metadata().expect("a log file").len();
@@ -79,7 +85,7 @@ impl Harness {
         command.stdin(Stdio::null()).stdout(output.try_clone().expect("a second handle")).stderr(output);
         redirect(command);
         let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-        Running { child, log: path, log_start, _harness: self.clone() }
+        BackgroundProcess { child, log: path, log_start, _harness: self.clone() }
     }
 
     /// Copies all logs to `target/logs/TEST`, and prints their places and last lines. This is for failures that do not
@@ -155,7 +161,7 @@ fn read_from(mut file: &File, start: u64) -> io::Result<Vec<u8>> {
 
 /// A process in the background. Killed when dropped.
 #[derive(Debug)]
-pub struct Running {
+pub struct BackgroundProcess {
     child: Child,
     log: PathBuf,
     /// Earlier processes have written the bytes before this.
@@ -163,7 +169,7 @@ pub struct Running {
     _harness: Harness,
 }
 
-impl Running {
+impl BackgroundProcess {
     /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
@@ -291,7 +297,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for BackgroundProcess {
     fn drop(&mut self) {
         match self.child.try_wait() {
             Ok(Some(status)) if thread::panicking() => {

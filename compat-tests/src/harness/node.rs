@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{Harness, Running};
+use super::{BackgroundProcess, Harness};
 use crate::http;
 use crate::wait::{LIMIT, eventually};
 
@@ -32,7 +32,7 @@ pub enum Readiness {
 pub struct Process {
     /// The name by which the story knows the node.
     pub name: &'static str,
-    running: Running,
+    running: BackgroundProcess,
     readiness: Readiness,
 }
 

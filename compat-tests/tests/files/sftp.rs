@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use waybill_compat_tests::command;
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::organisations::{Organisations, free_port};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -52,7 +52,7 @@ fn a_killed_upload_by_sftp_is_not_delivered() {
 }
 
 struct Server {
-    _process: Running,
+    _process: BackgroundProcess,
     harness: Harness,
     port: String,
 }

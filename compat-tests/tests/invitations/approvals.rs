@@ -4,12 +4,12 @@ use std::fs;
 
 use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::companies::{Machine, words_after};
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 /// A machine whose `waybill join` waits, and the words that it has printed for the approvers.
-fn apply(code: &str, has_address: bool) -> (Machine, Running, String) {
+fn apply(code: &str, has_address: bool) -> (Machine, BackgroundProcess, String) {
     let machine = Machine::default();
     let joining = machine.spawn(&format!("join {code} {}", machine.flags(has_address)));
     let words = words_after(&joining.prints("waiting for the approval of"), "may ask you for them");

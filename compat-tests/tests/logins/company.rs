@@ -10,7 +10,7 @@ use rcgen::{
 use serde_json::{Value, json};
 use waybill_compat_tests::client::{Installed, Toolchain};
 use waybill_compat_tests::command::Finished;
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::http;
 use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -174,7 +174,7 @@ pub fn installed_provider() -> Installed {
 /// Killed when dropped.
 #[derive(Debug)]
 pub struct Provider {
-    running: Running,
+    running: BackgroundProcess,
     /// Where it answers without TLS.
     pub plain: String,
 }

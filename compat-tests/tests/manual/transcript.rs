@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use waybill_compat_tests::command;
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 /// A person types more slowly than a link comes up or a delivery is certified, so what only looks may be repeated.
@@ -44,7 +44,7 @@ pub fn run(page: &str, shell: impl Fn(&str, &str) -> Command) -> String {
 #[derive(Default)]
 pub struct Terminals {
     /// Each machine has one at a time.
-    servers: BTreeMap<String, Running>,
+    servers: BTreeMap<String, BackgroundProcess>,
     harness: Harness,
     exports: String,
     /// The last invitation code of each machine's organisation. It stands for `CODE`.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use waybill_compat_tests::command::Finished;
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, command, kcat};
 
@@ -90,7 +90,7 @@ pub fn apart() -> Command {
 }
 
 /// kcat in the network of another process.
-pub fn kcat_at(process: &Running, arguments: &[&str], stdin: &[u8]) -> Finished {
+pub fn kcat_at(process: &BackgroundProcess, arguments: &[&str], stdin: &[u8]) -> Finished {
     let kcat = kcat::command();
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/proc/{}/ns/net", process.pid())).arg(kcat.get_program()).args(arguments);
@@ -112,7 +112,7 @@ pub fn remove_control_groups(name: &str) {
 /// A Debian that was just installed, without a network beyond itself. It is gone when dropped.
 pub struct Machine {
     folder: Harness,
-    running: Running,
+    running: BackgroundProcess,
 }
 
 impl Machine {

@@ -12,7 +12,7 @@ use std::thread;
 use serde_json::Value;
 use tempfile::TempDir;
 use waybill_compat_tests::command::Finished;
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{command, turn};
 
@@ -106,7 +106,7 @@ fn base_image() -> String {
 /// A Docker daemon without a network beyond its own containers. Killed when dropped.
 pub struct Daemon {
     folder: Harness,
-    running: Running,
+    running: BackgroundProcess,
 }
 
 impl Daemon {

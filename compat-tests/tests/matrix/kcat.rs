@@ -9,7 +9,7 @@ use crate::matrix::shared::Partners;
 use std::fs;
 use std::path::Path;
 
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::kcat::{kcat, read_all, try_kcat};
 use waybill_compat_tests::librdkafka::{committed, create_topic};
 use waybill_compat_tests::records::{Read, Record};
@@ -178,7 +178,7 @@ fn log_in_and_tls_let_users_in_and_nobody_else(partners: &Partners) {
 
 /// A running `kcat -G`.
 struct Member {
-    running: Running,
+    running: BackgroundProcess,
     out: std::path::PathBuf,
 }
 

@@ -26,18 +26,18 @@ pub(crate) struct FlightGuard {
 
 /// The handle with which a caller waits for a flight's outcome.
 #[derive(Debug)]
-pub(crate) struct Waiting(watch::Receiver<Option<Outcome>>);
+pub(crate) struct FlightWaiter(watch::Receiver<Option<Outcome>>);
 
 impl Flights {
     /// Joins the batch's flight. The first caller also gets the guard, and must do the fetch.
-    pub fn join(&self, ledger: LedgerId, offset: Offset, revision: usize) -> (Waiting, Option<FlightGuard>) {
+    pub fn join(&self, ledger: LedgerId, offset: Offset, revision: usize) -> (FlightWaiter, Option<FlightGuard>) {
         let key = (ledger, offset, revision);
         match self.0.entry(key) {
-            Entry::Occupied(flight) => (Waiting(flight.get().clone()), None),
+            Entry::Occupied(flight) => (FlightWaiter(flight.get().clone()), None),
             Entry::Vacant(place) => {
                 let (outcome, waiting) = watch::channel(None);
                 place.insert(waiting.clone());
-                (Waiting(waiting), Some(FlightGuard { flights: self.clone(), key, outcome }))
+                (FlightWaiter(waiting), Some(FlightGuard { flights: self.clone(), key, outcome }))
             }
         }
     }
@@ -56,7 +56,7 @@ impl Drop for FlightGuard {
     }
 }
 
-impl Waiting {
+impl FlightWaiter {
     /// Like `outcome`, but waits until the flight has ended. By then the attempt to store a pulled payload is over.
     pub async fn end(mut self) -> Outcome {
         while self.0.changed().await.is_ok() {}

@@ -4,7 +4,7 @@
 //! through its holder: it is not stored here, and is not reported as missed.
 
 use super::Delivery;
-use super::flights::{FlightGuard, Waiting};
+use super::flights::{FlightGuard, FlightWaiter};
 use crate::model::{BatchRef, DeliverError, OutboxError, PullError, Refusal, StoreError, Verified};
 use crate::pull::Pulled;
 use metrics::counter;
@@ -37,7 +37,7 @@ struct Wanted {
 impl Delivery {
     /// Starts restoring batches of our own, and returns a waiter for each. A waiter gets only the payload that the
     /// ledger names now.
-    pub(crate) fn restore(self: &Arc<Self>, missing: Vec<(BatchRef, OutboxError)>) -> Vec<Waiting> {
+    pub(crate) fn restore(self: &Arc<Self>, missing: Vec<(BatchRef, OutboxError)>) -> Vec<FlightWaiter> {
         let mut ledgers: BTreeMap<LedgerId, Vec<Wanted>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(missing.len());
         for (batch, error) in missing {

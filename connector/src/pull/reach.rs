@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, TlsStream};
 use waybill_tasks::BoxFuture;
-use waybill_transport::{Arrival, Asks, Port, Route, TcpStream};
+use waybill_transport::{AlpnMatch, Arrival, Port, Route, TcpStream};
 use waybill_types::NodeId;
 use waybill_types::address::to_dial;
 
@@ -28,22 +28,22 @@ pub type AskToDialBack = Box<dyn Fn(NodeId) -> BoxFuture<'static, Result<(), Str
 pub(super) struct Reach {
     port: Port,
     ask: AskToDialBack,
-    waiting: Arc<Waiting>,
+    waiting: Arc<DialBackWaiters>,
 }
 
 /// The pulls that are waiting for each node to dial back, oldest first. The limits on requests bound their number.
-type Waiting = Mutex<HashMap<NodeId, VecDeque<oneshot::Sender<TlsStream<TcpStream>>>>>;
+type DialBackWaiters = Mutex<HashMap<NodeId, VecDeque<oneshot::Sender<TlsStream<TcpStream>>>>>;
 
 impl Puller {
     /// Makes the puller dial by the route of `port`, and accept the connections that nodes dial back to it. Only the
     /// first call takes effect.
     pub fn use_port(&self, port: &Port, ask: AskToDialBack) {
         let context = self.context.clone();
-        let waiting = Arc::<Waiting>::default();
+        let waiting = Arc::<DialBackWaiters>::default();
         if self.reach.set(Reach { port: port.clone(), ask, waiting: waiting.clone() }).is_err() {
             return;
         }
-        let mut arrivals = port.arrivals(&[Asks::For(DIAL_BACK_ALPN)]);
+        let mut arrivals = port.arrivals(&[AlpnMatch::For(DIAL_BACK_ALPN)]);
         self.context.tasks.essential("dial-backs", async move {
             loop {
                 let arrival = arrivals.next().await;
@@ -144,7 +144,7 @@ impl Puller {
 
 /// Accepts a dialled-back connection, and gives it to the pull that has waited longest for that node. A connection that
 /// no pull is waiting for is closed.
-async fn take(arrival: Arrival, context: &NetworkContext, waiting: &Waiting) -> Result<(), String> {
+async fn take(arrival: Arrival, context: &NetworkContext, waiting: &DialBackWaiters) -> Result<(), String> {
     let tls = context.directory.server_config(&context.identity).map_err(|error| error.to_string())?;
     let mut config = ServerConfig::clone(&tls.config);
     config.alpn_protocols = vec![DIAL_BACK_ALPN.to_vec()];

@@ -45,13 +45,13 @@ pub(crate) enum Urgency {
 /// The queue to one node. Its task ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Replicator {
-    queue: mpsc::UnboundedSender<Waiting>,
+    queue: mpsc::UnboundedSender<QueuedParcel>,
     room: ByteBudget,
     latency: Arc<Mutex<Duration>>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedParcel {
     parcel: Parcel,
     urgency: Urgency,
     since: Instant,
@@ -83,7 +83,7 @@ impl Replicator {
         let (gathering, company) = oneshot::channel();
         let stopped = || StoreError::Unavailable("the node is shutting down".into());
         self.queue
-            .send(Waiting { parcel, urgency, since: Instant::now(), company, kept, _room })
+            .send(QueuedParcel { parcel, urgency, since: Instant::now(), company, kept, _room })
             .map_err(|_| stopped())?;
         if urgency == Urgency::Awaited {
             tokio::task::yield_now().await;
@@ -97,7 +97,7 @@ async fn drive(
     puller: Arc<Puller>,
     node: NodeId,
     route: impl Fn() -> Route,
-    mut queue: mpsc::UnboundedReceiver<Waiting>,
+    mut queue: mpsc::UnboundedReceiver<QueuedParcel>,
     latency: Arc<Mutex<Duration>>,
 ) {
     let turns = Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
@@ -133,7 +133,11 @@ async fn drive(
 }
 
 /// Takes batches from the queue until their request is due. `is_alone` resolves when no other request is under way.
-async fn collect(first: Waiting, queue: &mut mpsc::UnboundedReceiver<Waiting>, is_alone: impl Future) -> Vec<Waiting> {
+async fn collect(
+    first: QueuedParcel,
+    queue: &mut mpsc::UnboundedReceiver<QueuedParcel>,
+    is_alone: impl Future,
+) -> Vec<QueuedParcel> {
     let since = first.since;
     let mut is_alone = pin!(is_alone);
     let mut next = Some(first);
@@ -164,11 +168,11 @@ mod tests {
     use crate::model::{Acks, Label, Origin, Payload};
     use waybill_types::{LedgerId, Salt};
 
-    fn waiting((urgency, bytes): (Urgency, usize)) -> Waiting {
+    fn waiting((urgency, bytes): (Urgency, usize)) -> QueuedParcel {
         let payload = Payload::hash_here(vec![vec![0; bytes].into()], Salt([0; 32])).into_own();
         let label = Label { ledger: LedgerId::SYSTEM, origin: Origin::Proposed { node: NodeId(1), after: 0, from: 0 } };
         let parcel = Parcel { payload, key: None, label, acks: Acks::One };
-        Waiting {
+        QueuedParcel {
             parcel,
             urgency,
             since: Instant::now(),

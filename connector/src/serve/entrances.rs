@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 use waybill_identity::{Admitted, Peer};
-use waybill_transport::{Arrival, Arrivals, Asks, Port, TcpListener, TcpStream, linger};
+use waybill_transport::{AlpnMatch, Arrival, Arrivals, Port, TcpListener, TcpStream, linger};
 
 /// Where a connector accepts connections.
 #[derive(Debug)]
@@ -38,7 +38,8 @@ impl Entrances {
     /// Accepts connections on the node's peer port, and on the connector's own listener if it has one. If it has none,
     /// it also takes the port's connections that offer no ALPN name, which are the pulls of earlier releases.
     pub fn new(port: &Port, own: Option<TcpListener>) -> Self {
-        let asks: Vec<_> = [Asks::For(PULL_ALPN)].into_iter().chain(own.is_none().then_some(Asks::Nothing)).collect();
+        let asks: Vec<_> =
+            [AlpnMatch::For(PULL_ALPN)].into_iter().chain(own.is_none().then_some(AlpnMatch::Nothing)).collect();
         Entrances { own, shared: Some(port.arrivals(&asks)) }
     }
 

@@ -34,7 +34,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// The settings that a link depends on. The link is reset if any of them changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Course {
+pub(super) struct LinkSettings {
     pub(super) target: LinkTarget,
     /// Where we dial the peer, if we can.
     pub(super) address: Option<String>,
@@ -68,34 +68,35 @@ enum Failure {
 
 impl Dialler {
     /// Keeps the link up until the sender of `course` is dropped.
-    pub(super) async fn drive(self, queue: &mut Queue, mut course: watch::Receiver<Course>) {
+    pub(super) async fn drive(self, queue: &mut Queue, mut settings: watch::Receiver<LinkSettings>) {
         loop {
-            let now = course.borrow_and_update().clone();
+            let now = settings.borrow_and_update().clone();
             queue.note_down(now.before_the_link().into(), false);
             // This also covers a restart after a panic, which leaves the link marked as up.
             queue.disconnect();
             tokio::select! {
-                changed = course.changed() => if changed.is_err() { return },
+                changed = settings.changed() => if changed.is_err() { return },
                 () = self.keep_up(&now, queue) => {}
             }
             tracing::info!(peer = %self.node, "the network lists a new key or address: resetting the peer's link");
         }
     }
 
-    async fn keep_up(&self, course: &Course, queue: &mut Queue) {
+    async fn keep_up(&self, settings: &LinkSettings, queue: &mut Queue) {
         let mut backoff = Backoff::new(REDIAL_FIRST, REDIAL_MAX);
         loop {
             // Accept the peer's two-way link even if we could dial: the peer may know sooner than we do that it has
             // lost its address.
             let link = tokio::select! {
-                link = self.dial_until_linked(course, queue, &mut backoff) => Some(link),
+                link = self.dial_until_linked(settings, queue, &mut backoff) => Some(link),
                 () = queue.offered() => welcome(queue.take_offer()).await,
             };
             if let Some(link) = link {
-                tracing::info!(peer = %self.node, address = course.address.as_deref(), "link is up");
+                tracing::info!(peer = %self.node, address = settings.address.as_deref(), "link is up");
                 let since = Instant::now();
                 let ended = self.run(link, queue).await;
-                let hint = if course.address.is_none() { ". It has no address, so it must connect again" } else { "" };
+                let hint =
+                    if settings.address.is_none() { ". It has no address, so it must connect again" } else { "" };
                 queue.note_down(format!("the link broke: {ended}{hint}"), false);
                 queue.disconnect();
                 tracing::info!(peer = %self.node, reason = %ended, "link is down");
@@ -146,26 +147,26 @@ impl Dialler {
         }
     }
 
-    async fn dial_until_linked(&self, course: &Course, queue: &Queue, backoff: &mut Backoff) -> Link {
-        let Some(address) = &course.address else { return std::future::pending().await };
+    async fn dial_until_linked(&self, settings: &LinkSettings, queue: &Queue, backoff: &mut Backoff) -> Link {
+        let Some(address) = &settings.address else { return std::future::pending().await };
         let mut reports = Reports::default();
         loop {
-            let failure = match self.dial(address, course).await {
+            let failure = match self.dial(address, settings).await {
                 Ok(link) => return link,
                 Err(failure) => failure,
             };
             let refuses_us = matches!(failure, Failure::Handshake(HandshakeError::RefusedByPeer(_)));
             queue.note_down(failure.to_string(), refuses_us);
-            reports.failed((self.node, &course.target.org), address, &failure);
+            reports.failed((self.node, &settings.target.org), address, &failure);
             let is_refused = matches!(&failure, Failure::Dial(error) if error.needs_operator());
             sleep(if is_refused { REDIAL_REFUSED } else { backoff.whole_pause() }).await;
         }
     }
 
     /// Returns once the peer has accepted us.
-    async fn dial(&self, address: &str, course: &Course) -> Result<Link, Failure> {
-        let socket = waybill_transport::dial(address, course.route, DIAL_TIMEOUT).await?;
-        let shaken = timeout(DIAL_TIMEOUT, self.shake_hands(socket, !course.can_be_dialled)).await;
+    async fn dial(&self, address: &str, settings: &LinkSettings) -> Result<Link, Failure> {
+        let socket = waybill_transport::dial(address, settings.route, DIAL_TIMEOUT).await?;
+        let shaken = timeout(DIAL_TIMEOUT, self.shake_hands(socket, !settings.can_be_dialled)).await;
         let late = || io::Error::other(format!("{address} accepts the connection, but no node answers there in time"));
         Ok(shaken.unwrap_or_else(|_| Err(late().into()))?)
     }
@@ -204,7 +205,7 @@ async fn welcome(offer: Option<Offer>) -> Option<Link> {
     Some(Link { stream: stream.into(), writer: Some(admitted) })
 }
 
-impl Course {
+impl LinkSettings {
     /// Why the link is down before anything has failed.
     fn before_the_link(&self) -> &'static str {
         match (&self.address, self.can_be_dialled) {

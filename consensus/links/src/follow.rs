@@ -1,7 +1,7 @@
 //! Keeps one outgoing link to each node in the directory, and restarts it when the node's entry changes.
 
 use super::LinkTasks;
-use super::dialler::{Course, Dialler};
+use super::dialler::{Dialler, LinkSettings};
 use super::inbound::Acceptor;
 use super::outbound::Outbound;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub(super) struct Follower {
     links: Arc<Acceptor>,
     port: Port,
     /// Removing an entry closes its link.
-    courses: BTreeMap<NodeId, (LinkTasks, watch::Sender<Course>)>,
+    courses: BTreeMap<NodeId, (LinkTasks, watch::Sender<LinkSettings>)>,
 }
 
 impl Follower {
@@ -48,23 +48,23 @@ impl Follower {
         shared.dialled.retain(|node, _| listed.contains_key(node));
         let own_address = directory.node(identity.node).map(|entry| entry.peer_address);
         for (node, target) in listed {
-            let course = self.course(target, own_address.as_deref());
+            let settings = self.settings(target, own_address.as_deref());
             match self.courses.get(&node) {
                 Some((_, known)) => drop(known.send_if_modified(|known| {
-                    let changed = *known != course;
-                    *known = course;
+                    let changed = *known != settings;
+                    *known = settings;
                     changed
                 })),
-                None => self.open(node, course),
+                None => self.open(node, settings),
             }
         }
     }
 
     /// Works out how to link to a peer. A node that was given an address while it ran cannot be dialled, because it
     /// does not listen until its next start.
-    fn course(&self, target: LinkTarget, own_address: Option<&str>) -> Course {
+    fn settings(&self, target: LinkTarget, own_address: Option<&str>) -> LinkSettings {
         let is_sibling = target.org == self.links.identity.org;
-        Course {
+        LinkSettings {
             address: to_dial(&target.address, is_sibling).map(str::to_owned),
             route: self.port.route(is_sibling),
             can_be_dialled: self.port.listens() && own_address.is_none_or(|own| to_dial(own, is_sibling).is_some()),
@@ -72,16 +72,16 @@ impl Follower {
         }
     }
 
-    fn open(&mut self, node: NodeId, course: Course) {
+    fn open(&mut self, node: NodeId, settings: LinkSettings) {
         let (link, queue) = Outbound::new(node, self.links.limits.queue_bytes);
-        let (sender, course) = watch::channel(course);
+        let (sender, settings) = watch::channel(settings);
         // Insert it before spawning the dialler, which looks it up.
         self.links.shared.outbound.write().insert(node, Arc::new(link));
         let dialler = Dialler { node, links: self.links.clone() };
         let queue = Arc::new(Mutex::new(queue));
         let tasks = self.links.shared.tasks.group();
-        tasks.restarting("link-dialler", (dialler, queue, course), |(dialler, queue, course)| async move {
-            dialler.drive(&mut *queue.lock().await, course).await
+        tasks.restarting("link-dialler", (dialler, queue, settings), |(dialler, queue, settings)| async move {
+            dialler.drive(&mut *queue.lock().await, settings).await
         });
         self.courses.insert(node, (LinkTasks(tasks), sender));
     }

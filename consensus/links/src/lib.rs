@@ -68,7 +68,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use waybill_identity::{Directory, Identity, IdentityError, Peer};
 use waybill_tasks::Tasks;
-use waybill_transport::{Asks, Port};
+use waybill_transport::{AlpnMatch, Port};
 use waybill_types::{ClusterId, NodeId};
 
 /// Receives messages and calls from other nodes.
@@ -160,7 +160,7 @@ impl Peers {
         let mut follower = Follower::new(acceptor.clone(), port.clone());
         follower.follow();
         shared.tasks.essential("link-directory", follower.drive(acceptor.changed.clone()));
-        shared.tasks.essential("link-acceptor", acceptor.drive(port.arrivals(&[Asks::Otherwise])));
+        shared.tasks.essential("link-acceptor", acceptor.drive(port.arrivals(&[AlpnMatch::Otherwise])));
         port.start(&shared.tasks);
         Ok(Peers { shared })
     }

@@ -12,7 +12,7 @@ use waybill_types::{Digest, Epoch, Signature};
 
 /// An action that waits for a record.
 #[derive(Debug)]
-pub(crate) enum Then {
+pub(crate) enum DeferredAction {
     /// Send our proposal (a pre-prepare, if it is fresh) or our prepare. The record only has to be written.
     Voted { view: View, sequence: Sequence, digest: Digest, message: Option<Bytes>, prepare: Option<Signature> },
     /// A body is durable, so it may execute.
@@ -40,7 +40,7 @@ pub(crate) struct Journal {
     floor: u64,
     early: VecDeque<Early>,
     /// Actions that wait for their record to be durable.
-    late: VecDeque<(u64, Then)>,
+    late: VecDeque<(u64, DeferredAction)>,
 }
 
 /// An action that waits for its record to be written.
@@ -49,7 +49,7 @@ struct Early {
     written: u64,
     /// The record that must also be durable.
     floor: u64,
-    then: Then,
+    then: DeferredAction,
 }
 
 impl Journal {
@@ -74,7 +74,7 @@ impl Journal {
     }
 
     /// Asks the shell to write and sync a record, and queues an action for afterwards.
-    pub(crate) fn persist(&mut self, record: &Record, then: Then, out: &mut Vec<Output>) {
+    pub(crate) fn persist(&mut self, record: &Record, then: DeferredAction, out: &mut Vec<Output>) {
         self.record(record, true, out);
         self.when_durable(then);
     }
@@ -88,12 +88,12 @@ impl Journal {
     }
 
     /// Queues an action for when all records so far are written.
-    pub(crate) fn when_written(&mut self, then: Then) {
+    pub(crate) fn when_written(&mut self, then: DeferredAction) {
         self.early.push_back(Early { written: self.issued, floor: self.floor, then });
     }
 
     /// Queues an action for when all records so far are durable.
-    pub(crate) fn when_durable(&mut self, then: Then) {
+    pub(crate) fn when_durable(&mut self, then: DeferredAction) {
         self.late.push_back((self.issued, then));
     }
 
@@ -114,7 +114,7 @@ impl Journal {
     }
 
     /// The next action that is ready, in the order of the records.
-    pub(crate) fn pop(&mut self) -> Option<Then> {
+    pub(crate) fn pop(&mut self) -> Option<DeferredAction> {
         let early = self.early.front().filter(|early| early.written <= self.written && early.floor <= self.durable);
         let early = early.map(|early| early.written);
         let late = self.late.front().map(|(id, _)| *id).filter(|id| *id <= self.durable);

@@ -26,7 +26,7 @@ pub(crate) struct Submissions {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     incarnation: u64,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PendingEnvelope>,
     bytes: usize,
     /// When to complain to all replicas about the envelopes that we are responsible for.
     pub complain_at: Option<u64>,
@@ -38,7 +38,7 @@ pub(crate) struct Queue {
 
 /// An unexecuted envelope, with its encoded size and how it reached us.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingEnvelope {
     pub envelope: Envelope,
     pub bytes: usize,
     /// Whether our own shell submitted it, which makes us responsible for getting it executed.
@@ -114,7 +114,7 @@ impl Submissions {
             }
             Entry::Vacant(place) => {
                 queue.bytes += bytes;
-                place.insert(Waiting { envelope, bytes, ours, complained });
+                place.insert(PendingEnvelope { envelope, bytes, ours, complained });
             }
         }
     }
@@ -238,7 +238,7 @@ impl Submissions {
 
 impl Queue {
     /// The consecutive envelopes that follow `tip` for this origin.
-    fn following(&self, origin: NodeId, tip: &Origins) -> impl Iterator<Item = &Waiting> {
+    fn following(&self, origin: NodeId, tip: &Origins) -> impl Iterator<Item = &PendingEnvelope> {
         let (incarnation, next) = tip.next_of(origin);
         let first = if self.incarnation == incarnation { next } else { 0 };
         let ended = self.incarnation < incarnation;

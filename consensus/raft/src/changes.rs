@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::election::View;
 use super::log::LogStore;
-use super::membership::{Generations, Nodes, Standing, generation_of, has_arrived, last_generation, next_step};
+use super::membership::{FollowerStatus, Generations, Nodes, generation_of, has_arrived, last_generation, next_step};
 use super::message::Request;
 use super::network::Members;
 use super::options::Options;
@@ -90,9 +90,9 @@ impl Changes {
         };
         let missing_bytes_max = MISSING_APPENDS_MAX * self.options.append_bytes_limit;
         let following = informed.iter().filter(|id| missing_bytes(id) <= missing_bytes_max).copied().collect();
-        let standing = Standing { following, informed, is_fresh: age < self.options.election_max };
+        let followers = FollowerStatus { following, informed, is_fresh: age < self.options.election_max };
 
-        let change = next_step(&known, membership, &standing)?;
+        let change = next_step(&known, membership, &followers)?;
         let last = last_generation(&known);
         let aims_at = (generation_of(membership) < last).then_some(last);
         Some(Step { from, change, aims_at, view: View::of(metrics) })

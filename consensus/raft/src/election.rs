@@ -31,11 +31,11 @@ const CUT_OFF_AFTER_MS: u64 = 5_000;
 /// When this member last heard something that postpones its campaign.
 #[derive(Debug)]
 pub(super) struct Contact {
-    heard: Mutex<Heard>,
+    last_contact: Mutex<LastContact>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct LastContact {
     /// When this member last heard from a leader.
     leader_at: Option<Instant>,
     /// When this member last heard from a leader, voted for a candidate, or campaigned itself.
@@ -44,26 +44,26 @@ struct Heard {
 
 impl Contact {
     pub fn new() -> Self {
-        Self { heard: Mutex::new(Heard { leader_at: None, anything_at: Instant::now() }) }
+        Self { last_contact: Mutex::new(LastContact { leader_at: None, anything_at: Instant::now() }) }
     }
 
     /// Records that we accepted an append or a snapshot from a leader.
     pub fn on_leader(&self) {
         let now = Instant::now();
-        *self.heard.lock() = Heard { leader_at: Some(now), anything_at: now };
+        *self.last_contact.lock() = LastContact { leader_at: Some(now), anything_at: now };
     }
 
     /// Records that this member voted for a candidate, or campaigned itself.
     pub fn on_vote(&self) {
-        self.heard.lock().anything_at = Instant::now();
+        self.last_contact.lock().anything_at = Instant::now();
     }
 
     fn anything_at(&self) -> Instant {
-        self.heard.lock().anything_at
+        self.last_contact.lock().anything_at
     }
 
     fn leader_within(&self, lease: Duration) -> bool {
-        self.heard.lock().leader_at.is_some_and(|at| at.elapsed() < lease)
+        self.last_contact.lock().leader_at.is_some_and(|at| at.elapsed() < lease)
     }
 }
 

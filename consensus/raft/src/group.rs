@@ -27,7 +27,7 @@ use super::message::{ChunkAnswer, MALFORMED, Request, Response};
 use super::network::{Links, Members, Transport};
 use super::options::Options;
 use super::outliving::Outliving;
-use super::proposer::{COMMAND_BYTES_MAX, Proposer, Tried, Waiting, propose};
+use super::proposer::{COMMAND_BYTES_MAX, Proposer, QueuedCommand, Tried, propose};
 use super::read_index::{BarrierError, ReadIndex};
 use super::state_machine::StateMachine;
 use super::types::{Commands, Entry, GroupId, LogId, Metrics, Raft, TypeConfig};
@@ -214,7 +214,7 @@ struct Inner {
     contact: Arc<Contact>,
     progress: watch::Receiver<Option<u64>>,
     options: Options,
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<QueuedCommand>,
     /// The remaining byte budget of `queue`.
     room: Arc<Semaphore>,
     forwarded: Semaphore,
@@ -325,7 +325,7 @@ impl Group {
             let room = Arc::clone(&self.inner.room).acquire_many_owned(permits).await;
             let room = room.map_err(|_| WriteError::Stopped)?;
             let (answer, answered) = oneshot::channel();
-            let waiting = Waiting { command, answer, _room: room };
+            let waiting = QueuedCommand { command, answer, _room: room };
             self.inner.queue.send(waiting).await.map_err(|_| WriteError::Stopped)?;
             let (index, answer) = answered.await.map_err(|_| WriteError::Stopped)?;
             self.inner.applied(Some(index)).await.map_err(|_| WriteError::Stopped)?;

@@ -138,7 +138,7 @@ pub(super) fn judge_leap(known: &[Nodes], before: &Membership, after: &Membershi
 }
 
 /// What the leader knows about the other nodes when it chooses a step.
-pub(super) struct Standing {
+pub(super) struct FollowerStatus {
     /// The nodes that have the current membership and nearly all of the log.
     pub following: Nodes,
     /// The nodes that have the current membership.
@@ -152,7 +152,7 @@ pub(super) struct Standing {
 pub(super) fn next_step(
     known: &[Nodes],
     now: &Membership,
-    standing: &Standing,
+    followers: &FollowerStatus,
 ) -> Option<ChangeMembers<u64, Generation>> {
     let goal = known.last()?;
     let last = last_generation(known);
@@ -167,14 +167,14 @@ pub(super) fn next_step(
         return (!is_ahead).then(|| ChangeMembers::ReplaceAllNodes(with_generation(nodes, last)));
     }
     let next: Nodes =
-        goal.iter().filter(|id| voters.contains(id) || standing.following.contains(id)).copied().collect();
+        goal.iter().filter(|id| voters.contains(id) || followers.following.contains(id)).copied().collect();
     // Prefer a single change over shrinking the group between two.
-    let may_grow = standing.is_fresh && next != *goal && !voters.is_subset(goal);
+    let may_grow = followers.is_fresh && next != *goal && !voters.is_subset(goal);
     if next != *voters && !next.is_empty() && !may_grow {
         return Some(ChangeMembers::ReplaceAllVoters(next));
     }
     let left = &nodes_of(now) - &nodes;
-    let may_go = !standing.is_fresh || left.is_subset(&standing.informed);
+    let may_go = !followers.is_fresh || left.is_subset(&followers.informed);
     (!left.is_empty() && may_go).then(|| ChangeMembers::ReplaceAllNodes(with_generation(nodes, last)))
 }
 
@@ -228,12 +228,12 @@ mod tests {
                 let is_settled = walk.len() > 200;
                 known = if is_settled { generations.len() } else { (known + random.below(2)).min(generations.len()) };
                 let now = &walk[walk.len() - 1];
-                let standing = Standing {
+                let followers = FollowerStatus {
                     following: if is_settled { everyone.clone() } else { random.nodes_of(&everyone) },
                     informed: random.nodes_of(&everyone),
                     is_fresh: !is_settled && random.below(2) == 0,
                 };
-                match next_step(&generations[..known], now, &standing) {
+                match next_step(&generations[..known], now, &followers) {
                     Some(change) => {
                         let next = changed(now, change);
                         assert_eq!(judge_step(&generations, now, &next), Verdict::Sound, "{now:?} {next:?}");

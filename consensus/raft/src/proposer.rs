@@ -38,7 +38,7 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A command that waits for its answer.
-pub(super) struct Waiting {
+pub(super) struct QueuedCommand {
     pub command: Bytes,
     /// Gets an index at or after the command's entry, and the machine's answer.
     pub answer: oneshot::Sender<(u64, Bytes)>,
@@ -62,7 +62,7 @@ impl Proposer {
     }
 
     /// Runs until all senders of `waiting` are gone. Deliveries are jobs of `tasks`.
-    pub async fn drive(self, mut waiting: mpsc::Receiver<Waiting>, tasks: Tasks) {
+    pub async fn drive(self, mut waiting: mpsc::Receiver<QueuedCommand>, tasks: Tasks) {
         let this = Arc::new(self);
         let slots = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
         while let Some(first) = waiting.recv().await {
@@ -77,7 +77,7 @@ impl Proposer {
     }
 
     /// Retries until the commands are answered, or no caller is waiting any more.
-    async fn deliver(&self, mut batch: Vec<Waiting>) {
+    async fn deliver(&self, mut batch: Vec<QueuedCommand>) {
         loop {
             batch.retain(|waiting| !waiting.answer.is_closed());
             if batch.is_empty() {
@@ -183,7 +183,7 @@ async fn has_left(mut metrics: watch::Receiver<Metrics>) {
 }
 
 /// Collects further queued commands, as many as fit in one entry.
-fn gather(first: Waiting, waiting: &mut mpsc::Receiver<Waiting>) -> Vec<Waiting> {
+fn gather(first: QueuedCommand, waiting: &mut mpsc::Receiver<QueuedCommand>) -> Vec<QueuedCommand> {
     let mut bytes = first.command.len();
     let mut batch = vec![first];
     // The command that crosses the limit is still included, since it cannot be put back in the queue.
@@ -195,13 +195,13 @@ fn gather(first: Waiting, waiting: &mut mpsc::Receiver<Waiting>) -> Vec<Waiting>
     batch
 }
 
-async fn all_closed(batch: &mut [Waiting]) {
+async fn all_closed(batch: &mut [QueuedCommand]) {
     for waiting in batch {
         waiting.answer.closed().await;
     }
 }
 
-fn send_answers(batch: Vec<Waiting>, index: u64, answers: Vec<Bytes>) {
+fn send_answers(batch: Vec<QueuedCommand>, index: u64, answers: Vec<Bytes>) {
     if batch.len() != answers.len() {
         tracing::error!(
             commands = batch.len(),

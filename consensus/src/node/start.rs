@@ -2,8 +2,8 @@
 
 use super::accidents::history::{Announcer, History, PeerStatements};
 use super::accidents::repair::Repairer;
-use super::accidents::stop_signal::{Ending, Superseded};
-use super::accidents::stranded::Stranded;
+use super::accidents::stop_signal::{StopSignal, Superseded};
+use super::accidents::stranded::StrandedLedgerFetcher;
 use super::accidents::time;
 use super::accidents::time::Time;
 use super::accidents::waits::Waits;
@@ -26,7 +26,7 @@ use super::network::router::Router;
 use super::network::services::{Clearing, Services};
 use super::network::{disclosure, probes, roster};
 use super::storage::Storage;
-use super::storage::recovery::{Notes, Shortener};
+use super::storage::recovery::{JournalTrimmer, Notes};
 use super::{Node, Parts};
 use crate::events::{Changed, EventSender};
 use crate::load::Load;
@@ -224,9 +224,9 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     hand_over::register(&services, &replicas);
     reclaim::register(&services, &replicas);
     super::ledgers::hurrying::register(&services, &replicas);
-    let ending = Ending::new(&dir, work.clone());
+    let stop_signal = StopSignal::new(&dir, work.clone());
     let history =
-        Arc::new(History::open(&dir, network.id(), identity.clone(), storage.journal.clone(), ending.clone()));
+        Arc::new(History::open(&dir, network.id(), identity.clone(), storage.journal.clone(), stop_signal.clone()));
     let announcer = Announcer::new(history.clone(), network.clone());
     let peer_statements = PeerStatements::open(&dir, &services);
     let (connections, connected) = watch::channel(());
@@ -255,7 +255,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     if !is_new && !history_wait.is_zero() {
         announcer.ask_at_start(&peers, history_wait).await;
     }
-    if let Some(reason) = ending.superseded() {
+    if let Some(reason) = stop_signal.superseded() {
         storage.close().await;
         return Err(reason.into());
     }
@@ -296,10 +296,14 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
             return Err(error);
         }
         tracing::error!(%error, "a partition cannot be started");
-        ending.restart("the archive is damaged, and is repaired at the start");
+        stop_signal.restart("the archive is damaged, and is repaired at the start");
     }
-    let stranded =
-        Stranded { network: network.clone(), replicas: replicas.clone(), peers: peers.clone(), placer: placer.clone() };
+    let stranded = StrandedLedgerFetcher {
+        network: network.clone(),
+        replicas: replicas.clone(),
+        peers: peers.clone(),
+        placer: placer.clone(),
+    };
     stranded.register(&services);
     super::ledgers::late_receipts::register(&services, &network, &replicas, &peers);
     let late_receipts = super::ledgers::late_receipts::Sender::new(identity.clone());
@@ -339,7 +343,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
             liveness: liveness.clone(),
             peers: peers.clone(),
             history: history.clone(),
-            ending: ending.clone(),
+            stop_signal: stop_signal.clone(),
         };
         work.restarting("time", watch, time::Watch::drive);
         let repairer = Repairer {
@@ -348,16 +352,16 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
             replicas: replicas.clone(),
             peers: peers.clone(),
             findings: findings.clone(),
-            ending: ending.clone(),
+            stop_signal: stop_signal.clone(),
         };
         work.restarting("archive-scrub", repairer.clone(), Repairer::scrub);
         work.restarting("lost-blocks", repairer, Repairer::fetch_lost_blocks);
-        work.restarting("stranded-ledgers", stranded, Stranded::drive);
+        work.restarting("stranded-ledgers", stranded, StrandedLedgerFetcher::drive);
     }
     let reclaimer =
         Reclaimer { replicas: replicas.clone(), peers: peers.clone(), load: load.clone(), tasks: work.clone() };
     work.restarting("reclaim", reclaimer, Reclaimer::drive);
-    let shortener = Shortener {
+    let trimmer = JournalTrimmer {
         notes: Notes::of(&dir.join("journal")),
         segment_bytes,
         storage: storage.clone(),
@@ -365,7 +369,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         replicas: replicas.clone(),
         groups: groups.clone(),
     };
-    work.graceful("journal-notes", shortener.drive(work.clone()));
+    work.graceful("journal-notes", trimmer.drive(work.clone()));
     let (fed, fed_out) = mpsc::unbounded_channel();
     work.restarting("feed", Feed::new(network.clone(), replicas.clone(), stable_out, fed), Feed::drive);
     let sharing = Sharing::new(network.clone(), groups.global.clone(), peers.clone(), &services);
@@ -397,7 +401,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         announcer,
         peer_statements,
         time,
-        ending,
+        stop_signal,
         waited,
         waits: Waits::default(),
         tasks,

@@ -3,7 +3,7 @@
 //! A learner asks when a replica announces blocks that it has not pushed. It does not poll, so that an idle ledger
 //! costs nothing.
 
-use super::pushes::{Early, Push};
+use super::pushes::{EarlyPushes, Push};
 use super::wake::{Wake, Waker};
 use crate::replica::catch_up::{self, Fetched, Wanted};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) struct Fetching {
     misled_at: Option<Instant>,
     /// How long to wait the next time that fetched blocks cannot be verified.
     unverified_pause: Duration,
-    early: Early,
+    early: EarlyPushes,
 }
 
 /// A snapshot, or the blocks to ask for if nobody had a useful one.
@@ -65,7 +65,7 @@ impl Fetching {
             announced_by: None,
             misled_at: None,
             unverified_pause: RETRY_INTERVAL,
-            early: Early::default(),
+            early: EarlyPushes::default(),
         }
     }
 

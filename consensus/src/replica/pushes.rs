@@ -65,9 +65,9 @@ impl Push {
 /// Pushes that arrived while a fetch was under way, by their certificates' heights. Without them, a learner of a busy
 /// ledger would be behind again at the end of each fetch, and would never stop fetching.
 #[derive(Debug, Default)]
-pub(super) struct Early(BTreeMap<Height, Push>);
+pub(super) struct EarlyPushes(BTreeMap<Height, Push>);
 
-impl Early {
+impl EarlyPushes {
     /// Keeps a push. The oldest pushes are dropped to make room, since the fetch is most likely to bring their blocks.
     pub(super) fn keep(&mut self, push: Push) {
         self.0.entry(push.certificate.checkpoint.height).or_insert(push);

@@ -24,9 +24,9 @@ const ROGUE: NodeId = NodeId(3);
 const LIMITS: Limits = Limits { frame_bytes: 1 << 20, queue_bytes: 4 << 20, inbound_bytes: 1 << 20, calls_per_peer: 4 };
 
 /// Hands messages on, with the room that they hold.
-struct Heard(mpsc::UnboundedSender<(NodeId, Bytes, QueuePermit)>);
+struct PermitHoldingHandler(mpsc::UnboundedSender<(NodeId, Bytes, QueuePermit)>);
 
-impl Handler for Heard {
+impl Handler for PermitHoldingHandler {
     fn on_message(&self, from: NodeId, _: ClusterId, message: Bytes, room: QueuePermit) {
         // The test is over.
         let _ = self.0.send((from, message, room));
@@ -60,7 +60,7 @@ impl World {
         let [us, good, rogue] = <[_; 3]>::try_from(identities).unwrap();
         let [ours, theirs, listener] = <[_; 3]>::try_from(listeners).unwrap();
         let (sender, heard) = mpsc::unbounded_channel();
-        let handler = Arc::new(Heard(sender));
+        let handler = Arc::new(PermitHoldingHandler(sender));
         let peers = Peers::start(us, directory.clone(), ours, LIMITS, handler, &Tasks::default()).unwrap();
         World { directory, peers, heard, good: Some((good, theirs)), rogue, listener }
     }
@@ -69,7 +69,7 @@ impl World {
     async fn start_good(&mut self) -> (Peers, mpsc::UnboundedReceiver<(NodeId, Bytes, QueuePermit)>) {
         let (identity, listener) = self.good.take().unwrap();
         let (sender, heard) = mpsc::unbounded_channel();
-        let handler = Arc::new(Heard(sender));
+        let handler = Arc::new(PermitHoldingHandler(sender));
         let peers =
             Peers::start(identity, self.directory.clone(), listener, LIMITS, handler, &Tasks::default()).unwrap();
         // What the two ask each other once is over, too: tests count frames.

@@ -50,13 +50,13 @@ fn pair() -> (Genesis, Vec<Arc<Identity>>) {
     organisations(&["acme", "globex"])
 }
 
-struct Running {
+struct LinkedTestNode {
     peers: Peers,
     seen: mpsc::UnboundedReceiver<Seen>,
     handler: Arc<Recorder>,
 }
 
-impl Running {
+impl LinkedTestNode {
     fn start(identity: &Arc<Identity>, directory: &Arc<Directory>, listener: impl Into<Port>) -> Self {
         let (sender, seen) = mpsc::unbounded_channel();
         let handler = Arc::new(Recorder { seen: sender, callers: Mutex::default() });
@@ -68,7 +68,7 @@ impl Running {
             handler.clone(),
             &Tasks::default(),
         );
-        Running { peers: peers.unwrap(), seen, handler }
+        LinkedTestNode { peers: peers.unwrap(), seen, handler }
     }
 
     async fn next(&mut self) -> Seen {
@@ -90,8 +90,8 @@ async fn messages_arrive_in_order_and_calls_are_answered_for_whom_the_certificat
     let (genesis, identities) = pair();
     let directory = Directory::from_genesis(&genesis);
     let [first, second] = listeners(&directory).await;
-    let mut acme = Running::start(&identities[0], &directory, first);
-    let mut globex = Running::start(&identities[1], &directory, second);
+    let mut acme = LinkedTestNode::start(&identities[0], &directory, first);
+    let mut globex = LinkedTestNode::start(&identities[1], &directory, second);
     assert_eq!(acme.next().await, Seen::Connected(NodeId(2)));
     assert_eq!(globex.next().await, Seen::Connected(NodeId(1)));
     let message = |index: usize| Bytes::from(vec![index as u8; 1 + index * 4000]);
@@ -116,9 +116,9 @@ async fn a_peer_that_comes_back_is_told_of_as_a_new_link() {
     let (genesis, identities) = pair();
     let directory = Directory::from_genesis(&genesis);
     let [first, second] = listeners(&directory).await;
-    let mut acme = Running::start(&identities[0], &directory, first);
+    let mut acme = LinkedTestNode::start(&identities[0], &directory, first);
     let address = second.local_addr().unwrap();
-    let globex = Running::start(&identities[1], &directory, second);
+    let globex = LinkedTestNode::start(&identities[1], &directory, second);
     assert_eq!(acme.next().await, Seen::Connected(NodeId(2)));
     globex.peers.shutdown().await;
     let listener = loop {
@@ -127,7 +127,7 @@ async fn a_peer_that_comes_back_is_told_of_as_a_new_link() {
             Err(_) => tokio::task::yield_now().await,
         }
     };
-    let mut again = Running::start(&identities[1], &directory, listener);
+    let mut again = LinkedTestNode::start(&identities[1], &directory, listener);
     assert_eq!(acme.next().await, Seen::Connected(NodeId(2)));
     assert_eq!(again.next().await, Seen::Connected(NodeId(1)));
     acme.peers.send(NodeId(2), CLUSTER, Bytes::from_static(b"welcome"));
@@ -139,13 +139,13 @@ async fn a_call_ends_with_its_link() {
     let (genesis, identities) = pair();
     let directory = Directory::from_genesis(&genesis);
     let [first, second] = listeners(&directory).await;
-    let mut acme = Running::start(&identities[0], &directory, first);
+    let mut acme = LinkedTestNode::start(&identities[0], &directory, first);
     let ask = |peers: Peers| async move {
         let call = peers.call(NodeId(2), Service::Blocks, Bytes::from_static(b"silence"), Duration::from_secs(3600));
         tokio::time::timeout(PATIENCE, call).await.expect("nobody waits for a link that does not stand")
     };
     assert_eq!(ask(acme.peers.clone()).await, Err(CallError::NoAnswer));
-    let mut globex = Running::start(&identities[1], &directory, second);
+    let mut globex = LinkedTestNode::start(&identities[1], &directory, second);
     assert_eq!(acme.next().await, Seen::Connected(NodeId(2)));
     assert_eq!(globex.next().await, Seen::Connected(NodeId(1)));
     let asked = tokio::spawn(ask(acme.peers.clone()));
@@ -167,8 +167,8 @@ async fn an_answer_waits_for_the_link_that_carries_it() {
     let [detour, _] = listeners(&elsewhere).await;
     let detour_address = detour.local_addr().unwrap();
     drop(detour);
-    let mut acme = Running::start(&identities[0], &directory, first);
-    let globex = Running::start(&identities[1], &elsewhere, second);
+    let mut acme = LinkedTestNode::start(&identities[0], &directory, first);
+    let globex = LinkedTestNode::start(&identities[1], &elsewhere, second);
     assert_eq!(acme.next().await, Seen::Connected(NodeId(2)));
     let peers = acme.peers.clone();
     let call =
@@ -217,9 +217,9 @@ async fn a_node_without_an_address_is_heard_and_reached_on_the_one_connection_th
     let directory = Directory::from_genesis(&genesis);
     let [first, _] = listeners(&directory).await;
     [2, 3].into_iter().for_each(|node| directory.set_addresses(NodeId(node), String::new(), None));
-    let mut acme = Running::start(&identities[0], &directory, first);
+    let mut acme = LinkedTestNode::start(&identities[0], &directory, first);
     is_down_because(&acme.peers, 2, "it has no address, and has not connected").await;
-    let start_globex = || Running::start(&identities[1], &directory, Port::new(None, Route::Direct));
+    let start_globex = || LinkedTestNode::start(&identities[1], &directory, Port::new(None, Route::Direct));
 
     // The second comes while acme still has the link of the first, as after a NAT has forgotten that.
     let mut first = start_globex();

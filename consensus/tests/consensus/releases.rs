@@ -26,9 +26,9 @@ const BLOCKS: u8 = 3;
 const HEIGHT: u8 = 6;
 const ABOUT: u8 = 7;
 
-struct Heard(mpsc::UnboundedSender<Bytes>);
+struct MessageForwarder(mpsc::UnboundedSender<Bytes>);
 
-impl Handler for Heard {
+impl Handler for MessageForwarder {
     fn on_message(&self, _: NodeId, _: ClusterId, message: Bytes, _: QueuePermit) {
         // The test is over.
         let _ = self.0.send(message);
@@ -58,9 +58,15 @@ impl World {
         }
         let [us, other] = <[_; 2]>::try_from(identities).unwrap();
         let (sender, heard) = mpsc::unbounded_channel();
-        let peers =
-            Peers::start(us, directory.clone(), ours, Limits::default(), Arc::new(Heard(sender)), &Tasks::default())
-                .unwrap();
+        let peers = Peers::start(
+            us,
+            directory.clone(),
+            ours,
+            Limits::default(),
+            Arc::new(MessageForwarder(sender)),
+            &Tasks::default(),
+        )
+        .unwrap();
         World { directory, peers, heard, other, listener }
     }
 
@@ -96,7 +102,7 @@ async fn two_nodes_learn_each_others_release() {
     let this = About { program: env!("CARGO_PKG_VERSION").into(), rules: Rules::NEWEST };
     assert_eq!([US, OTHER].map(|node| world.peers.about(node)), [Some(this.clone()), None]);
     let (sender, _heard) = mpsc::unbounded_channel();
-    let handler = Arc::new(Heard(sender));
+    let handler = Arc::new(MessageForwarder(sender));
     let others =
         Peers::start(world.other, world.directory, world.listener, Limits::default(), handler, &Tasks::default())
             .unwrap();

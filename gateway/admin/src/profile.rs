@@ -36,7 +36,7 @@ pub struct Profile {
     /// The fingerprint of the partner's root, in hexadecimal. `None` if it has left.
     pub root_fingerprint: Option<String>,
     /// The partner's card, if it has published one.
-    pub card: Option<Stated>,
+    pub card: Option<CardDetails>,
     /// Whether one of its nodes is connected to this one.
     pub connected: bool,
     /// When this node last saw one of the partner's nodes connected.
@@ -50,7 +50,7 @@ pub struct Profile {
     /// The things that are waiting for the partner to act, in words.
     pub waits_for_it: Vec<String>,
     /// The alerts about it that are not marked as expected, newest first.
-    pub alerts: Vec<Noted>,
+    pub alerts: Vec<PartnerAlert>,
     /// The months, newest first, for which `waybill statement` may have something.
     pub statement_months: Vec<String>,
     /// What it can see of us, in words.
@@ -59,7 +59,7 @@ pub struct Profile {
 
 /// The contents of an organisation's card.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Stated {
+pub struct CardDetails {
     /// How many cards it has published.
     pub revision: u64,
     /// The organisation's legal name.
@@ -70,9 +70,9 @@ pub struct Stated {
     pub register_number: String,
 }
 
-impl From<&Card> for Stated {
+impl From<&Card> for CardDetails {
     fn from(card: &Card) -> Self {
-        Stated {
+        CardDetails {
             revision: card.revision,
             legal_name: card.legal_name.clone(),
             address: card.address.clone(),
@@ -81,7 +81,7 @@ impl From<&Card> for Stated {
     }
 }
 
-impl std::fmt::Display for Stated {
+impl std::fmt::Display for CardDetails {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let parts = [&self.legal_name, &self.address, &self.register_number].into_iter().filter(|it| !it.is_empty());
         f.write_str(&plain(&Vec::from_iter(parts.map(String::as_str)).join(", ")))
@@ -90,7 +90,7 @@ impl std::fmt::Display for Stated {
 
 /// The summary of an alert about the partner.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Noted {
+pub struct PartnerAlert {
     /// The alert's number.
     pub alert: u64,
     /// The name of the alert's kind.
@@ -142,7 +142,7 @@ impl Profile {
             role: roster.role(them).map(|role| role.to_string()),
             we_have_left: roster.is_alone(),
             root_fingerprint: roster.part(them).map(|part| part.org.root_key.fingerprint().0.to_string()),
-            card: system.card(them).map(|signed| Stated::from(&signed.card)),
+            card: system.card(them).map(|signed| CardDetails::from(&signed.card)),
             connected,
             last_seen: connected.then_some(now_ms).or(broker.last_seen.of(them)).map(utc),
             to_it: relation.feeds(us, them),
@@ -225,13 +225,13 @@ impl Relation<'_> {
         (for_us, for_it)
     }
 
-    fn alerts(&self, sees_alert: &dyn Fn(&Alert) -> bool) -> Vec<Noted> {
+    fn alerts(&self, sees_alert: &dyn Fn(&Alert) -> bool) -> Vec<PartnerAlert> {
         let is_about = |alert: &Alert| match &alert.finding.subject {
             Subject::Partner(org) => org == self.them,
             Subject::Node(node) => self.system.org_of(*node) == Some(self.them),
             Subject::User(_) | Subject::Topic => false,
         };
-        let noted = |alert: Alert| Noted {
+        let noted = |alert: Alert| PartnerAlert {
             topic: AlertView::of(&alert, &self.broker.ledgers.consensus, &self.broker.naming.names()).topic,
             alert: alert.id,
             last: utc(alert.last_ms),

@@ -35,7 +35,7 @@ pub struct Anomaly {
 
 /// A series' amounts in the current hour, with the range that is usual for that hour.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Standing {
+pub struct SeriesStatus {
     /// The series that is described.
     pub series: Series,
     /// The amounts of the current hour so far.
@@ -157,8 +157,8 @@ impl Detector {
     }
 
     /// Returns the current state of every series, sorted by series.
-    pub fn standings(&self) -> impl Iterator<Item = Standing> {
-        self.watches.iter().map(|(series, watch)| Standing {
+    pub fn statuses(&self) -> impl Iterator<Item = SeriesStatus> {
+        self.watches.iter().map(|(series, watch)| SeriesStatus {
             series: series.clone(),
             tally: watch.current,
             usual: watch.usual(),

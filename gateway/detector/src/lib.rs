@@ -40,7 +40,7 @@ mod tests;
 mod watch;
 
 pub use counters::Counters;
-pub use detector::{Anomaly, Detector, Full, Standing};
+pub use detector::{Anomaly, Detector, Full, SeriesStatus};
 pub use outlook::Range;
 pub use shortfall::Shortfall;
 pub use signal::{Series, Shape, Signal, Subject, Tally};

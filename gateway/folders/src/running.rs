@@ -20,7 +20,7 @@ impl Folders {
     /// Starts the configured sources, sinks and receipt archive. Sources need a connector in this process.
     pub fn start(broker: &Arc<Broker>, settings: &Settings, tasks: &Tasks) -> Self {
         let folders = Folders(watch::Sender::new(settings.clone()));
-        let running = Running {
+        let running = FolderTasks {
             broker: broker.clone(),
             tasks: tasks.clone(),
             originals: Arc::default(),
@@ -39,7 +39,7 @@ impl Folders {
     }
 }
 
-struct Running {
+struct FolderTasks {
     broker: Arc<Broker>,
     tasks: Tasks,
     originals: Arc<Sources>,
@@ -48,7 +48,7 @@ struct Running {
     receipt_archive: Option<(ReceiptArchiveSettings, Tasks)>,
 }
 
-impl Running {
+impl FolderTasks {
     async fn follow(mut self, folders: Folders) {
         let mut changes = folders.0.subscribe();
         loop {

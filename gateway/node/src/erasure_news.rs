@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_ledger::evidence::SourceError;
-use waybill_ledger::global::{Deletions, DeletionsWanted, Heard, StoreError};
+use waybill_ledger::global::{Deletions, DeletionsWanted, ProvedDeletions, StoreError};
 use waybill_ledger::state_machine::Visibility;
 use waybill_links::Service;
 use waybill_storage::hint::Hint;
@@ -67,7 +67,12 @@ pub(crate) fn informants(node: &Node, ledger: LedgerId) -> BTreeSet<NodeId> {
 
 /// Asks one node, and returns `before` extended by its answer. Returns `None` if the node gives no answer, or the
 /// answer is not proved.
-pub(crate) async fn ask(node: &Node, other: NodeId, wanted: &DeletionsWanted, before: Arc<Heard>) -> Option<Heard> {
+pub(crate) async fn ask(
+    node: &Node,
+    other: NodeId,
+    wanted: &DeletionsWanted,
+    before: Arc<ProvedDeletions>,
+) -> Option<ProvedDeletions> {
     let answer = node.call(other, Service::Deletions, wanted.to_bytes(), ANSWER_TIMEOUT).await.ok()?;
     let global = node.global().clone();
     let ledger = wanted.ledger;
@@ -91,7 +96,7 @@ pub(crate) async fn catch_up(node: &Node, ledger: LedgerId) -> bool {
     if is_only_replica || informants.is_empty() || global.system().is_frozen(ledger.topic) {
         return true;
     }
-    let before = Arc::new(Heard::default());
+    let before = Arc::new(ProvedDeletions::default());
     let wanted = DeletionsWanted { ledger, first_leaf: tip.tree.size(), end: tip.next_offset, known: before.digest };
     let responding = informants.into_iter().filter(|other| node.responds(*other));
     let answers = join_all(responding.map(|other| ask(node, other, &wanted, before.clone()))).await;

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! keys and ledgers, on this machine -> ask the others -> the root signs the successor in, and the lost nodes out
-//!     -> the system ledger has that change, or is re-created with it -> the organisation ledger -> takeovers -> payloads
+//!     -> the system ledger has that change, or is re-created with it -> the organisation ledger -> takeovers ->
+//!     payloads
 //! ```
 //! The successor's consensus runs inside the command, where the root is available. No connector or Kafka listener runs,
 //! so nothing is served during the restore. Every step can be repeated, so a restore that has failed continues when it
@@ -17,7 +18,7 @@ use super::rejoin::client::{RejoinClient, SystemCopy, with_successor};
 use super::rejoin::protocol;
 use super::report::Report;
 use super::request::{Restore, Say};
-use super::running::{NEEDS_OTHER_ROOTS, Running};
+use super::running::{NEEDS_OTHER_ROOTS, RestoringNode};
 use super::source::Source;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -177,7 +178,7 @@ impl Restore {
         let parts = directory.parts(directory.prepare(&rejoin.sign_in(&successor)?)?, port.clone());
         let identity = parts.identity.clone();
         let node = Node::start(parts).await?;
-        let running = Running {
+        let running = RestoringNode {
             restore: self,
             later_nodes: &later_nodes,
             directory,
@@ -269,14 +270,14 @@ impl Restore {
 
 /// Runs the steps of a restore that need the successor's consensus to be running.
 async fn finish(
-    running: Running<'_>,
+    running: RestoringNode<'_>,
     source: &Source,
     port: &Port,
     identity: &Identity,
     state: RestoreState,
     shortened: &[LedgerId],
 ) -> Result<RestoreCatchUp, Failure> {
-    let Running { node, directory, successor, say, .. } = running;
+    let RestoringNode { node, directory, successor, say, .. } = running;
     let data = &directory.process().data_dir;
     running.get_admitted(port).await?;
     if let Err(error) = source.note_successor(&running.rejoin.agreement()).await {

@@ -29,7 +29,7 @@ pub(super) const NEEDS_OTHER_ROOTS: &str = "the system ledger has lost its quoru
      `waybill network recreate` at its node, and get this root's signature. Then run this again";
 
 #[derive(Clone, Copy)]
-pub(super) struct Running<'a> {
+pub(super) struct RestoringNode<'a> {
     pub restore: &'a Restore,
     pub later_nodes: &'a LaterNodes,
     pub directory: &'a Directory,
@@ -41,7 +41,7 @@ pub(super) struct Running<'a> {
     pub say: Say<'a>,
 }
 
-impl Running<'_> {
+impl RestoringNode<'_> {
     pub fn deadline(&self) -> Instant {
         Instant::now() + self.restore.patience
     }
@@ -49,7 +49,7 @@ impl Running<'_> {
     /// Keeps asking for admission, and returns once our copy of the system ledger has the change that admits the
     /// successor.
     pub async fn get_admitted(&self, port: &Port) -> Result<(), Failure> {
-        let Running { node, rejoin, successor, .. } = *self;
+        let RestoringNode { node, rejoin, successor, .. } = *self;
         let deadline = self.deadline();
         let is_admitted = || {
             let system = node.global().system();

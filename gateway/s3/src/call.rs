@@ -68,7 +68,7 @@ impl Endpoint {
 }
 
 /// A request whose user is not known yet.
-pub struct Visit {
+pub struct UnadmittedRequest {
     /// Names the request in its answer and in the log.
     pub id: String,
     pub address: SocketAddr,
@@ -82,7 +82,7 @@ pub struct Visit {
     pub operation: OnceLock<String>,
 }
 
-impl Visit {
+impl UnadmittedRequest {
     pub fn parameter(&self, name: &str) -> Option<&str> {
         self.query.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_str())
     }
@@ -107,7 +107,7 @@ impl ObjectPath {
 /// A request that is admitted.
 pub struct Call {
     pub endpoint: Arc<Endpoint>,
-    pub visit: Arc<Visit>,
+    pub visit: Arc<UnadmittedRequest>,
     pub session: Session,
     pub _room: OwnedSemaphorePermit,
 }
@@ -135,7 +135,7 @@ impl Call {
     }
 }
 
-/// The [`Visit`] or the [`Call`] that travels through `s3s` with a request.
+/// The [`UnadmittedRequest`] or the [`Call`] that travels through `s3s` with a request.
 pub fn attached<T: Send + Sync + 'static>(extensions: &Extensions) -> S3Result<Arc<T>> {
     extensions.get().cloned().ok_or_else(|| s3_error!(InternalError))
 }

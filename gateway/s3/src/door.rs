@@ -2,7 +2,7 @@
 //! would otherwise silently ignore.
 
 use crate::body::HELD_BYTES_MAX;
-use crate::call::{Answer, Call, Endpoint, Visit, attached};
+use crate::call::{Answer, Call, Endpoint, UnadmittedRequest, attached};
 use crate::claims::{CONTENT_SHA256, Verifier};
 use crate::headers::{check_unambiguous, text};
 use hyper::{HeaderMap, Method};
@@ -52,7 +52,7 @@ pub struct Door(pub Arc<Endpoint>);
 impl Door {
     pub async fn admit(
         &self,
-        visit: Arc<Visit>,
+        visit: Arc<UnadmittedRequest>,
         credentials: Option<&Credentials>,
         (method, operation): (&Method, &str),
         headers: &HeaderMap,
@@ -84,7 +84,7 @@ impl Door {
 
     /// Records a refused request in the audit log. It parses the access key's id itself, because `s3s` does not report
     /// it.
-    pub fn note_refusal(&self, visit: &Visit, authorization: Option<&str>) {
+    pub fn note_refusal(&self, visit: &UnadmittedRequest, authorization: Option<&str>) {
         let signed = authorization.and_then(|it| Some(it.split_once("Credential=")?.1));
         let id = signed.or(visit.parameter("X-Amz-Credential")).or(visit.parameter("AWSAccessKeyId"));
         let id = id.and_then(|id| id.split('/').next()).filter(|id| *id != ANONYMOUS_KEY);
@@ -184,7 +184,7 @@ fn unusable(error: KeyError) -> S3Error {
 
 /// Applies the checks on a signature that S3 makes and `s3s` does not. Otherwise, by adding an unsigned header, the
 /// holder of a URL for one upload could copy any of its user's files.
-fn check_signed(visit: &Visit, headers: &HeaderMap) -> S3Result {
+fn check_signed(visit: &UnadmittedRequest, headers: &HeaderMap) -> S3Result {
     let authorization = text(headers, "authorization");
     // In this header, `s3s` would accept a version 2 signature whatever its date. Version 2 stays allowed in URLs,
     // where it expires and is still boto3's default.
@@ -209,7 +209,7 @@ fn check_signed(visit: &Visit, headers: &HeaderMap) -> S3Result {
     Ok(())
 }
 
-fn check_supported(visit: &Visit, operation: &str, headers: &HeaderMap) -> S3Result {
+fn check_supported(visit: &UnadmittedRequest, operation: &str, headers: &HeaderMap) -> S3Result {
     for (name, _) in headers.iter().filter(|(_, value)| HARMLESS.iter().all(|harmless| *value != harmless)) {
         if let Some((_, instead)) = UNSUPPORTED.iter().find(|(start, _)| name.as_str().starts_with(start)) {
             return Err(s3_error!(NotImplemented, "{name} is not supported: {instead}"));

@@ -1,6 +1,6 @@
 //! Prepares every request before `s3s` gets it, and finishes every response afterwards.
 
-use crate::call::{Endpoint, ObjectPath, Visit};
+use crate::call::{Endpoint, ObjectPath, UnadmittedRequest};
 use crate::door::{COPY_SOURCE, Door};
 use crate::headers::text;
 use crate::operations::{Operations, Writes};
@@ -52,7 +52,7 @@ impl Front {
         let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
         let query: Vec<_> = query.into_owned().take(FIELDS_MAX + 1).collect();
         let prepared = prepare(&mut head, &query);
-        let visit = Arc::new(Visit {
+        let visit = Arc::new(UnadmittedRequest {
             id: format!("{:016X}", RandomState::new().hash_one(address)),
             address,
             object: ObjectPath::parse(head.uri.path()),
@@ -105,7 +105,7 @@ impl Front {
 
     async fn call(
         self,
-        visit: Arc<Visit>,
+        visit: Arc<UnadmittedRequest>,
         authorization: Option<String>,
         request: S3Result<Request<Body>>,
     ) -> Response<Body> {

@@ -102,11 +102,11 @@ pub(super) fn approve(
     out: &Output,
 ) -> Result<(), CliError> {
     let org = organisation(&org)?;
-    let desk = Desk::open(&signing)?;
-    let roster = desk.roster();
-    let network = desk.agreement.genesis.network_id();
+    let context = NetworkChangeContext::open(&signing)?;
+    let roster = context.roster();
+    let network = context.agreement.genesis.network_id();
     let typed = typed.join(" ");
-    let mut all: Vec<Proposed> = desk.runtime.block_on(ask(&desk.address, &ListProposals))?;
+    let mut all: Vec<Proposed> = context.runtime.block_on(ask(&context.address, &ListProposals))?;
     all.retain(|proposed| proposed.change.0.part.org.id == org);
     let listed = |it: &Proposed| format!("\n  {}: {}", describe(roster, &it.change.0), words(network, &it.change.0));
     let chosen: Vec<_> = all.iter().filter(|it| typed.is_empty() || words(network, &it.change.0).are(&typed)).collect();
@@ -130,27 +130,27 @@ pub(super) fn approve(
     let what = describe(roster, &change);
     out.fields(json!({ "organisation": org.as_str(), "change": what, "words": words(network, &change).to_string() }));
     if decline {
-        return desk.post(&format!("Declined: {what}."), &ProposalCommand::Decline { id }, out);
+        return context.post(&format!("Declined: {what}."), &ProposalCommand::Decline { id }, out);
     }
     if !needs_us {
-        say!(out, "{what}: this needs no further signature of {}. It waits for {waits_for}.", desk.org);
+        say!(out, "{what}: this needs no further signature of {}. It waits for {waits_for}.", context.org);
         return Ok(());
     }
-    desk.warn_of_unpulled(&change.part, out);
-    let approval = desk.root(&signing)?.approve(roster, &change, admission.as_ref().map(|it| &it.0));
+    context.warn_of_unpulled(&change.part, out);
+    let approval = context.root(&signing)?.approve(roster, &change, admission.as_ref().map(|it| &it.0));
     let Approval { consent, certificate } = approval?;
     let command = ProposalCommand::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex) };
-    desk.post(&format!("Approved: {what}.\nIts words: {}", words(network, &change)), &command, out)
+    context.post(&format!("Approved: {what}.\nIts words: {}", words(network, &change)), &command, out)
 }
 
 /// Proposes another role for an organisation.
 pub(super) fn role(RoleArguments { org, role, signing }: RoleArguments, out: &Output) -> Result<(), CliError> {
     let org = organisation(&org)?;
-    let desk = Desk::open(&signing)?;
-    if desk.roster().role(&org) == Some(role) {
+    let context = NetworkChangeContext::open(&signing)?;
+    if context.roster().role(&org) == Some(role) {
         return Err(CliError::Usage(format!("the role of {org} is {role} already")));
     }
-    desk.propose(&signing, desk.roster().change_with_role(desk.part(&org)?, role), false, out)
+    context.propose(&signing, context.roster().change_with_role(context.part(&org)?, role), false, out)
 }
 
 /// Proposes that an organisation leaves, or one of our nodes.
@@ -159,11 +159,11 @@ pub(super) fn remove(
     out: &Output,
 ) -> Result<(), CliError> {
     let org = organisation(&org)?;
-    let desk = Desk::open(&signing)?;
-    let mut part = desk.part(&org)?;
+    let context = NetworkChangeContext::open(&signing)?;
+    let mut part = context.part(&org)?;
     match number.map(NodeId) {
         None => part.nodes.clear(),
-        Some(_) if org != desk.org => {
+        Some(_) if org != context.org => {
             return Err(CliError::Usage(format!("only {org} itself removes one of its nodes")));
         }
         Some(id) if part.nodes.iter().all(|node| node.id != id) => {
@@ -174,36 +174,36 @@ pub(super) fn remove(
         }
         Some(id) => part.nodes.retain(|node| node.id != id),
     }
-    if part.nodes.is_empty() && desk.roster().organisations().count() == 1 {
+    if part.nodes.is_empty() && context.roster().organisations().count() == 1 {
         return Err(CliError::Usage(format!("{org} is the only organisation in the network: stop its nodes instead")));
     }
     if check {
         let request = ListUnpulled { organisation: org.clone(), format: out.format() };
-        return desk.runtime.block_on(show_report(&desk.address, &request, out));
+        return context.runtime.block_on(show_report(&context.address, &request, out));
     }
-    desk.warn_of_unpulled(&part, out);
-    desk.propose(&signing, desk.change_to(part)?, force, out)
+    context.warn_of_unpulled(&part, out);
+    context.propose(&signing, context.change_to(part)?, force, out)
 }
 
 /// Gives this node another address, or its first.
 pub(super) fn address(AddressArguments { address, signing }: AddressArguments, out: &Output) -> Result<(), CliError> {
-    let desk = Desk::open(&signing)?;
-    let mut part = desk.part(&desk.org)?;
-    for node in part.nodes.iter_mut().filter(|node| node.id == desk.node) {
+    let context = NetworkChangeContext::open(&signing)?;
+    let mut part = context.part(&context.org)?;
+    for node in part.nodes.iter_mut().filter(|node| node.id == context.node) {
         node.peer_address.clone_from(&address);
         node.connector_address = node.connector_address.as_ref().map(|_| address.clone());
     }
-    desk.propose(&signing, desk.change_to(part)?, false, out)?;
+    context.propose(&signing, context.change_to(part)?, false, out)?;
     let listener =
         Listening { address: Some(address.clone()), ..Listening::default() }.peer_listener().unwrap_or_default();
     out.fields(json!({ "address": address, "peer_listener": listener }));
     // The node reads its address from the genesis file at startup, and updates that file shortly after each change.
-    let first = match &desk.config {
+    let first = match &context.config {
         None => Some("make sure that it has the change: by follow.genesis, or `waybill network sync`"),
         Some(config) if !config.follows_genesis => {
             Some("run `waybill network sync` on that file, once the change is in force")
         }
-        Some(config) if desk.wait_for_address_in(&config.genesis, &address) => None,
+        Some(config) if context.wait_for_address_in(&config.genesis, &address) => None,
         Some(_) => Some("wait until that file has it"),
     };
     say!(
@@ -211,14 +211,14 @@ pub(super) fn address(AddressArguments { address, signing }: AddressArguments, o
         "Set peer.listener = \"{listener}\" in node.toml, or whatever that address leads to, and restart the node."
     );
     if let Some(first) = first {
-        let file = desk.config.map_or("its genesis file".into(), |config| config.genesis.display().to_string());
+        let file = context.config.map_or("its genesis file".into(), |config| config.genesis.display().to_string());
         say!(out, "It reads its address from {file}, so first {first}.");
     }
     Ok(())
 }
 
 /// The context of a command that changes the network: the node that it talks to, and the network's current membership.
-pub(super) struct Desk {
+pub(super) struct NetworkChangeContext {
     /// The node's configuration. It is `None` if the command uses a login, because it may then run on another machine.
     config: Option<ProcessConfig>,
     pub address: Target,
@@ -228,7 +228,7 @@ pub(super) struct Desk {
     pub runtime: Runtime,
 }
 
-impl Desk {
+impl NetworkChangeContext {
     pub fn open(signing: &Signing) -> Result<Self, CliError> {
         let runtime = runtime()?;
         let (config, address) = match signing.node.login.is_given() {
@@ -253,7 +253,7 @@ impl Desk {
         agreement
             .catch_up(&changes)
             .map_err(|error| CliError::Usage(format!("{address} runs another network: {error}")))?;
-        Ok(Desk { config, address, org, node, agreement, runtime })
+        Ok(NetworkChangeContext { config, address, org, node, agreement, runtime })
     }
 
     pub fn roster(&self) -> &Roster {

@@ -1,13 +1,13 @@
 //! `waybill org card` publishes and lists cards, which name an organisation's legal entity, together with the roots'
 //! fingerprints.
 
-use super::approve::{Desk, Signing};
+use super::approve::{NetworkChangeContext, Signing};
 use super::client::{Preferred, ask, send};
 use super::error::AskError;
 use super::{CliError, Output, runtime};
 use serde_json::json;
-use waybill_admin::operations::cards::{Identified, ListCards, Publishing};
-use waybill_admin::profile::Stated;
+use waybill_admin::operations::cards::{ListCards, OrganisationIdentity, Publishing};
+use waybill_admin::profile::CardDetails;
 use waybill_admin::wire::Hex;
 use waybill_types::card::{Card, Fingerprint, SignedCard};
 
@@ -28,12 +28,12 @@ pub(super) struct Arguments {
 
 pub(super) fn run(Arguments { name, address, register, signing }: Arguments, out: &Output) -> Result<(), CliError> {
     let Some((legal_name, address)) = name.zip(address) else { return list(&signing, out) };
-    let desk = Desk::open(&signing)?;
-    let all: Vec<Identified> = desk.runtime.block_on(ask(&desk.address, &ListCards))?;
-    let ours = all.into_iter().find(|each| each.organisation == desk.org.as_str());
+    let context = NetworkChangeContext::open(&signing)?;
+    let all: Vec<OrganisationIdentity> = context.runtime.block_on(ask(&context.address, &ListCards))?;
+    let ours = all.into_iter().find(|each| each.organisation == context.org.as_str());
     let earlier = ours.iter().map(|ours| earlier_lines(&ours.earlier_fingerprints)).collect::<String>();
     let card = Card {
-        org: desk.org.clone(),
+        org: context.org.clone(),
         revision: ours.and_then(|ours| ours.card).map_or(0, |card| card.revision).saturating_add(1),
         legal_name: legal_name.trim().to_owned(),
         address: address.trim().to_owned(),
@@ -41,12 +41,12 @@ pub(super) fn run(Arguments { name, address, register, signing }: Arguments, out
     };
     card.check().map_err(CliError::usage)?;
 
-    let root = desk.root(&signing)?;
+    let root = context.root(&signing)?;
     let root_key = root.part().org.root_key;
-    let signature = root.sign(&card.signed(&desk.roster().founding_digest(), &root_key).0);
+    let signature = root.sign(&card.signed(&context.roster().founding_digest(), &root_key).0);
     let command = Publishing { card: Hex(SignedCard { card, root: root_key, signature }) };
-    let done = desk.runtime.block_on(send(&desk.address, &command))?;
-    out.fields(json!({ "organisation": desk.org.as_str(), "root_fingerprint": root_key.fingerprint().to_string() }));
+    let done = context.runtime.block_on(send(&context.address, &command))?;
+    out.fields(json!({ "organisation": context.org.as_str(), "root_fingerprint": root_key.fingerprint().to_string() }));
     out.say(format_args!(
         "{}\nIts root's fingerprint, for your contracts: {}{earlier}",
         done.trim_end(),
@@ -63,15 +63,15 @@ fn earlier_lines(fingerprints: &[String]) -> String {
 
 fn list(signing: &Signing, out: &Output) -> Result<(), CliError> {
     let address = signing.node.address(Preferred::Trader)?;
-    let all: Vec<Identified> = runtime()?.block_on(ask(&address, &ListCards))?;
+    let all: Vec<OrganisationIdentity> = runtime()?.block_on(ask(&address, &ListCards))?;
     if out.is_json() {
         return out.document(json!(all));
     }
-    for Identified { organisation, root_fingerprint, earlier_fingerprints, card } in all {
+    for OrganisationIdentity { organisation, root_fingerprint, earlier_fingerprints, card } in all {
         let invalid = |reason: &str| AskError::InvalidResponse(address.to_string(), reason.into());
         let org = super::node::organisation(&organisation)?;
         let fingerprint: Fingerprint = root_fingerprint.parse().map_err(invalid)?;
-        let stated = card.map_or("no card".into(), |Stated { revision, legal_name, address, register_number }| {
+        let stated = card.map_or("no card".into(), |CardDetails { revision, legal_name, address, register_number }| {
             Card { org, revision, legal_name, address, register_number }.to_string()
         });
         let earlier = earlier_lines(&earlier_fingerprints);

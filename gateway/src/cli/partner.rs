@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use waybill_admin::feeds::Feed;
 use waybill_admin::operations::partners::{ListPartners, PartnerCommand, ShowPartner};
 use waybill_admin::partners::Partner;
-use waybill_admin::profile::{Noted, Profile};
+use waybill_admin::profile::{PartnerAlert, Profile};
 use waybill_protocol::text::parse_size;
 use waybill_types::OrgId;
 use waybill_types::columns::{Column, Columns};
@@ -128,7 +128,7 @@ fn report(profile: &Profile) -> String {
         let line = format!("{}: last batch {}", feed.topic, feed.last_batch_in_words());
         if feed.expects.is_some() { format!("{line}; {}", feed.standing()) } else { line }
     };
-    let alert = |it: &Noted| {
+    let alert = |it: &PartnerAlert| {
         let topic = it.topic.as_ref().map(|topic| format!(" on {topic}")).unwrap_or_default();
         format!("{} {}{topic}, last at {}: {}", it.alert, it.kind, it.last, it.summary)
     };

@@ -1,6 +1,6 @@
 //! Lists the kinds of evidence that a ledger can hold about a batch.
 
-use waybill_types::txn::{Ending, TxnId};
+use waybill_types::txn::{TxnId, TxnOutcome};
 use waybill_types::{Leaf, LedgerEntry, OrgId, Outcome, Rejection};
 
 /// The kind of evidence about a batch, for one organisation. The numbers are part of stored keys.
@@ -83,9 +83,9 @@ impl Level {
         match &leaf.entry {
             LedgerEntry::Marker(marker) => {
                 let level = match (marker.ending, leaf.outcome) {
-                    (Ending::Commit, Outcome::Appended { .. }) => Level::TxnCommitted,
-                    (Ending::Commit, EXPIRED) => Level::TxnContradicted,
-                    (Ending::Abort, Outcome::Appended { .. } | EXPIRED) => Level::TxnAborted,
+                    (TxnOutcome::Commit, Outcome::Appended { .. }) => Level::TxnCommitted,
+                    (TxnOutcome::Commit, EXPIRED) => Level::TxnContradicted,
+                    (TxnOutcome::Abort, Outcome::Appended { .. } | EXPIRED) => Level::TxnAborted,
                     _ => return None,
                 };
                 Some((marker.txn(actor), level))

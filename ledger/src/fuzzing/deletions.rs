@@ -3,7 +3,7 @@
 //! The input's first byte selects which of the two is fuzzed.
 
 use super::{DATABASE_MEMORY_BYTES, with_archive};
-use crate::global::{Deletions, DeletionsWanted, GlobalLedger, Heard};
+use crate::global::{Deletions, DeletionsWanted, GlobalLedger, ProvedDeletions};
 use crate::receipt::fixture::{Chain, ORDERS_0, START_MS, advance, anchored, erased, four_upgraded, story};
 use std::sync::LazyLock;
 use waybill_types::fuzzing::{Target, canonical};
@@ -43,7 +43,7 @@ fn answer(wanted: &DeletionsWanted) -> Option<Deletions> {
 
 /// No answer makes a node destroy more than the ledger has erased or deleted.
 fn is_heard(deletions: &Deletions) -> bool {
-    with_ledger(&BEFORE, |global| global.hear(ORDERS_0, deletions, &Heard::default())).is_ok_and(|heard| {
+    with_ledger(&BEFORE, |global| global.hear(ORDERS_0, deletions, &ProvedDeletions::default())).is_ok_and(|heard| {
         assert!([0, LOG_START].contains(&heard.log_start));
         assert!(heard.erasures.iter().all(|erasure| (erasure.first, erasure.last) == (0, 5)));
         true
@@ -51,7 +51,7 @@ fn is_heard(deletions: &Deletions) -> bool {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let wanted = with_ledger(&BEFORE, |global| global.deletions_wanted(ORDERS_0, &Heard::default()));
+    let wanted = with_ledger(&BEFORE, |global| global.deletions_wanted(ORDERS_0, &ProvedDeletions::default()));
     let wanted = wanted.expect("it has batches");
     let deletions = answer(&wanted).filter(|deletions| *deletions != Deletions::default()).expect("two leaves");
     vec![[b"?", &wanted.to_bytes()[..]].concat(), [b"!", &deletions.to_bytes()[..]].concat()]

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use waybill_storage::archive::Archive;
 use waybill_types::fuzzing::{Choices, Target, canonical, sample_entries};
-use waybill_types::txn::Ending;
+use waybill_types::txn::TxnOutcome;
 use waybill_types::vote::preimage;
 use waybill_types::{
     Block, Body, Certificate, ClusterId, Codec, Envelope, Equivocation, Height, LedgerEntry, LedgerId, Membership,
@@ -284,10 +284,10 @@ fn execute_seeds() -> Vec<Vec<u8>> {
     seeds.push(story(1, &topics));
     let txns = vec![
         (1, 4, [7, 8, 9].map(|id| fixture::send_in_txn(1, id, 1, 0)).to_vec()),
-        (1, 0, vec![fixture::marker(7, 1, Ending::Commit), fixture::marker(8, 1, Ending::Abort)]),
+        (1, 0, vec![fixture::marker(7, 1, TxnOutcome::Commit), fixture::marker(8, 1, TxnOutcome::Abort)]),
         (1, 4, vec![fixture::send_in_txn(1, 7, 1, 1), fixture::send_in_txn(1, 8, 2, 1)]),
         (2, 0, vec![fixture::expired("acme", 9, 1), fixture::expired("acme", 8, 2)]),
-        (1, 0, vec![fixture::marker(9, 1, Ending::Commit), fixture::advance(2)]),
+        (1, 0, vec![fixture::marker(9, 1, TxnOutcome::Commit), fixture::advance(2)]),
     ];
     seeds.push(story(2, &txns));
     seeds

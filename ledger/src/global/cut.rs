@@ -20,7 +20,7 @@ use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::epochs::Terms;
 use crate::evidence::{LedgerSource, SourceError};
-use crate::partition::{self, ApplyError, Boundary, Cut, Head, Proved, SnapshotError, VerifiedCut};
+use crate::partition::{self, ApplyError, Boundary, Cut, Head, ProvedLeaf, SnapshotError, VerifiedCut};
 use crate::scrutiny::Scrutiny;
 use crate::state_machine::{Cluster, Visibility};
 use waybill_types::{Certificate, Header, LedgerId, Offset, OrgId};
@@ -161,7 +161,7 @@ impl GlobalLedger {
         let ledger = row.tip.ledger;
         let Some((header, certificate)) = self.last_to_cut(row, terms, limits)? else { return Ok(None) };
         let last = self.cut_of(ledger)?;
-        let reaches = |advance: &Proved| advance.log_start() >= Some(header.next_offset);
+        let reaches = |advance: &ProvedLeaf| advance.log_start() >= Some(header.next_offset);
         let mut advance = last.as_ref().and_then(|last| last.advance.clone()).filter(reaches);
         if advance.is_none() && !self.system().is_deleted(ledger.topic) {
             let newest = row.log_start.map(|(_, leaf)| self.prove(ledger, leaf)).transpose()?.flatten();
@@ -221,13 +221,13 @@ impl GlobalLedger {
         Ok(found)
     }
 
-    pub(super) fn prove(&self, ledger: LedgerId, index: u64) -> Result<Option<Proved>, SourceError> {
+    pub(super) fn prove(&self, ledger: LedgerId, index: u64) -> Result<Option<ProvedLeaf>, SourceError> {
         let view = self.view(ledger);
         let (Some(signed), Some(certificate)) = (view.signed_leaf(index)?, view.certificate_covering(index)?) else {
             return Ok(None);
         };
         let path = view.inclusion(index, certificate.checkpoint.tree_size)?;
-        Ok(path.map(|path| Proved { index, signed, path, certificate }))
+        Ok(path.map(|path| ProvedLeaf { index, signed, path, certificate }))
     }
 
     /// Verifies another node's cut.

@@ -8,7 +8,7 @@ use super::keys::Key;
 use super::stage::Stage;
 use super::{CutError, GlobalLedger};
 use crate::evidence::SourceError;
-use crate::partition::{Proved, SnapshotError};
+use crate::partition::{ProvedLeaf, SnapshotError};
 use crate::state_machine::Erasure;
 use std::collections::HashSet;
 use waybill_types::digest::Hasher;
@@ -23,7 +23,7 @@ pub struct DeletionsWanted {
     pub first_leaf: u64,
     /// The offset after the last one that the former party knows of.
     pub end: Offset,
-    /// The [`Heard::digest`] of the last answer, so that the same answer is not sent again.
+    /// The [`ProvedDeletions::digest`] of the last answer, so that the same answer is not sent again.
     pub known: Digest,
 }
 codec_struct!(DeletionsWanted { ledger, first_leaf, end, known });
@@ -32,16 +32,16 @@ codec_struct!(DeletionsWanted { ledger, first_leaf, end, known });
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deletions {
     /// The votes that ended each epoch, which show who could certify the leaves.
-    epoch_ends: Vec<Proved>,
+    epoch_ends: Vec<ProvedLeaf>,
     /// Erasures, and the newest log start.
-    leaves: Vec<Proved>,
+    leaves: Vec<ProvedLeaf>,
 }
 codec_struct!(Deletions { epoch_ends, leaves });
 
 /// The deletions that answers have proved so far. Answers only ever add to this, so a node that omits a deletion cannot
 /// stop a later answer from supplying it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct ProvedDeletions {
     /// The log start, or 0.
     pub log_start: Offset,
     /// Every erasure that an answer has proved.
@@ -50,16 +50,16 @@ pub struct Heard {
     pub digest: Digest,
 }
 
-impl Default for Heard {
+impl Default for ProvedDeletions {
     fn default() -> Self {
-        Heard { log_start: 0, erasures: Vec::new(), digest: digest_of(&Vec::new()) }
+        ProvedDeletions { log_start: 0, erasures: Vec::new(), digest: digest_of(&Vec::new()) }
     }
 }
 
 impl GlobalLedger {
     /// Builds the request for a ledger that we used to follow. Returns `None` if all the batches that we know of are
     /// already deleted.
-    pub fn deletions_wanted(&self, ledger: LedgerId, heard: &Heard) -> Option<DeletionsWanted> {
+    pub fn deletions_wanted(&self, ledger: LedgerId, heard: &ProvedDeletions) -> Option<DeletionsWanted> {
         let tip = self.head(ledger).filter(|tip| tip.next_offset > heard.log_start.max(self.deleted_before(ledger)))?;
         Some(DeletionsWanted { ledger, first_leaf: tip.tree.size(), end: tip.next_offset, known: heard.digest })
     }
@@ -84,7 +84,12 @@ impl GlobalLedger {
 
     /// Verifies an answer, and returns `before` with the answer's deletions added. The erasures are also stored, so
     /// that [`erasures`](Self::erasures) includes them from then on.
-    pub fn hear(&self, ledger: LedgerId, deletions: &Deletions, before: &Heard) -> Result<Heard, CutError> {
+    pub fn hear(
+        &self,
+        ledger: LedgerId,
+        deletions: &Deletions,
+        before: &ProvedDeletions,
+    ) -> Result<ProvedDeletions, CutError> {
         let Deletions { epoch_ends, leaves } = deletions;
         let mut heard = before.clone();
         if leaves.is_empty() {
@@ -92,7 +97,7 @@ impl GlobalLedger {
         }
         let (row, known) = self.known(ledger).ok_or(SnapshotError::OtherLedger)?;
         let cluster = ordered_by(&row, &known);
-        let terms = Proved::follow_epochs(epoch_ends, ledger, &cluster)?;
+        let terms = ProvedLeaf::follow_epochs(epoch_ends, ledger, &cluster)?;
         // The answer must include every epoch that we already know. Otherwise the replicas of an earlier epoch could
         // certify anything.
         let are_certified = terms.later().starts_with(known.later())

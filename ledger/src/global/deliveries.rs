@@ -11,7 +11,7 @@ use crate::epochs::Terms;
 use crate::evidence::{About, LedgerSource, Level, Report, SourceError};
 use crate::pages::{HasOffsets, Pages};
 use crate::state_machine::{Erasure, SystemState};
-use crate::versions::{Claims, Recorded};
+use crate::versions::{Claims, RecordedRewrite};
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeBounds, RangeInclusive};
 use waybill_types::codec::Reader;
@@ -136,7 +136,7 @@ impl<'a> Indexer<'a> {
                 let node = header.origin;
                 let rewrite = rewrite.clone();
                 let track = Track { level: Level::Rewritten, org: actor, by: Some(actor) };
-                for claim in (Recorded { height: leaf.height, leaf_index, org, node, rewrite }).claims() {
+                for claim in (RecordedRewrite { height: leaf.height, leaf_index, org, node, rewrite }).claims() {
                     stage.put(&Key::Rewritten(self.ledger, claim.batch.first, leaf_index), &claim);
                     self.cover(stage, track, covered(claim.batch.first..=claim.batch.last, 0))?;
                 }

@@ -58,7 +58,7 @@ pub use command::{
     ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Reason, Rejected, Skip, Succession,
 };
 pub use cut::{CutError, CutLimits};
-pub use deletions::{Deletions, DeletionsWanted, Heard};
+pub use deletions::{Deletions, DeletionsWanted, ProvedDeletions};
 pub use deliveries::{Covered, SentBatch};
 pub use epochs::KnownEpoch;
 pub use equivocations::RecordedEquivocation;

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use waybill_types::files::DropReason;
-use waybill_types::txn::Ending;
+use waybill_types::txn::TxnOutcome;
 use waybill_types::{LedgerId, NodeId, Offset, OrgId};
 
 /// How many of a ledger's first batches are searched for one of ours.
@@ -96,8 +96,8 @@ impl GlobalLedger {
             let reasons = drops.values().filter_map(|drop| DropReason::from_repr(drop.reason.try_into().ok()?));
             let dropped = reasons.min_by_key(|reason| *reason != DropReason::Erased);
             let ending = self.txn_end(ledger, &batch)?.first().map(|(level, _)| match level {
-                Level::TxnCommitted => Ending::Commit,
-                _ => Ending::Abort,
+                Level::TxnCommitted => TxnOutcome::Commit,
+                _ => TxnOutcome::Abort,
             });
             let txn = batch.send.txn(&batch.sender).map(|_| InTxn { first_offset: batch.base_offset, ending });
             entries.push(claims.apply(Arc::new(BatchEntry {

@@ -8,7 +8,7 @@ use super::{GlobalLedger, StoreError};
 use crate::evidence::path::shared_path;
 use crate::evidence::{Deliveries, LedgerSource, Level, SourceError, SystemSource};
 use crate::keyring::Keyring;
-use crate::partition::{Excerpt, Proved, SignedLeaf};
+use crate::partition::{Excerpt, ProvedLeaf, SignedLeaf};
 use crate::state_machine::SystemState;
 use crate::tiles::{inclusion_path, subtree_root};
 use crate::witness::Countersigned;
@@ -116,7 +116,7 @@ impl<'a> LedgerView<'a> {
 
     /// Returns the stored proof of a leaf whose block is not here. Such proofs exist for the leaves of an extract, and
     /// for leaves before the cut that ended an epoch.
-    fn kept_proof(&self, index: u64) -> Result<Option<Proved>, StoreError> {
+    fn kept_proof(&self, index: u64) -> Result<Option<ProvedLeaf>, StoreError> {
         if let Some(extract) = self.global.extract_in_use().filter(|_| self.ledger == LedgerId::SYSTEM) {
             return Ok(extract.proved(index).cloned());
         }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use waybill_types::codec::{Codec, DecodeError};
 use waybill_types::codec_struct;
-use waybill_types::txn::Ending;
+use waybill_types::txn::TxnOutcome;
 
 /// The size of one part of the snapshot, which is well below the size limit of a command.
 const PART_BYTES: usize = 4 << 20;
@@ -47,7 +47,7 @@ impl Inheritance {
         let mut state = State::from_bytes(snapshot)?;
         let mut committed = BTreeSet::new();
         for (_, txn) in std::mem::take(&mut state.txns).iter() {
-            if matches!(txn.phase, TxnPhase::Prepare | TxnPhase::Complete) && txn.marker.ending == Ending::Commit {
+            if matches!(txn.phase, TxnPhase::Prepare | TxnPhase::Complete) && txn.marker.ending == TxnOutcome::Commit {
                 committed.insert((txn.marker.producer_id, txn.marker.number));
                 state.store_offsets(txn.offsets.clone());
             }
@@ -107,7 +107,7 @@ mod tests {
     }
 
     /// Begins a transaction that commits offset 5 for the group of its own name.
-    fn transact(ledger: &Organisation, id: &str, ending: Option<Ending>) -> i64 {
+    fn transact(ledger: &Organisation, id: &str, ending: Option<TxnOutcome>) -> i64 {
         let step = |step| apply(ledger, &Command::Txn(TxnCommand { id: id.into(), time_ms: 100, step }));
         let Answer::Txn(producer) = step(TxnStep::Init(InitTxn { timeout_ms: 1000, current: None })) else { panic!() };
         let committed = CommittedOffset { offset: 5, leader_epoch: -1, metadata: String::new(), time_ms: 0 };
@@ -122,8 +122,8 @@ mod tests {
     fn a_successor_gets_decided_offsets_and_neither_nodes_nor_producer_ids() {
         let lost = Organisation::new(3).unwrap();
         apply(&lost, &Command::RegisterGateway(Registration { node: NodeId(1), listeners: Vec::new() }));
-        let decided = transact(&lost, "decided", Some(Ending::Commit));
-        transact(&lost, "aborted", Some(Ending::Abort));
+        let decided = transact(&lost, "decided", Some(TxnOutcome::Commit));
+        transact(&lost, "aborted", Some(TxnOutcome::Abort));
         transact(&lost, "open", None);
 
         let successor = Organisation::after_total_loss(3, 1).unwrap();

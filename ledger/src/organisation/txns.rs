@@ -1,7 +1,8 @@
 //! This module is the state machine of Kafka's transaction coordinator (KIP-98, KIP-360, KIP-890).
 //!
 //! ```text
-//! Empty, or Complete ── partitions or offsets ──▶ Ongoing ── end, time-out, new producer ──▶ Prepare ── markers written ──▶ Complete
+//! Empty, or Complete ── partitions or offsets ──▶ Ongoing ── end, time-out, new producer ──▶ Prepare ── markers
+//! written ──▶ Complete
 //! ```
 //!
 //! The ledger makes all decisions, so any of the organisation's nodes can submit a step, and any can write the markers
@@ -10,7 +11,7 @@
 use super::command::{CommitOffsets, CommittedOffset};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::txn::{Ending, Marker};
+use waybill_types::txn::{Marker, TxnOutcome};
 use waybill_types::{LedgerId, codec_enum, codec_struct};
 
 /// A transactional id expires after being unused for this long: Kafka's `transactional.id.expiration.ms`.
@@ -94,7 +95,7 @@ pub struct EndTxn {
     /// The producer that asks to end its transaction.
     pub producer: ProducerEpoch,
     /// Commit or abort.
-    pub ending: Ending,
+    pub ending: TxnOutcome,
     /// Whether the producer continues with a new epoch, as in version 2 of the transaction protocol.
     pub bumps_epoch: bool,
 }
@@ -167,7 +168,7 @@ impl Txn {
             previous: None,
             timeout_ms,
             phase: TxnPhase::Empty,
-            marker: Marker { producer_id: id, producer_epoch: 0, number: 0, ending: Ending::Abort },
+            marker: Marker { producer_id: id, producer_epoch: 0, number: 0, ending: TxnOutcome::Abort },
             since_ms,
             partitions: BTreeSet::new(),
             offsets: TxnOffsets::new(),
@@ -211,7 +212,7 @@ impl Txn {
             self.previous = init.current;
         }
         if self.phase == TxnPhase::Ongoing {
-            self.prepare(Ending::Abort);
+            self.prepare(TxnOutcome::Abort);
         }
         if self.phase == TxnPhase::Prepare {
             return Err(TxnError::Prepared);
@@ -255,7 +256,7 @@ impl Txn {
             TxnPhase::Prepare if end.bumps_epoch => return Err(TxnError::Prepared),
             // A producer of protocol 2 cannot know whether one of its batches has begun a transaction, so it may abort
             // although none is open.
-            _ if end.bumps_epoch && end.ending == Ending::Abort => self.begin(time_ms),
+            _ if end.bumps_epoch && end.ending == TxnOutcome::Abort => self.begin(time_ms),
             _ => return Err(TxnError::InvalidState),
         }
         if end.bumps_epoch {
@@ -271,14 +272,14 @@ impl Txn {
             producer_id: id,
             producer_epoch: epoch,
             number: time_ms.max(self.marker.number + 1),
-            ending: Ending::Abort,
+            ending: TxnOutcome::Abort,
         };
         self.phase = TxnPhase::Ongoing;
         self.previous = None;
         self.since_ms = time_ms;
     }
 
-    fn prepare(&mut self, ending: Ending) {
+    fn prepare(&mut self, ending: TxnOutcome) {
         self.phase = TxnPhase::Prepare;
         self.marker.ending = ending;
     }
@@ -288,7 +289,7 @@ impl Txn {
         self.phase = TxnPhase::Complete;
         self.partitions.clear();
         let offsets = std::mem::take(&mut self.offsets);
-        if self.marker.ending == Ending::Commit { offsets } else { TxnOffsets::new() }
+        if self.marker.ending == TxnOutcome::Commit { offsets } else { TxnOffsets::new() }
     }
 
     fn bump(&mut self, new_id: NewId) -> Result<(), TxnError> {
@@ -372,7 +373,7 @@ impl Txns {
                     self.by_id.remove(&id);
                     return Ok((producer, committed));
                 }
-                txn.bump(new_id).map(|()| txn.prepare(Ending::Abort))
+                txn.bump(new_id).map(|()| txn.prepare(TxnOutcome::Abort))
             }
             // Another node has already done it.
             TxnStep::Complete(_) | TxnStep::Expire(_) => Ok(()),

@@ -3,8 +3,10 @@
 //! A node can verify a cut even if it knows only the ledger's first replicas:
 //!
 //! ```text
-//! first replicas -> the vote that ended each epoch -> the replicas at the cut -> certificate -> state machine, end of chain and tree
-//!                                                  -> the replicas at an `Advance` -> all batches before the cut are deleted
+//! first replicas -> the vote that ended each epoch -> the replicas at the cut -> certificate -> state machine, end of
+//! chain and tree
+//!                                                  -> the replicas at an `Advance` -> all batches before the cut are
+//!                                                  deleted
 //! ```
 //!
 //! A dishonest node therefore cannot make another node skip a batch that is still in the log. Cuts are created by the
@@ -28,21 +30,21 @@ pub struct Cut {
     /// The state machine's state. Kept encoded, since most users do not need it.
     state_machine: Bytes,
     /// The votes and takeovers that ended epochs, in order, each under the certificate of its block.
-    pub(crate) epoch_ends: Vec<Proved>,
+    pub(crate) epoch_ends: Vec<ProvedLeaf>,
     /// The `Advance` that moved the log start to the cut or beyond. `None` if the whole topic is deleted.
-    pub(crate) advance: Option<Proved>,
+    pub(crate) advance: Option<ProvedLeaf>,
 }
 codec_struct!(Cut { certificate, header, tip, state_machine, epoch_ends, advance });
 
 /// A leaf, and the path from it to the root that a certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Proved {
+pub(crate) struct ProvedLeaf {
     pub index: u64,
     pub signed: SignedLeaf,
     pub path: Vec<Digest>,
     pub certificate: Certificate,
 }
-codec_struct!(Proved { index, signed, path, certificate });
+codec_struct!(ProvedLeaf { index, signed, path, certificate });
 
 /// A cut that has been verified.
 #[derive(Debug)]
@@ -76,8 +78,8 @@ impl Cut {
         head: Head,
         header: Header,
         certificate: Certificate,
-        epoch_ends: Vec<Proved>,
-        advance: Option<Proved>,
+        epoch_ends: Vec<ProvedLeaf>,
+        advance: Option<ProvedLeaf>,
     ) -> Self {
         Cut {
             certificate,
@@ -119,8 +121,8 @@ impl Cut {
         if ledger == LedgerId::SYSTEM {
             return Err(SnapshotError::OtherLedger);
         }
-        let terms = Proved::follow_epochs(&self.epoch_ends, ledger, &ordered_by)?;
-        let reaches = |advance: &Proved| {
+        let terms = ProvedLeaf::follow_epochs(&self.epoch_ends, ledger, &ordered_by)?;
+        let reaches = |advance: &ProvedLeaf| {
             advance.log_start() >= Some(self.tip.next_offset) && advance.holds(ledger, &ordered_by, &terms)
         };
         if !self.advance.as_ref().map_or(is_deleted, reaches) {
@@ -141,7 +143,7 @@ impl Cut {
     }
 
     /// The votes of the epochs that had ended by the cut. Later ones are only needed to verify the `Advance`.
-    pub(crate) fn ended(&self) -> impl Iterator<Item = &Proved> {
+    pub(crate) fn ended(&self) -> impl Iterator<Item = &ProvedLeaf> {
         self.epoch_ends.iter().take_while(|end| end.signed.leaf.height <= self.height())
     }
 }
@@ -153,7 +155,7 @@ impl VerifiedCut {
     }
 }
 
-impl Proved {
+impl ProvedLeaf {
     /// The new log start, if this leaf is an accepted `Advance`.
     pub fn log_start(&self) -> Option<Offset> {
         match (&self.signed.leaf.entry, self.signed.leaf.outcome) {
@@ -164,7 +166,7 @@ impl Proved {
 
     /// Verifies the leaves that ended each epoch, starting with the first epoch, and returns the ledger's epochs.
     pub(crate) fn follow_epochs(
-        ends: &[Proved],
+        ends: &[ProvedLeaf],
         ledger: LedgerId,
         ordered_by: &Cluster,
     ) -> Result<Terms, SnapshotError> {

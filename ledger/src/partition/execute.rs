@@ -9,13 +9,13 @@ use super::txns::{control_batch, gap};
 use super::{BatchEntry, Dropped, InTxn};
 use crate::keys::DeliveryKind;
 use crate::state_machine::{Call, Notice, RefuseReason, StateMachine, SystemEvent};
-use crate::versions::Recorded;
+use crate::versions::RecordedRewrite;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use waybill_types::envelope::EnvelopeHeader;
-use waybill_types::txn::{Ending, TxnId};
+use waybill_types::txn::{TxnId, TxnOutcome};
 use waybill_types::{
     Checkpoint, Codec, Digest, Header, Leaf, LedgerEntry, LedgerId, Membership, NodeId, Offset, Outcome, Rejection,
 };
@@ -89,7 +89,7 @@ pub(super) struct Executed {
     pub outcomes: Vec<Outcome>,
     pub entries: Vec<TimedEntry>,
     pub deliveries: Vec<Delivery>,
-    pub rewrites: Vec<Recorded>,
+    pub rewrites: Vec<RecordedRewrite>,
     /// The first offsets of the transactions that were aborted.
     pub aborted: Vec<Offset>,
     pub notices: Vec<Notice>,
@@ -179,7 +179,7 @@ impl<'a> Executing<'a> {
                 let send = match entry {
                     LedgerEntry::Send(send) => send,
                     LedgerEntry::Marker(marker) => {
-                        self.executed.aborted.extend((marker.ending == Ending::Abort).then_some(first_offset));
+                        self.executed.aborted.extend((marker.ending == TxnOutcome::Abort).then_some(first_offset));
                         control_batch(&marker, origin.origin, leaf.time_ms)
                     }
                     LedgerEntry::TakeOver(takeover) => gap(origin.origin, takeover.skipped, leaf.time_ms),
@@ -207,13 +207,13 @@ impl<'a> Executing<'a> {
                 return;
             }
             (LedgerEntry::Marker(marker), Outcome::Rejected(Rejection::TxnExpired))
-                if marker.ending == Ending::Commit =>
+                if marker.ending == TxnOutcome::Commit =>
             {
                 return self.executed.contradicted.extend(org().map(|org| marker.txn(&org)));
             }
             (LedgerEntry::Rewrite(rewrite), Outcome::Recorded) => {
                 let Some(org) = org() else { return };
-                self.executed.rewrites.push(Recorded { height, leaf_index, org, node: origin.origin, rewrite });
+                self.executed.rewrites.push(RecordedRewrite { height, leaf_index, org, node: origin.origin, rewrite });
                 return;
             }
             (LedgerEntry::DropFiles(drop), Outcome::Recorded) => {

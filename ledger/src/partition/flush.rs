@@ -11,7 +11,7 @@ use super::txns::Aborted;
 use crate::keys::{self, Key};
 use crate::state_machine::Notice;
 use crate::tiles::TileId;
-use crate::versions::Recorded;
+use crate::versions::RecordedRewrite;
 use bytes::Bytes;
 use std::sync::Arc;
 use waybill_storage::archive::Archive;
@@ -29,7 +29,7 @@ pub struct Flush {
     pub(super) blocks: Vec<Arc<BlockRow>>,
     pub(super) entries: Vec<TimedEntry>,
     pub(super) deliveries: Vec<Delivery>,
-    pub(super) rewrites: Vec<Arc<Recorded>>,
+    pub(super) rewrites: Vec<Arc<RecordedRewrite>>,
     pub(super) aborted: Vec<Aborted>,
     pub(super) notices: Vec<Notice>,
     pub(super) drops: Vec<Dropped>,

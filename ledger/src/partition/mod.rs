@@ -54,7 +54,7 @@ mod verify;
 pub use crate::batch_entry::{BatchEntry, InTxn, Withheld};
 pub use crate::evidence::SignedLeaf;
 pub use chain::{Tip, decode_body};
-pub(crate) use cut::Proved;
+pub(crate) use cut::ProvedLeaf;
 pub use cut::{Boundary, Cut, VerifiedCut};
 pub use error::{ApplyError, CertifiedError, OpenError, VerifyError};
 pub(crate) use excerpt::Excerpt;

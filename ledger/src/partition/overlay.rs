@@ -13,7 +13,7 @@ use crate::state_machine::{
     Custom, Demands, Erasures, Involved, Marks, Notice, PendingTxns, StateMachine, Submitters, Uploads,
 };
 use crate::tiles::MemoryTiles;
-use crate::versions::Recorded;
+use crate::versions::RecordedRewrite;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use waybill_types::entry::Config;
@@ -53,7 +53,7 @@ pub(super) struct Overlay {
     /// The newest batch entries, ascending and without gaps, up to `next_offset`.
     pub entries: VecDeque<TimedEntry>,
     pub deliveries: VecDeque<Delivery>,
-    pub rewrites: VecDeque<Arc<Recorded>>,
+    pub rewrites: VecDeque<Arc<RecordedRewrite>>,
     pub aborted: VecDeque<Aborted>,
     pub notices: VecDeque<Notice>,
     pub drops: VecDeque<Dropped>,

@@ -6,7 +6,7 @@
 use super::BatchEntry;
 use super::deliveries;
 use super::overlay::Overlay;
-use super::rewritten::Saved;
+use super::rewritten::SavedBytesCache;
 use super::rows::{BlockRow, TimedEntry, row_entries, tile_hashes};
 use super::runs::{RecentRuns, Run};
 use crate::epochs::{Term, Terms};
@@ -53,7 +53,7 @@ pub(super) struct Shared {
     pub overlay: RwLock<Overlay>,
     /// Every rewrite is in a leaf below this index. 0 if there are no rewrites.
     pub rewritten: AtomicU64,
-    pub saved: Mutex<Saved>,
+    pub saved: Mutex<SavedBytesCache>,
     pub runs: RecentRuns,
     pub own_erasures: RwLock<Option<OwnErasures>>,
 }

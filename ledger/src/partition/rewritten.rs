@@ -15,7 +15,7 @@ use waybill_types::{Codec, Offset, OrgId};
 
 /// Caches [`Reader::saved_bytes`] until the log start moves or another batch is rewritten.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Saved {
+pub(super) struct SavedBytesCache {
     log_start: Offset,
     rewritten: u64,
     bytes: u64,
@@ -97,7 +97,7 @@ impl Reader {
             bytes += u64::from(sent.send.size_bytes.saturating_sub(now.send.size_bytes));
             true
         })?;
-        *self.shared.saved.lock() = Saved { log_start, rewritten, bytes };
+        *self.shared.saved.lock() = SavedBytesCache { log_start, rewritten, bytes };
         Ok(bytes)
     }
 

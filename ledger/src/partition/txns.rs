@@ -13,7 +13,7 @@ use std::sync::Arc;
 use waybill_storage::archive::Archive;
 use waybill_storage::table::TableError;
 use waybill_types::entry::{Producer, SendEntry};
-use waybill_types::txn::{Ending, Marker};
+use waybill_types::txn::{Marker, TxnOutcome};
 use waybill_types::{Codec, Commitment, Digest, Height, LedgerId, NodeId, Offset, OrgId};
 
 /// A transaction that a block has aborted. Its entries lie within `first_offset..end`.
@@ -64,10 +64,10 @@ impl Reader {
         if firsts.is_empty() {
             return Ok(entries);
         }
-        let mut endings: BTreeMap<Offset, Option<Ending>> = {
+        let mut endings: BTreeMap<Offset, Option<TxnOutcome>> = {
             let overlay = self.shared.overlay.read();
             let open = overlay.pending_txns.open().map(|(_, first_offset)| (first_offset, None));
-            let aborted = overlay.aborted.iter().map(|aborted| (aborted.first_offset, Some(Ending::Abort)));
+            let aborted = overlay.aborted.iter().map(|aborted| (aborted.first_offset, Some(TxnOutcome::Abort)));
             open.chain(aborted).filter(|(first_offset, _)| firsts.contains(first_offset)).collect()
         };
         for entry in &mut entries {
@@ -76,7 +76,7 @@ impl Reader {
                 Some(ending) => *ending,
                 None => {
                     let row = self.shared.archive.get(Key::Aborted(self.ledger(), first_offset).encode())?;
-                    Some(row.map_or(Ending::Commit, |_| Ending::Abort))
+                    Some(row.map_or(TxnOutcome::Commit, |_| TxnOutcome::Abort))
                 }
             };
             endings.insert(first_offset, ending);

@@ -226,7 +226,8 @@ impl Tip {
         }
         let body = decode_body(&block.body).map_err(|_| VerifyError::Undecodable(height))?;
         let rules = Rules::of_body(&body);
-        let mut recorded = Recorded { outcomes: block.outcomes.iter(), leaves: Vec::new(), skipped: Vec::new() };
+        let mut recorded =
+            RecordedOutcomes { outcomes: block.outcomes.iter(), leaves: Vec::new(), skipped: Vec::new() };
         let derived = self.advance(digest, body, &mut recorded)?;
         if recorded.outcomes.next().is_some() {
             return Err(VerifyError::WrongOutcomes(height));
@@ -242,13 +243,13 @@ impl Tip {
 }
 
 /// An `Execution` that takes the outcomes from the block instead of running the state machine.
-struct Recorded<'a> {
+struct RecordedOutcomes<'a> {
     outcomes: slice::Iter<'a, Outcome>,
     leaves: Vec<Leaf>,
     skipped: Vec<u32>,
 }
 
-impl Execution for Recorded<'_> {
+impl Execution for RecordedOutcomes<'_> {
     type Error = VerifyError;
 
     fn outcome(&mut self, place: &Place, entry: &LedgerEntry) -> Result<Outcome, VerifyError> {

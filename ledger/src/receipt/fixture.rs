@@ -24,7 +24,7 @@ use waybill_types::merkle::{self, Frontier};
 use waybill_types::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::request::{PullRequest, Request};
-use waybill_types::txn::{Ending, Marker, TxnId};
+use waybill_types::txn::{Marker, TxnId, TxnOutcome};
 use waybill_types::vote::{Kind, preimage};
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Commitment, Digest, Envelope, Epoch, Equivocation, Header,
@@ -557,7 +557,7 @@ pub(crate) fn send_in_txn(node: u32, id: i64, number: u64, base_sequence: i32) -
     })
 }
 
-pub(crate) fn marker(producer_id: i64, number: u64, ending: Ending) -> LedgerEntry {
+pub(crate) fn marker(producer_id: i64, number: u64, ending: TxnOutcome) -> LedgerEntry {
     LedgerEntry::Marker(Marker { producer_id, producer_epoch: 0, number, ending })
 }
 

@@ -20,7 +20,7 @@ use super::partner_holds::PartnerHolds;
 use super::rights::config_digest;
 use super::sharded::Sharded;
 use super::topic::Topic;
-use super::topic_table::{Living, Topics};
+use super::topic_table::{LiveTopic, Topics};
 use super::topics::check_topic_name;
 use super::{Call, Settings, conditions};
 use crate::epochs::wanted_rules;
@@ -692,7 +692,7 @@ impl SystemState {
 
     /// Only the partitions may differ, and existing ones must stay, because their ledgers have started.
     fn check_add(&self, org: &OrgId, add: &AddPartitions, now_ms: u64) -> Result<(), Rejection> {
-        let Living { topic, bytes, .. } = self.topics.by_id.get(&add.topic.id).ok_or(Rejection::UnknownTopic)?;
+        let LiveTopic { topic, bytes, .. } = self.topics.by_id.get(&add.topic.id).ok_or(Rejection::UnknownTopic)?;
         if topic.owner != *org {
             return Err(Rejection::NotAuthorised);
         }

@@ -12,7 +12,7 @@ use waybill_types::{Codec, Digest, OrgId, TopicId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Topics {
-    pub by_id: Sharded<TopicId, Living>,
+    pub by_id: Sharded<TopicId, LiveTopic>,
     /// Derived: owners and ids by [`collision_key`], ascending. A thousand suppliers may each have a topic of one name.
     by_name: Sharded<String, Arc<Vec<(OrgId, TopicId)>>>,
     /// The ids of deleted topics, with their owners.
@@ -26,11 +26,11 @@ pub(super) struct Topics {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Owned {
     totals: Totals,
-    topics: Arc<BTreeMap<(Head, TopicId), Flags>>,
+    topics: Arc<BTreeMap<(NamePrefixBytes, TopicId), Flags>>,
 }
 
 /// The first bytes of a topic's name, padded with zeros. Unlike whole names, thousands of these can be copied quickly.
-type Head = [u8; 40];
+type NamePrefixBytes = [u8; 40];
 
 /// Rare properties of a topic. They are in the index, so that a search for them need not load each topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,13 +41,13 @@ pub(super) struct Flags {
     pub has_first_partners: bool,
 }
 
-fn head_of(name: &str, filler: u8) -> Head {
+fn head_of(name: &str, filler: u8) -> NamePrefixBytes {
     std::array::from_fn(|place| name.as_bytes().get(place).copied().unwrap_or(filler))
 }
 
 /// A topic that is not deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Living {
+pub(super) struct LiveTopic {
     pub topic: Arc<Topic>,
     /// The digest of its encoding. Cached, because a topic can be large and every state root needs it.
     pub digest: Digest,
@@ -123,12 +123,12 @@ impl Topics {
 
     pub fn add(&mut self, topic: Arc<Topic>) {
         let encoded = topic.to_bytes();
-        self.insert(Living { topic, digest: Hasher::digest(b"waybill-topic-v1", &encoded), bytes: encoded.len() });
+        self.insert(LiveTopic { topic, digest: Hasher::digest(b"waybill-topic-v1", &encoded), bytes: encoded.len() });
     }
 
     /// Adds a topic whose digest and size are already known, for example from another table.
-    pub fn insert(&mut self, living: Living) {
-        let Living { topic, bytes, .. } = &living;
+    pub fn insert(&mut self, living: LiveTopic) {
+        let LiveTopic { topic, bytes, .. } = &living;
         self.note_acceptance(topic.id, !topic.unaccepted.is_empty());
         let Owned { totals, topics } = self.owned_mut(&topic.owner);
         let has_first_partners = !topic.created_with.readers.is_empty() || !topic.created_with.writers.is_empty();
@@ -149,7 +149,7 @@ impl Topics {
     pub fn replace(&mut self, topic: Arc<Topic>) {
         if let Some(living) = self.by_id.get(&topic.id).cloned() {
             self.note_acceptance(topic.id, !topic.unaccepted.is_empty());
-            self.by_id.insert(topic.id, Living { topic, ..living });
+            self.by_id.insert(topic.id, LiveTopic { topic, ..living });
         }
     }
 
@@ -160,7 +160,7 @@ impl Topics {
     }
 
     pub fn remove(&mut self, id: TopicId) -> Option<Arc<Topic>> {
-        let Living { topic, bytes, .. } = self.by_id.remove(&id)?;
+        let LiveTopic { topic, bytes, .. } = self.by_id.remove(&id)?;
         self.note_acceptance(id, false);
         let Owned { totals, topics } = self.owned_mut(&topic.owner);
         Arc::make_mut(topics).remove(&(head_of(&topic.name, 0), id));

@@ -19,14 +19,14 @@ const OUTDATED_MAX: usize = if cfg!(test) { 4 } else { 1024 };
 
 /// A witness's durable memory.
 #[derive(Debug)]
-pub struct Memory {
+pub struct SignedCheckpoints {
     path: PathBuf,
     signed: BTreeMap<LedgerId, Countersigned>,
     /// How many entries the file has. `None` if nothing can be appended, because it is missing or its end may be torn.
     entries: Option<usize>,
 }
 
-impl Memory {
+impl SignedCheckpoints {
     /// Reads the file, if there is one. A torn last frame is ignored, because its signatures never left the node. Any
     /// other damage is an error.
     pub fn open(path: PathBuf) -> io::Result<Self> {
@@ -51,7 +51,7 @@ impl Memory {
             signed.extend(entries.into_iter().map(|entry| (entry.certificate.checkpoint.ledger, entry)));
             is_first = false;
         }
-        Ok(Memory { path, signed, entries: None })
+        Ok(SignedCheckpoints { path, signed, entries: None })
     }
 
     /// The highest checkpoint of a ledger that was signed.
@@ -111,10 +111,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("countersigned");
         let heights = || {
-            let memory = Memory::open(path.clone())?;
+            let memory = SignedCheckpoints::open(path.clone())?;
             io::Result::Ok([0, 1, 2].map(|at| memory.last(ledger(at)).map(|last| last.certificate.checkpoint.height)))
         };
-        let mut memory = Memory::open(path.clone()).unwrap();
+        let mut memory = SignedCheckpoints::open(path.clone()).unwrap();
         memory.remember([entry(0, 7), entry(2, 1)].concat(), |_| false).unwrap();
         for height in 1..=50 {
             memory.remember(entry(1, height), |other| other == ledger(2)).unwrap();
@@ -128,7 +128,7 @@ mod tests {
             std::fs::write(&path, [&whole[..], torn].concat()).unwrap();
             assert_eq!(heights().unwrap(), [Some(7), Some(50), None]);
         }
-        Memory::open(path.clone()).unwrap().remember(entry(1, 52), |_| false).unwrap();
+        SignedCheckpoints::open(path.clone()).unwrap().remember(entry(1, 52), |_| false).unwrap();
         assert_eq!(heights().unwrap(), [Some(7), Some(52), None]);
 
         let mut damaged = whole;

@@ -7,7 +7,7 @@
 
 mod memory;
 
-pub use memory::Memory;
+pub use memory::SignedCheckpoints;
 
 use crate::keyring::Keyring;
 use std::fmt;

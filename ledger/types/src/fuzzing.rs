@@ -22,7 +22,7 @@ use crate::merkle;
 use crate::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes, Role};
 use crate::request::{CompactRequest, Request};
 use crate::sealing::SealingKey;
-use crate::txn::{Ending, Marker, TxnId};
+use crate::txn::{Marker, TxnId, TxnOutcome};
 use crate::vote::Kind;
 use crate::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Commitment, Digest, Envelope, Equivocation, Header,
@@ -367,7 +367,7 @@ pub fn sample_entries() -> Vec<LedgerEntry> {
             producer: send.producer.map(|producer| Producer { txn_number: Some(3), ..producer }),
             ..send.clone()
         }),
-        LedgerEntry::Marker(Marker { producer_id: 1, producer_epoch: 0, number: 3, ending: Ending::Commit }),
+        LedgerEntry::Marker(Marker { producer_id: 1, producer_epoch: 0, number: 3, ending: TxnOutcome::Commit }),
         LedgerEntry::Expired(TxnId { org: org("acme"), producer_id: 1, number: 3 }),
         LedgerEntry::Send(send),
         LedgerEntry::Retrieve(Retrieve {

@@ -28,13 +28,13 @@ impl TxnId {
 
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum TxnOutcome {
     /// Consumers with `read_committed` never get its batches.
     Abort,
     /// Consumers with `read_committed` get its batches from now on.
     Commit,
 }
-codec_enum!(Ending { 0 => Abort, 1 => Commit });
+codec_enum!(TxnOutcome { 0 => Abort, 1 => Commit });
 
 /// The origin's organisation ends one of its transactions on this partition. It takes one offset, as Kafka's control
 /// batch does.
@@ -47,7 +47,7 @@ pub struct Marker {
     /// See [`TxnId::number`].
     pub number: u64,
     /// Commit or abort.
-    pub ending: Ending,
+    pub ending: TxnOutcome,
 }
 codec_struct!(Marker { producer_id, producer_epoch, number, ending });
 

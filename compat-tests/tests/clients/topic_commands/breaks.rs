@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use waybill_compat_tests::companies::Machine;
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::librdkafka::{commit, committed, create_topic, read_all, texts};
 use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::process::peak_resident_bytes;
@@ -51,12 +51,12 @@ fn numbered(numbers: std::ops::Range<usize>) -> String {
     numbers.map(|number| format!("{number:0100}\n")).collect()
 }
 
-fn start_producer(harness: &Harness, user: &User, topic: &str) -> Running {
+fn start_producer(harness: &Harness, user: &User, topic: &str) -> BackgroundProcess {
     let mut command = user.command(&format!("topic produce {topic}"));
     harness.start_redirected("produce.log", &mut command, |command| _ = command.stdin(Stdio::piped()))
 }
 
-fn feed(producer: &mut Running, text: &str) {
+fn feed(producer: &mut BackgroundProcess, text: &str) {
     producer.stdin().as_mut().expect("piped").write_all(text.as_bytes()).expect("the producer reads");
 }
 

@@ -17,7 +17,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use waybill_compat_tests::binary;
 use waybill_compat_tests::command::{self, Finished};
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::wait::LIMIT;
 
 const MIB: usize = 1 << 20;
@@ -92,7 +92,7 @@ impl User {
         listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    fn start(&self, line: &str) -> Running {
+    fn start(&self, line: &str) -> BackgroundProcess {
         Harness::new().start_redirected("file.log", &mut self.command(line), |file| _ = file.stdin(Stdio::piped()))
     }
 }

@@ -7,7 +7,7 @@ use std::{env, fs, thread};
 
 use serde_json::json;
 use waybill_compat_tests::command::Finished;
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, command, conda};
 
@@ -34,7 +34,7 @@ pub fn installed() -> PathBuf {
 /// dropped.
 pub struct Cluster {
     folder: Harness,
-    running: Running,
+    running: BackgroundProcess,
     /// The value of PATH.
     programs: String,
 }
@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     /// Starts one program, such as a server, as [`run`](Self::run) would.
-    pub fn begin(&self, log: &str, program: &str) -> Running {
+    pub fn begin(&self, log: &str, program: &str) -> BackgroundProcess {
         self.folder.start(log, &mut self.shell(&format!("exec {program}")))
     }
 

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::http;
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::schemas::Apicurio;
@@ -35,7 +35,7 @@ pub fn keeps_its_schemas_in_a_topic(_: &Tools, network: &Network) {
 }
 
 struct Registry {
-    service: Running,
+    service: BackgroundProcess,
     address: String,
 }
 

@@ -13,7 +13,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::Producer;
 use serde_json::{Value, json};
 use waybill_compat_tests::companies::{Machine, at_home};
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::librdkafka::{
     self, Read, Record, config, create_topic, keyed, produce, produce_texts, read_all, topic_setting, topics,
     try_read_all,
@@ -40,7 +40,7 @@ struct Site<'a> {
     kafka: String,
     /// The listener with TLS and a login.
     gateway: String,
-    _broker: Running,
+    _broker: BackgroundProcess,
 }
 
 pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network) {
@@ -207,7 +207,7 @@ impl<'a> Site<'a> {
         command::run(&mut script, b"", 2 * LIMIT).expect_success(line).text()
     }
 
-    fn mirror(&self, name: &str) -> Running {
+    fn mirror(&self, name: &str) -> BackgroundProcess {
         let mut java = self.tools.connect().java();
         self.environment(&mut java);
         service::spawn(java, &[MIRROR_MAKER, &format!("{EXAMPLES}/{name}.properties")], &self.machine.path(""), name)
@@ -299,7 +299,7 @@ fn expect_progress(kafka: &str) {
 }
 
 /// Stops a MirrorMaker at a moment when it has written records to this broker, and has not asked to commit them.
-fn hold_in_transaction(mirror: &Running, broker: &str) {
+fn hold_in_transaction(mirror: &BackgroundProcess, broker: &str) {
     let clients: [BaseConsumer; 2] = ["read_committed", "read_uncommitted"]
         .map(|level| config(broker, &[("isolation.level", level)]).create().expect("a client"));
     let is_open = || {

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, read_all, texts};
 use waybill_compat_tests::network::Network;
@@ -99,7 +99,7 @@ pub fn is_scaled_killed_and_restarted(tools: &Tools, network: &Network) {
 }
 
 pub struct Worker {
-    service: Running,
+    service: BackgroundProcess,
 }
 
 impl Worker {

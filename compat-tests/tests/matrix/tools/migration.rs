@@ -8,7 +8,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use serde_json::Value;
 use tempfile::TempDir;
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::librdkafka::{config, create_topic, owned, texts};
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -144,7 +144,7 @@ impl Member for Librdkafka {
 
 /// `kafka-verifiable-consumer`, which prints its events as JSON.
 struct Java {
-    service: Running,
+    service: BackgroundProcess,
     _files: TempDir,
     events_seen: usize,
     partitions: BTreeSet<i64>,

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::librdkafka::{
     alter_topic, commit, committed, create_topic, produce, read_all, texts, topic_setting,
 };
@@ -106,7 +106,7 @@ pub fn follows_kafka_through_two_networks(tools: &Tools, network: &Network) {
     }
     let mut mirror = service::start(&tools.connect(), MIRROR_MAKER, files.path(), "mirror", &settings);
     let copies = [(near, "kafka.mirrored"), (far, "near.kafka.mirrored")];
-    let has_retention = |mirror: &mut Running, broker, topic: &str, expected: &str| {
+    let has_retention = |mirror: &mut BackgroundProcess, broker, topic: &str, expected: &str| {
         mirror.wait_for(&format!("{topic} has retention.ms={expected}"), |_| {
             topic_setting(broker, topic, "retention.ms").filter(|value| value == expected)
         });

@@ -9,14 +9,14 @@ use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rustix::process::Signal;
 use waybill_compat_tests::command;
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::librdkafka::config;
 use waybill_compat_tests::wait::LIMIT;
 
 use super::{Tools, free_port};
 
 /// Starts the program of this class with a file of settings. Its files lie in the folder and begin with the name.
-pub fn start(tools: &Tools, class: &str, folder: &Path, name: &str, settings: &str) -> Running {
+pub fn start(tools: &Tools, class: &str, folder: &Path, name: &str, settings: &str) -> BackgroundProcess {
     let file = folder.join(format!("{name}.properties"));
     fs::write(&file, settings).expect("a file of settings");
     let mut command = tools.java();
@@ -26,20 +26,20 @@ pub fn start(tools: &Tools, class: &str, folder: &Path, name: &str, settings: &s
 }
 
 /// The same with any JVM; the arguments begin with the class.
-pub fn spawn(mut java: Command, arguments: &[&str], folder: &Path, name: &str) -> Running {
+pub fn spawn(mut java: Command, arguments: &[&str], folder: &Path, name: &str) -> BackgroundProcess {
     // A killed JVM leaves the native libraries that it has unpacked.
     java.arg(format!("-Djava.io.tmpdir={}", folder.display())).args(arguments).env_remove("LD_LIBRARY_PATH");
     Harness::new().start(&format!("{name}.log"), &mut java)
 }
 
 /// Sends SIGTERM, and waits for the end. A JVM then does not exit with 0.
-pub fn stop(mut java: Running) {
+pub fn stop(mut java: BackgroundProcess) {
     java.signal(Signal::TERM);
     java.wait_for_end();
 }
 
 /// A single broker of Apache Kafka, and its listener.
-pub fn start_kafka(tools: &Tools, folder: &Path) -> (Running, String) {
+pub fn start_kafka(tools: &Tools, folder: &Path) -> (BackgroundProcess, String) {
     let [listener, controller] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
     let settings = format!(
         "process.roles=broker,controller\n\

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde::Deserialize;
 use waybill_compat_tests::client::Client;
 use waybill_compat_tests::command;
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::librdkafka::{create_topic, produce_texts, read_all};
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::LIMIT;
@@ -122,7 +122,7 @@ pub fn java_keeps_its_acknowledgements_through_a_kill(tools: &Tools, _: &Network
 
 /// `java-tools/ShareWorker.java`, which says what it can be asked.
 struct Worker {
-    running: Running,
+    running: BackgroundProcess,
     asked: usize,
 }
 

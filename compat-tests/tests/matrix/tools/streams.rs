@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rdkafka::producer::Producer;
-use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::harness::BackgroundProcess;
 use waybill_compat_tests::librdkafka::{self, create_topic, produce, read_all, reader, texts};
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations};
@@ -60,7 +60,7 @@ pub fn counts_exactly_through_kills_and_lost_state(tools: &Tools, _: &Network) {
     let partner = reader(&globex, "counts", &[0, 1]);
     let mut sent = 0;
     let mut counts_seen = 0;
-    let mut counts_on = |streams: &mut Running, when: &str| {
+    let mut counts_on = |streams: &mut BackgroundProcess, when: &str| {
         let before = sent;
         streams.wait_for(&format!("Streams counts new lines {when}"), |_| {
             while let Some(polled) = partner.poll(Duration::from_millis(10)) {

@@ -9,7 +9,7 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use serde_json::Value;
-use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::harness::{BackgroundProcess, Harness};
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::suite::Expectations;
 
@@ -129,7 +129,7 @@ impl<'suite> Runner<'suite> {
     }
 
     /// In a process group of its own: a test may start others.
-    fn start(&self, number: &str, setup: &Setup, log: &Path, report: &Path) -> Running {
+    fn start(&self, number: &str, setup: &Setup, log: &Path, report: &Path) -> BackgroundProcess {
         let Setup { broker, properties, environment, .. } = setup;
         let configuration = self.logs.join(format!("{number}.conf"));
         let text = format!("metadata.broker.list={broker}\ntest.timeout.multiplier={TIMEOUT_MULTIPLIER}\n{properties}");
@@ -183,7 +183,7 @@ impl<'suite> Runner<'suite> {
 }
 
 /// Waits for the end; what is left of the process group then is killed.
-fn ended(mut runner: Running) -> Option<ExitStatus> {
+fn ended(mut runner: BackgroundProcess) -> Option<ExitStatus> {
     let status = runner.status_within(LIMIT);
     runner.kill_group();
     status

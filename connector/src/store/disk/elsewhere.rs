@@ -30,7 +30,7 @@ pub(in crate::store) trait Elsewhere: Debug + Send + Sync {
 
 /// The state of the other medium when the disk store opens.
 #[derive(Clone, Debug)]
-pub(in crate::store) struct Found {
+pub(in crate::store) struct RemoteSegments {
     pub elsewhere: Arc<dyn Elsewhere>,
     /// The medium's segments, by number, with the lengths of their objects, or the reason why they cannot be listed
     /// now.

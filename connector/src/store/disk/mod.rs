@@ -30,7 +30,7 @@ use super::{
 };
 use crate::model::Writes;
 use bytes::{BufMut, Bytes, BytesMut};
-use elsewhere::Found;
+use elsewhere::RemoteSegments;
 use index::Key;
 pub(super) use index::Place;
 use parking_lot::Mutex;
@@ -143,7 +143,7 @@ impl DiskStore {
         dir: &Path,
         resources: &Resources,
         options: &DiskOptions,
-        found: Option<Found>,
+        found: Option<RemoteSegments>,
     ) -> Result<Self, OpenError> {
         let (medium, lost_payloads) = open::open(name, dir, resources, options, found)?;
         let queue_bytes_limit = options.queue_bytes_limit.clamp(1, u32::MAX as usize);

@@ -1,6 +1,6 @@
 //! This module opens a disk store, and reconciles its index with the journal and with the segments on the other medium.
 
-use super::elsewhere::{Elsewhere, Found};
+use super::elsewhere::{Elsewhere, RemoteSegments};
 use super::index::{Index, Key, Mark, Place};
 use super::reclaim::{LABELS, Medium, REMOVALS, removals_in, report_lost};
 use super::{DiskOptions, OpenError};
@@ -29,7 +29,7 @@ pub(super) fn open(
     dir: &Path,
     resources: &Resources,
     options: &DiskOptions,
-    found: Option<Found>,
+    found: Option<RemoteSegments>,
 ) -> Result<(Medium, u64), OpenError> {
     let index = open_index(&dir.join("index"), resources, options.index_bytes_limit)?;
     let elsewhere = found.as_ref().map(|found| found.elsewhere.clone());

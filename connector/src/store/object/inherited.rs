@@ -11,7 +11,7 @@ use waybill_storage::files;
 use waybill_storage::table::Resources;
 use waybill_tasks::spawn_blocking;
 
-use super::moving::Moving;
+use super::moving::SegmentMover;
 use crate::store::disk::{DiskOptions, DiskStore, Medium, OpenError};
 use crate::store::{Store, StoreError, closed, unavailable};
 
@@ -27,7 +27,7 @@ pub(crate) fn set_aside(dir: &Path) -> io::Result<()> {
 
 /// Copies the missing payloads of a part that was set aside, and deletes it.
 pub(super) async fn import(
-    moving: &Moving,
+    moving: &SegmentMover,
     dir: &Path,
     resources: &Resources,
     options: &DiskOptions,
@@ -48,7 +48,7 @@ pub(super) async fn import(
     copied.and_then(|()| files::remove_dir(&aside).map_err(unavailable)).map_err(failed)
 }
 
-async fn copy_missing(old: &DiskStore, moving: &Moving) -> Result<(), StoreError> {
+async fn copy_missing(old: &DiskStore, moving: &SegmentMover) -> Result<(), StoreError> {
     old.on_medium(Medium::seal).await?;
     let (first, newest) = old.medium().journal.segment_numbers().into_inner();
     for segment in first..newest {

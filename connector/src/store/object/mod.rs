@@ -44,7 +44,7 @@ mod requests;
 
 pub use address::{BucketAddress, BucketClient};
 
-use super::disk::elsewhere::Found;
+use super::disk::elsewhere::RemoteSegments;
 use super::disk::{DiskOptions, DiskStore, Located, Medium, OpenError, Place, TRAILER_BYTES, split};
 use super::{
     Census, Kept, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed, unavailable,
@@ -55,7 +55,7 @@ use bytes::Bytes;
 use format::framed;
 use futures_util::StreamExt;
 use futures_util::stream;
-use moving::Moving;
+use moving::SegmentMover;
 use recent::Recent;
 use std::ops::Range;
 use std::path::Path;
@@ -118,7 +118,7 @@ impl ObjectOptions {
 /// Stores payloads in objects, and the newest ones on disk.
 #[derive(Debug)]
 pub struct ObjectStore {
-    moving: Arc<Moving>,
+    moving: Arc<SegmentMover>,
     local_bytes_limit: u64,
     /// The writes that are waiting for their copy in the bucket.
     writes: Writes,
@@ -149,7 +149,7 @@ impl ObjectStore {
             tracing::warn!(store = name, %error, "the bucket is unavailable: opening the store from the local disk, if possible");
         }
         let objects = contents.as_ref().map(|contents| contents.segments.clone()).map_err(StoreError::clone);
-        let found = Found { elsewhere: bucket.clone(), objects };
+        let found = RemoteSegments { elsewhere: bucket.clone(), objects };
         let disk_options = DiskOptions { segment_bytes: disk.segment_bytes.min(SEGMENT_BYTES), ..disk.clone() };
         let name_here = name.to_owned();
         let dir_here = dir.to_owned();
@@ -169,7 +169,7 @@ impl ObjectStore {
         }
         let late_copies_until =
             Instant::now() + if recent.is_some() { options.late_write_limit } else { Duration::ZERO };
-        let moving = Arc::new(Moving::new(name, store, bucket, recent));
+        let moving = Arc::new(SegmentMover::new(name, store, bucket, recent));
         let local_bytes_limit = options.local_bytes_limit;
         let writes = Writes::default();
         let store = ObjectStore { moving, local_bytes_limit, writes, late_copies_until, tasks };
@@ -177,13 +177,13 @@ impl ObjectStore {
             store.moving.compare(Some(contents)).await.map_err(unusable)?;
         }
         inherited::import(&store.moving, dir, resources, disk).await?;
-        store.tasks.restarting("segment-mover", store.moving.clone(), Moving::drive);
+        store.tasks.restarting("segment-mover", store.moving.clone(), SegmentMover::drive);
         Ok(store)
     }
 
     /// See [`Store::destroy`]. Also deletes the copies of writes that have failed, which no index knows.
     async fn destroy_all(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
-        let Moving { disk, bucket, recent, .. } = &*self.moving;
+        let SegmentMover { disk, bucket, recent, .. } = &*self.moving;
         self.moving.compare(None).await?;
         if recent.is_some() {
             sleep_until(self.late_copies_until).await;

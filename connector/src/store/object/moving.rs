@@ -34,7 +34,7 @@ const LOOK_AT_COPIES_EVERY: Duration = Duration::from_millis(100);
 
 /// State shared by the store and the task that moves segments.
 #[derive(Debug)]
-pub(super) struct Moving {
+pub(super) struct SegmentMover {
     pub name: String,
     pub disk: DiskStore,
     pub bucket: Arc<Bucket>,
@@ -52,10 +52,10 @@ pub(super) struct Moving {
     newest: AtomicU64,
 }
 
-impl Moving {
+impl SegmentMover {
     pub fn new(name: &str, disk: DiskStore, bucket: Arc<Bucket>, recent: Option<Arc<Recent>>) -> Self {
         let only_here_bytes = gauge!("waybill_connector_waiting_bytes", "store" => name.to_owned());
-        let moving = Moving {
+        let moving = SegmentMover {
             name: name.to_owned(),
             disk,
             bucket,

@@ -44,14 +44,14 @@ pub(super) struct Recent {
     first_segment: u64,
     /// Counts the calls to `copy_again`, to give their objects distinct names.
     again: AtomicU64,
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<QueuedBucketCopy>,
     room: Arc<Semaphore>,
     room_bytes: usize,
     written: Arc<Mutex<Vec<Arc<Copy>>>>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedBucketCopy {
     record: Record,
     kept: oneshot::Sender<Result<Arc<Copy>, StoreError>>,
     _room: OwnedSemaphorePermit,
@@ -130,7 +130,7 @@ impl Recent {
         let bytes = record.size_bytes().clamp(1, self.room_bytes) as u32;
         let room = self.room.clone().acquire_many_owned(bytes).await.map_err(|_| closed())?;
         let (kept, is_kept) = oneshot::channel();
-        self.queue.send(Waiting { record, kept, _room: room }).await.map_err(|_| closed())?;
+        self.queue.send(QueuedBucketCopy { record, kept, _room: room }).await.map_err(|_| closed())?;
         is_kept.await.map_err(|_| closed())?
     }
 
@@ -179,7 +179,7 @@ async fn write(bucket: &Bucket, name: String, parts: Vec<Bytes>, segment: u64) -
 async fn drive(
     bucket: Arc<Bucket>,
     prefix: String,
-    mut waiting: mpsc::Receiver<Waiting>,
+    mut waiting: mpsc::Receiver<QueuedBucketCopy>,
     written: Arc<Mutex<Vec<Arc<Copy>>>>,
 ) {
     let mut number = 0_u64;
@@ -187,7 +187,7 @@ async fn drive(
         let queued = once(first).chain(from_fn(|| waiting.try_recv().ok()));
         let group = gather(queued, |waiting| waiting.record.size_bytes(), COPY_BYTES);
         number += 1;
-        let parts = group.iter().flat_map(|Waiting { record, .. }| {
+        let parts = group.iter().flat_map(|QueuedBucketCopy { record, .. }| {
             let trailer = trailer(&record.salt, &record.commitment);
             frame(record.labelled(), record.parts.iter().cloned().chain([trailer]).collect())
         });

@@ -64,7 +64,7 @@ const PAGE_RETRY: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct PostgresStore {
     shared: Arc<Shared>,
-    queue: mpsc::UnboundedSender<Waiting>,
+    queue: mpsc::UnboundedSender<QueuedRow>,
     room: Arc<Semaphore>,
     writes: Writes,
     committer: Tasks,
@@ -92,7 +92,7 @@ struct Shared {
 
 /// A payload to be committed. The semaphore bounds how many there are.
 #[derive(Debug)]
-struct Waiting {
+struct QueuedRow {
     record: Record,
     kept: oneshot::Sender<Result<(), StoreError>>,
     _room: OwnedSemaphorePermit,
@@ -145,7 +145,7 @@ impl PostgresStore {
         let room = (size_bytes + 256).min(QUEUE_BYTES) as u32;
         let room = self.room.clone().acquire_many_owned(room).await.map_err(|_| closed())?;
         let (kept, is_kept) = oneshot::channel();
-        let waiting = Waiting { record, kept, _room: room, _write: self.writes.begin() };
+        let waiting = QueuedRow { record, kept, _room: room, _write: self.writes.begin() };
         self.queue.send(waiting).map_err(|_| closed())?;
         is_kept.await.map_err(|_| closed())?
     }
@@ -158,7 +158,7 @@ impl Drop for PostgresStore {
 }
 
 /// Commits queued payloads, group by group, until `tasks` stop and the queue is empty.
-async fn commit_all(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<Waiting>, tasks: Tasks) {
+async fn commit_all(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<QueuedRow>, tasks: Tasks) {
     loop {
         let first = tokio::select! {
             biased;
@@ -262,7 +262,7 @@ impl Shared {
         Ok(*token.insert(new))
     }
 
-    async fn commit(&self, group: &[Waiting]) -> Result<(), StoreError> {
+    async fn commit(&self, group: &[QueuedRow]) -> Result<(), StoreError> {
         // Deduplicate, because one statement must not update a row twice.
         let records: HashMap<_, _> = group.iter().map(|waiting| (waiting.record.commitment, &waiting.record)).collect();
         let commitments: Vec<&[u8]> = records.values().map(|record| &record.commitment.0.0[..]).collect();

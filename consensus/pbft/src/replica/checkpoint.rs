@@ -3,7 +3,7 @@
 
 use super::Replica;
 use crate::io::{Event, Output, Signatures};
-use crate::journal::Then;
+use crate::journal::DeferredAction;
 use crate::log::Position;
 use crate::message::CheckpointVote;
 use crate::record::{Record, StableMark};
@@ -130,7 +130,7 @@ impl<S: Signatures> Replica<S> {
         self.checkpoints.signed = self.checkpoints.signed.max(vote.checkpoint.height);
         self.checkpoints.own.insert(vote.checkpoint.height, vote.clone());
         let record = Record::Checkpoint(vote.clone());
-        let then = Then::Checkpoint(vote);
+        let then = DeferredAction::Checkpoint(vote);
         if self.config.membership.size() > 1 {
             return self.journal.persist(&record, then, out);
         }

@@ -22,7 +22,7 @@ pub use recover::StartError;
 
 use crate::config::Config;
 use crate::io::{Event, Input, Output, Reason, Signatures, To};
-use crate::journal::{Journal, Then};
+use crate::journal::{DeferredAction, Journal};
 use crate::log::{Content, Log, Position};
 use crate::message::{Commit, Message};
 use crate::submissions::Submissions;
@@ -204,30 +204,30 @@ impl<S: Signatures> Replica<S> {
     }
 
     /// Performs an action that was waiting for the disk.
-    pub(crate) fn perform(&mut self, then: Then, out: &mut Vec<Output>) {
+    pub(crate) fn perform(&mut self, then: DeferredAction, out: &mut Vec<Output>) {
         match then {
-            Then::Voted { view, sequence, digest, message, prepare } => {
+            DeferredAction::Voted { view, sequence, digest, message, prepare } => {
                 if let Some(message) = message {
                     self.send_bytes(To::All, message, out);
                 }
                 self.on_voted(view, sequence, digest, prepare, out);
             }
-            Then::Stored { sequence, digest } => self.on_stored(sequence, digest, out),
-            Then::Prepared { view, sequence, digest } => {
+            DeferredAction::Stored { sequence, digest } => self.on_stored(sequence, digest, out),
+            DeferredAction::Prepared { view, sequence, digest } => {
                 self.send(To::All, &Message::Commit(Commit { view, sequence, digest }), out);
                 self.count_commit(self.config.me, view, sequence, digest, out);
             }
-            Then::ViewChange(view_change) => {
+            DeferredAction::ViewChange(view_change) => {
                 self.send(To::All, &Message::ViewChange(view_change.clone()), out);
                 self.count_view_change(view_change, out);
             }
-            Then::NewView { view, message } => {
+            DeferredAction::NewView { view, message } => {
                 if let Some(opening) = self.opening.as_mut().filter(|opening| opening.message.view == view) {
                     opening.shown = true;
                 }
                 self.send_bytes(To::All, message, out);
             }
-            Then::Checkpoint(vote) => {
+            DeferredAction::Checkpoint(vote) => {
                 self.send(To::All, &Message::Checkpoint(vote.clone()), out);
                 self.count_checkpoint(self.config.me, vote, out);
             }

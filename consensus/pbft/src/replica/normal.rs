@@ -2,7 +2,7 @@
 
 use super::Replica;
 use crate::io::{Event, Evidence, Output, Signatures, To};
-use crate::journal::Then;
+use crate::journal::DeferredAction;
 use crate::log::{Accepted, Content, Durability, Offer, PrepareVote};
 use crate::message::{Commit, Message, PrePrepare, Prepare, Prepared, Reminder};
 use crate::record::{self, Record};
@@ -90,7 +90,7 @@ impl<S: Signatures> Replica<S> {
         let message = Message::PrePrepare(PrePrepare { view, sequence, digest, signature, body });
         let message = message.to_wire(self.config.membership.epoch);
         self.accept(sequence, content, signature);
-        let then = Then::Voted { view, sequence, digest, message: Some(message), prepare: None };
+        let then = DeferredAction::Voted { view, sequence, digest, message: Some(message), prepare: None };
         self.record_accepted(sequence, digest, signature, then, out);
         self.advance_tip();
     }
@@ -190,7 +190,7 @@ impl<S: Signatures> Replica<S> {
         let message = Message::Prepare(Prepare { view, sequence, digest, proposal, signature });
         let message = message.to_wire(self.config.membership.epoch);
         self.accept(sequence, content, proposal);
-        let then = Then::Voted { view, sequence, digest, message: Some(message), prepare: Some(signature) };
+        let then = DeferredAction::Voted { view, sequence, digest, message: Some(message), prepare: Some(signature) };
         self.record_accepted(sequence, digest, proposal, then, out);
     }
 
@@ -210,7 +210,7 @@ impl<S: Signatures> Replica<S> {
         sequence: Sequence,
         digest: Digest,
         proposal: Signature,
-        then: Then,
+        then: DeferredAction,
         out: &mut Vec<Output>,
     ) {
         let view = self.view;
@@ -227,7 +227,7 @@ impl<S: Signatures> Replica<S> {
         } else {
             self.journal.when_durable(then);
         }
-        self.journal.when_durable(Then::Stored { sequence, digest });
+        self.journal.when_durable(DeferredAction::Stored { sequence, digest });
     }
 
     /// Counts our vote on a proposal, now that it may be sent.
@@ -329,7 +329,7 @@ impl<S: Signatures> Replica<S> {
         }
         let prepared = Prepared { view, sequence, digest, proposal: accepted.proposal, prepares };
         slot.prepared = Some(prepared.clone());
-        let then = Then::Prepared { view, sequence, digest };
+        let then = DeferredAction::Prepared { view, sequence, digest };
         self.journal.persist(&Record::Prepared(prepared), then, out);
     }
 
@@ -411,7 +411,7 @@ impl<S: Signatures> Replica<S> {
         let record = Record::Learned(record::Learned { view, sequence, body });
         let id = self.journal.record(&record, true, out);
         slot.set_durability(&digest, Durability::Queued(id));
-        self.journal.when_durable(Then::Stored { sequence, digest });
+        self.journal.when_durable(DeferredAction::Stored { sequence, digest });
     }
 
     /// Advances the tip over accepted and decided bodies, up to the first gap.

@@ -10,7 +10,7 @@
 
 use super::Replica;
 use crate::io::{Event, Evidence, Output, Reason, Signatures};
-use crate::journal::Then;
+use crate::journal::DeferredAction;
 use crate::log::{Accepted, Durability};
 use crate::message::{Message, NewView, NewViewContent, Prepare, Proposal, ViewChange, ViewChangeContent};
 use crate::new_view::{Claim, choose, prove, verify_opening};
@@ -116,7 +116,7 @@ impl<S: Signatures> Replica<S> {
         let signature = self.keys.sign(Kind::ViewChange, view, 0, &ViewChange::digest(&content));
         let view_change = ViewChange { replica: self.config.me, view, content, signature };
         let record = Record::ViewChange(view_change.clone());
-        self.journal.persist(&record, Then::ViewChange(view_change), out);
+        self.journal.persist(&record, DeferredAction::ViewChange(view_change), out);
         out.push(Output::Event(Event::ViewChangeStarted { view, reason: self.wish_reason }));
     }
 
@@ -290,7 +290,7 @@ impl<S: Signatures> Replica<S> {
         let wire = Message::NewView(message.clone()).to_wire(self.config.membership.epoch);
         self.journal.record(&Record::NewView(message.clone()), true, out);
         if primary == self.config.me {
-            self.journal.when_durable(Then::NewView { view, message: wire });
+            self.journal.when_durable(DeferredAction::NewView { view, message: wire });
         }
         let min = stable.as_ref().map_or(self.config.base, |certificate| certificate.checkpoint.height);
         self.opening = Some(Opening { message, shown: primary != self.config.me, min, proposals });
@@ -348,7 +348,7 @@ impl<S: Signatures> Replica<S> {
         let prepare = backs.then(|| self.keys.sign(Kind::Prepare, view, sequence, &digest));
         let message = prepare.map(|signature| Prepare { view, sequence, digest, proposal, signature });
         let message = message.map(|prepare| Message::Prepare(prepare).to_wire(self.config.membership.epoch));
-        let then = Then::Voted { view, sequence, digest, message, prepare };
+        let then = DeferredAction::Voted { view, sequence, digest, message, prepare };
         if durability == Durability::Loose {
             self.record_accepted(sequence, digest, proposal, then, out);
         } else {

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare};
 use crate::io::{Event, Input, PersistId, Restored};
-use crate::journal::{Journal, Then};
+use crate::journal::{DeferredAction, Journal};
 use crate::message::{Commit, Message};
 use crate::record::{Learned, Record};
 use crate::simulator::keys::Keys;
@@ -71,7 +71,7 @@ fn reports_of_the_disk_that_come_out_of_order_undo_nothing() {
     let mut journal = Journal::new(1);
     let mut out = Vec::new();
     let record = Record::Learned(Learned { view: 0, sequence: 1, body: Bytes::new() });
-    let then = || Then::Stored { sequence: 1, digest: Digest::ZERO };
+    let then = || DeferredAction::Stored { sequence: 1, digest: Digest::ZERO };
     journal.persist(&record, then(), &mut out);
     journal.record(&record, true, &mut out);
     assert!(journal.pop().is_none(), "nothing is durable yet");

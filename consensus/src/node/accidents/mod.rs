@@ -5,7 +5,7 @@
 //! | `history` | finds out whether the node is its newest and only instance |
 //! | `time` | decides whether the clock is good enough for what cannot be undone |
 //! | `waits` | knows which work is stalled |
-//! | `ending` | stops the node, and says why |
+//! | `stop_signal` | stops the node, and says why |
 //! | `repair` | scrubs the archive, and fetches lost blocks |
 //! | `stranded` | gets partners' ledgers from other nodes when their replicas give us no blocks |
 //! | `copies` | copies certified ledgers for a backup, and into the archive of a successor |

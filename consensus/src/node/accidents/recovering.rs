@@ -93,22 +93,22 @@ impl Node {
 
     /// Stops all signing at once and for good. The caller must have verified the proof.
     pub fn supersede(&self, reason: Superseded) -> Superseded {
-        self.0.ending.supersede(reason)
+        self.0.stop_signal.supersede(reason)
     }
 
     /// Why the node has stopped for good, if it has.
     pub fn superseded(&self) -> Option<Superseded> {
-        self.0.ending.superseded()
+        self.0.stop_signal.superseded()
     }
 
     /// Asks the node's process to start it again.
     pub fn restart(&self, reason: &str) {
-        self.0.ending.restart(reason);
+        self.0.stop_signal.restart(reason);
     }
 
     /// Waits until the process must shut the node down.
     pub async fn must_stop(&self) -> Stop {
-        self.0.ending.wait().await
+        self.0.stop_signal.wait().await
     }
 
     /// The ledgers whose takeover this node cannot follow without leaving blocks behind.

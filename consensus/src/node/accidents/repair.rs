@@ -10,7 +10,7 @@ use waybill_storage::parity::Condition;
 use waybill_storage::table::TableError;
 use waybill_tasks::blocking;
 
-use super::stop_signal::Ending;
+use super::stop_signal::StopSignal;
 use crate::node::ledgers::replicas::Replicas;
 use waybill_links::Peers;
 
@@ -29,7 +29,7 @@ pub(crate) struct Repairer {
     pub replicas: Arc<Replicas>,
     pub peers: Peers,
     pub findings: Findings,
-    pub ending: Ending,
+    pub stop_signal: StopSignal,
 }
 
 impl Repairer {
@@ -48,7 +48,7 @@ impl Repairer {
                 // Restart only once. On a disk that keeps failing, each restart would leave another copy of the
                 // archive.
                 if is_beyond_repair && !self.was_salvaged {
-                    self.ending.restart("the archive is damaged, and is rebuilt at the start");
+                    self.stop_signal.restart("the archive is damaged, and is rebuilt at the start");
                 }
                 repaired
             } else if due <= Instant::now() {

@@ -67,16 +67,16 @@ impl Superseded {
 }
 
 #[derive(Clone)]
-pub(crate) struct Ending {
+pub(crate) struct StopSignal {
     dir: PathBuf,
     /// The replicas and all other tasks that sign.
     work: Tasks,
     stop: watch::Sender<Option<Stop>>,
 }
 
-impl Ending {
+impl StopSignal {
     pub fn new(dir: &Path, work: Tasks) -> Self {
-        Ending { dir: dir.to_owned(), work, stop: watch::Sender::new(None) }
+        StopSignal { dir: dir.to_owned(), work, stop: watch::Sender::new(None) }
     }
 
     pub fn supersede(&self, reason: Superseded) -> Superseded {

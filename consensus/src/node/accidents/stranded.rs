@@ -27,14 +27,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
-pub(crate) struct Stranded {
+pub(crate) struct StrandedLedgerFetcher {
     pub network: Arc<Network>,
     pub replicas: Arc<Replicas>,
     pub peers: Peers,
     pub placer: Arc<Placer>,
 }
 
-impl Stranded {
+impl StrandedLedgerFetcher {
     pub fn register(&self, services: &Services) {
         let this = self.clone();
         services.register_blocking(Service::Stranded, move |_, _| {

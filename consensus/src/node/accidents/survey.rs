@@ -11,7 +11,7 @@ use waybill_transport::Port;
 use waybill_types::{ClusterId, Codec, Header, Height, NodeId};
 
 use super::history::Exchange;
-use crate::node::ledgers::oversight::wire::{Enquiry, Standing};
+use crate::node::ledgers::oversight::wire::{Enquiry, TakeoverStatus};
 use crate::node::{Node, NodeError, Statement};
 use crate::replica::ReplicaHandle;
 use crate::replica::catch_up::comparing;
@@ -59,7 +59,7 @@ impl Survey {
             let reader = &replica.reader;
             let enquiry = Enquiry { ledger: replica.ledger, epoch: reader.membership().epoch, reached: None };
             let answer = peers.call(peer, Service::Standing, enquiry.to_bytes(), ANSWER_TIMEOUT).await.ok()?;
-            let height = Standing::from_bytes(&answer).ok()?.height;
+            let height = TakeoverStatus::from_bytes(&answer).ok()?.height;
             let last = comparing::header_at(peers, peer, replica.ledger, height).await.ok()??;
             let both_have = height.min(reader.executed_height());
             let shared = comparing::last_shared(peers, peer, reader, both_have).await.ok()?;

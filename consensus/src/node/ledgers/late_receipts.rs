@@ -188,19 +188,19 @@ pub(crate) fn shown_through(global: &GlobalLedger, reader: &Reader, org: &OrgId)
 }
 
 pub(crate) fn register(services: &Services, network: &Arc<Network>, replicas: &Arc<Replicas>, peers: &Peers) {
-    let taker = Taker { network: network.clone(), replicas: replicas.clone(), peers: peers.clone() };
+    let taker = LateReceiptServer { network: network.clone(), replicas: replicas.clone(), peers: peers.clone() };
     services.register(Service::LateReceipt, move |from, request| taker.clone().answer(from, request));
 }
 
 /// Accepts late receipts at a replica, or forwards them at a node of the core.
 #[derive(Clone)]
-struct Taker {
+struct LateReceiptServer {
     network: Arc<Network>,
     replicas: Arc<Replicas>,
     peers: Peers,
 }
 
-impl Taker {
+impl LateReceiptServer {
     async fn answer(self, from: Peer, request: Bytes) -> Option<Bytes> {
         let (ledger, envelope) = <(LedgerId, Envelope)>::from_bytes(&request).ok()?;
         let roster = self.network.roster();

@@ -71,12 +71,12 @@ pub(crate) struct Placer {
     /// budget, since we may have sent batches on the ledger.
     kept: Mutex<HashMap<LedgerId, bool>>,
     /// The last pass over the topics, if it started every replica that it should have.
-    last_look: Mutex<Option<Look>>,
+    last_look: Mutex<Option<PlacementInputs>>,
 }
 
 /// The inputs of one pass over the topics. If they differ at the next pass, that pass must visit all topics, and not
 /// only the changed ones.
-struct Look {
+struct PlacementInputs {
     following: Arc<Following>,
     budgets: Arc<Partners>,
     overstaying: BTreeSet<LedgerId>,
@@ -278,7 +278,7 @@ impl Placer {
     }
 
     /// Begins a new pass over the topics. Returns its inputs, and the changes that it must cover.
-    fn next_look(&self, system: &SystemState, changed: Changed) -> (Look, Changed) {
+    fn next_look(&self, system: &SystemState, changed: Changed) -> (PlacementInputs, Changed) {
         let mut last = self.last_look.lock().take().filter(|_| changed != Changed::Anything);
         let changed = if last.is_some() { changed } else { Changed::Anything };
         let mut foreign = last.as_mut().map(|last| std::mem::take(&mut last.foreign)).unwrap_or_default();
@@ -294,13 +294,16 @@ impl Placer {
             (&last.following.excess, &last.budgets.dropped, &last.overstaying)
                 == (&following.excess, &budgets.dropped, &overstaying)
         });
-        (Look { following, budgets, overstaying, foreign }, if is_alike { changed } else { Changed::Anything })
+        (
+            PlacementInputs { following, budgets, overstaying, foreign },
+            if is_alike { changed } else { Changed::Anything },
+        )
     }
 
     fn start_topics(self: &Arc<Self>, system: &Arc<SystemState>, changed: Changed) -> Result<(), NodeError> {
         let placed = placed_here(&self.network);
         let (look, changed) = self.next_look(system, changed);
-        let Look { following, overstaying, .. } = &look;
+        let PlacementInputs { following, overstaying, .. } = &look;
         let me = self.network.me();
         let mut due = Vec::new();
         for topic in changed.topics(system) {
@@ -331,7 +334,7 @@ impl Placer {
 
     /// Starts replicas in this order, and returns whether all have started. No start is under way afterwards.
     fn start_all(self: &Arc<Self>, system: &Arc<SystemState>, due: Vec<Placed>) -> Result<bool, NodeError> {
-        let mut beginning = Beginning::new(self.tasks.clone());
+        let mut beginning = AwaitingFirstBlock::new(self.tasks.clone());
         let mut due = due.into_iter();
         let mut are_all_started = true;
         let start = |placed| {
@@ -521,12 +524,12 @@ fn placed_here(network: &Network) -> impl Fn(LedgerId, &Membership, &BTreeSet<No
 }
 
 /// The replicas that have been started and have no block yet, the oldest first.
-struct Beginning {
+struct AwaitingFirstBlock {
     replicas: VecDeque<(Instant, watch::Receiver<Progress>)>,
     tasks: Tasks,
 }
 
-impl Beginning {
+impl AwaitingFirstBlock {
     fn new(tasks: Tasks) -> Self {
         Self { replicas: VecDeque::new(), tasks }
     }
@@ -558,9 +561,9 @@ mod tests {
     use super::*;
 
     /// A full queue, the senders of its replicas' progress, and the node's tasks.
-    fn full() -> (Beginning, Vec<watch::Sender<Progress>>, Tasks) {
+    fn full() -> (AwaitingFirstBlock, Vec<watch::Sender<Progress>>, Tasks) {
         let tasks = Tasks::default();
-        let mut beginning = Beginning::new(tasks.clone());
+        let mut beginning = AwaitingFirstBlock::new(tasks.clone());
         let progress = || watch::Sender::new(Progress::default());
         let replicas: Vec<_> = std::iter::repeat_with(progress).take(BEGINNING_MAX).collect();
         for replica in &replicas {

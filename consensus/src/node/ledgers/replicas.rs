@@ -11,12 +11,12 @@ use waybill_tasks::{Tasks, preemption_point};
 use waybill_types::{ClusterId, LedgerId, NodeId};
 
 pub(crate) struct Replicas {
-    by_ledger: DashMap<LedgerId, Running>,
+    by_ledger: DashMap<LedgerId, RunningReplica>,
     by_cluster: DashMap<ClusterId, ReplicaHandle>,
     events: EventSender,
 }
 
-struct Running {
+struct RunningReplica {
     handle: ReplicaHandle,
     tasks: Tasks,
     /// Whether it has caught up with the others at some point since this node started.
@@ -56,7 +56,8 @@ impl Replicas {
     pub(crate) fn add(&self, handle: ReplicaHandle, tasks: Tasks) {
         let ledger = handle.ledger;
         self.by_cluster.insert(handle.cluster, handle.clone());
-        let earlier = self.by_ledger.insert(ledger, Running { handle, tasks, has_been_level: AtomicBool::new(false) });
+        let earlier =
+            self.by_ledger.insert(ledger, RunningReplica { handle, tasks, has_been_level: AtomicBool::new(false) });
         debug_assert!(earlier.is_none(), "two tasks own the state of {ledger}");
         self.events.replica_changed(ledger);
     }
@@ -91,7 +92,7 @@ impl Replicas {
 
     /// Whether no replica has halted, and each has caught up at least once since it started.
     pub(crate) fn are_ready(&self) -> bool {
-        let is_ready = |running: &Running| {
+        let is_ready = |running: &RunningReplica| {
             let progress = *running.handle.progress.borrow();
             // Only the first catch-up counts, since a learner is always slightly behind.
             let has_been_level =

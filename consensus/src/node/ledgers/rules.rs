@@ -119,22 +119,22 @@ pub(crate) struct Upgrades {
     /// The nodes for which newer rules do not wait.
     left_out: Mutex<BTreeSet<NodeId>>,
     clock: Clock,
-    waiting: Waiting,
+    grace_period: MembersGracePeriod,
 }
 
 /// The time since which all of the core has supported certain rules. It is kept in a file, because restarts would
 /// otherwise make the wait endless.
-struct Waiting {
+struct MembersGracePeriod {
     path: PathBuf,
     since_ms: Mutex<Option<(Rules, u64)>>,
 }
 
-impl Waiting {
+impl MembersGracePeriod {
     fn load(dir: &Path) -> Self {
         let path = dir.join("newer-rules");
         let noted = waybill_storage::files::read_if_present(&path).or_log("the wait for members begins anew");
         let since_ms = noted.flatten().and_then(|bytes| Codec::from_bytes(&bytes.into()).ok());
-        Waiting { path, since_ms: Mutex::new(since_ms) }
+        MembersGracePeriod { path, since_ms: Mutex::new(since_ms) }
     }
 
     /// When the wait for members expires, if the core supports newer rules than those in force.
@@ -156,7 +156,7 @@ impl Waiting {
 
 impl Upgrades {
     pub(crate) fn new(network: Arc<Network>, replicas: Arc<Replicas>, clock: Clock, dir: &Path) -> Self {
-        Upgrades { network, replicas, left_out: Mutex::default(), clock, waiting: Waiting::load(dir) }
+        Upgrades { network, replicas, left_out: Mutex::default(), clock, grace_period: MembersGracePeriod::load(dir) }
     }
 
     /// The error message if this build is too old for the network.
@@ -188,7 +188,7 @@ impl Upgrades {
             members_awaited_until_ms: None,
         };
         if !self.network.is_member() {
-            status.members_awaited_until_ms = self.waiting.until_ms(&status, self.clock.now_ms());
+            status.members_awaited_until_ms = self.grace_period.until_ms(&status, self.clock.now_ms());
         }
         status
     }
@@ -282,7 +282,7 @@ mod tests {
         let wanted = |known, day: u64| {
             let mut status = status(known);
             let now_ms = day * DAY_MS;
-            status.members_awaited_until_ms = Waiting::load(dir.path()).until_ms(&status, now_ms);
+            status.members_awaited_until_ms = MembersGracePeriod::load(dir.path()).until_ms(&status, now_ms);
             (status.known_to_all(now_ms) == Rules::NEWEST, status.members_awaited_until_ms.map(|it| it / DAY_MS))
         };
         let old = Some(Rules::SECOND);

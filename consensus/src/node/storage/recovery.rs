@@ -264,7 +264,7 @@ pub(crate) fn open_journal(
 
 /// Writes notes for full segments, and removes unneeded ones.
 #[derive(Clone)]
-pub(crate) struct Shortener {
+pub(crate) struct JournalTrimmer {
     pub(crate) notes: Notes,
     pub(crate) segment_bytes: u64,
     pub(crate) storage: Storage,
@@ -273,7 +273,7 @@ pub(crate) struct Shortener {
     pub(crate) groups: Groups,
 }
 
-impl Shortener {
+impl JournalTrimmer {
     /// Runs until `tasks` stop. A note that is being written at that moment is finished first.
     pub(crate) async fn drive(self, tasks: Tasks) {
         let mut noted = 0;

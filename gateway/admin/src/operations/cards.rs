@@ -3,7 +3,7 @@
 //! `GET /v1/cards` lists their cards, and `POST` publishes our own.
 
 use crate::dispatch::{AdminCommand, Applying, Authorised, Call, Question, Request};
-use crate::profile::Stated;
+use crate::profile::CardDetails;
 use crate::reply::Refused;
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
@@ -29,12 +29,12 @@ pub struct ListCards;
 impl Request for ListCards {}
 
 impl Question for ListCards {
-    type Answer = Vec<Identified>;
+    type Answer = Vec<OrganisationIdentity>;
 }
 
 /// An organisation of the network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Identified {
+pub struct OrganisationIdentity {
     /// The organisation's name in the network.
     pub organisation: String,
     /// The fingerprint of the organisation's current root, in hexadecimal.
@@ -43,7 +43,7 @@ pub struct Identified {
     /// nodes that this root certified.
     pub earlier_fingerprints: Vec<String>,
     /// The organisation's newest card, if it has published one.
-    pub card: Option<Stated>,
+    pub card: Option<CardDetails>,
 }
 
 /// Publishes a card that our root has signed.
@@ -111,15 +111,15 @@ async fn publish(ledgers: &Ledgers, signed: SignedCard) -> Result<String, Publis
     Ok(done)
 }
 
-pub(super) async fn tell(call: Call) -> Result<Vec<Identified>, Refused> {
+pub(super) async fn tell(call: Call) -> Result<Vec<OrganisationIdentity>, Refused> {
     let system = call.ledgers().system();
     let keyring = call.ledgers().consensus.global().view(LedgerId::SYSTEM).keyring();
     let fingerprint = |root: &PublicKey| root.fingerprint().0.to_string();
-    let identified = |OrganisationNodes { org, .. }: &OrganisationNodes| Identified {
+    let identified = |OrganisationNodes { org, .. }: &OrganisationNodes| OrganisationIdentity {
         organisation: org.id.to_string(),
         root_fingerprint: fingerprint(&org.root_key),
         earlier_fingerprints: keyring.earlier_roots(&org.id).iter().map(fingerprint).collect(),
-        card: system.card(&org.id).map(|signed| Stated::from(&signed.card)),
+        card: system.card(&org.id).map(|signed| CardDetails::from(&signed.card)),
     };
     Ok(system.roster().parts().map(identified).collect())
 }

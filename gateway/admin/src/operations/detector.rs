@@ -6,7 +6,7 @@ use crate::dispatch::Call;
 use crate::reply::{JSON, Refused, Reply, typed};
 use serde_json::{Value, json};
 use waybill_broker::broker::Broker;
-use waybill_detector::Standing;
+use waybill_detector::SeriesStatus;
 use waybill_tasks::spawn_blocking;
 
 /// Shows what the detector follows, and what it finds usual in this hour.
@@ -23,7 +23,7 @@ pub(super) async fn tell(call: Call) -> Reply {
 
 fn describe(broker: &Broker) -> Value {
     let leader = broker.ledgers.consensus.organisation_status().current().leader;
-    let describe = |Standing { series, tally, usual, history_hours }: Standing| {
+    let describe = |SeriesStatus { series, tally, usual, history_hours }: SeriesStatus| {
         json!({
             "subject": series.subject.to_string(),
             "topic": series.topic.map(|topic| broker.naming.name_of(topic)),
@@ -34,6 +34,6 @@ fn describe(broker: &Broker) -> Value {
             "history_hours": history_hours,
         })
     };
-    let series = broker.detection.standings().map(|all| all.into_iter().map(describe).collect::<Vec<_>>());
+    let series = broker.detection.statuses().map(|all| all.into_iter().map(describe).collect::<Vec<_>>());
     json!({ "node": leader, "series": series })
 }

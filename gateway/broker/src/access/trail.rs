@@ -1,7 +1,7 @@
 //! This module writes the gate's logins, denials, accesses and changes to the [audit log](crate::audit).
 
 use super::{Gate, Session};
-use crate::audit::{Begun, Change, Door, Entry, Event, Level, Noted, Outcome, Who};
+use crate::audit::{Change, ChangeInProgress, Door, Entry, Event, Level, Noted, Outcome, Who};
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -86,8 +86,8 @@ impl Gate {
 impl Session {
     /// Begins the audit record of a change or an export that has been authorised.
     /// `session.begin(change).end(work.await)` writes a line even if the work is cancelled.
-    pub fn begin(&self, change: Change) -> Begun {
-        Begun::new(self.gate.audit.clone(), self.who(), change)
+    pub fn begin(&self, change: Change) -> ChangeInProgress {
+        ChangeInProgress::new(self.gate.audit.clone(), self.who(), change)
     }
 
     /// Returns a copy of this session whose denials say in the audit log that `change` was attempted.

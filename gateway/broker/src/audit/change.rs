@@ -55,7 +55,7 @@ impl Change {
 
 /// A change that is under way. If this is dropped, the line says that the outcome is unknown.
 #[must_use = "`end` tells the log what became of the change"]
-pub struct Begun {
+pub struct ChangeInProgress {
     audit: Arc<Audit>,
     who: Who,
     change: Change,
@@ -63,9 +63,9 @@ pub struct Begun {
     reason: String,
 }
 
-impl Begun {
+impl ChangeInProgress {
     pub(crate) fn new(audit: Arc<Audit>, who: Who, change: Change) -> Self {
-        Begun { audit, who, change, outcome: Outcome::Unknown, reason: String::new() }
+        ChangeInProgress { audit, who, change, outcome: Outcome::Unknown, reason: String::new() }
     }
 
     /// Adds a detail that was not known before.
@@ -91,7 +91,7 @@ impl Begun {
     }
 }
 
-impl Drop for Begun {
+impl Drop for ChangeInProgress {
     fn drop(&mut self) {
         let Change { event, resource, action, name, details } = &self.change;
         let details = Some(details);

@@ -23,7 +23,7 @@ mod line;
 #[cfg(test)]
 mod tests;
 
-pub use change::{Begun, Change, Explain};
+pub use change::{Change, ChangeInProgress, Explain};
 pub use line::Door;
 pub(crate) use line::{Entry, Event, Outcome, Who};
 

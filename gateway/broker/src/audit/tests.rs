@@ -35,8 +35,8 @@ impl Log {
         self.audit.fold(&Entry { name, ..Entry::new(&who(user), Event::Denied) }, None);
     }
 
-    fn begin(&self, change: Change) -> Begun {
-        Begun::new(self.audit.clone(), who("alice"), change)
+    fn begin(&self, change: Change) -> ChangeInProgress {
+        ChangeInProgress::new(self.audit.clone(), who("alice"), change)
     }
 }
 

@@ -6,7 +6,7 @@
 //! A read gets bytes before they are stored, and even if storing them fails. So a file that has passed is signed for
 //! only once the ledger has our receipts for all its pieces, which a connector gives only for durable copies.
 
-use super::log::{AT_ONCE, Log};
+use super::log::{AT_ONCE, FileTopicState};
 use super::{Backlog, File, FileError, FileTopic};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -79,7 +79,7 @@ pub(super) fn pass(file: &File) {
 }
 
 /// Notes that a client has read part of a file, which on a lazy topic queues the file for a check.
-pub(super) fn touch(log: &Log, manifest: &BatchEntry) {
+pub(super) fn touch(log: &FileTopicState, manifest: &BatchEntry) {
     if manifest.sender != *log.org() && holds::pulls_lazily(&log.ledgers().consensus, log.ledger) {
         log.checks.touched.lock().insert(manifest.base_offset, Instant::now());
         log.checks.unchecked.add(&manifest.sender, manifest.base_offset);
@@ -87,7 +87,7 @@ pub(super) fn touch(log: &Log, manifest: &BatchEntry) {
 }
 
 /// Tells the ledger and the operators that we refuse a partner's file.
-pub(super) fn refuse(log: &Log, manifest: &BatchEntry, reason: &str) {
+pub(super) fn refuse(log: &FileTopicState, manifest: &BatchEntry, reason: &str) {
     if manifest.sender != *log.org() {
         let finding = Finding::failed(Check::BadFile, Subject::Partner(manifest.sender.clone())).on(log.ledger);
         log.ledgers().consensus.findings().raise(finding.with("offset", manifest.base_offset).with("reason", reason));
@@ -97,7 +97,7 @@ pub(super) fn refuse(log: &Log, manifest: &BatchEntry, reason: &str) {
 
 /// Whether the organisation's signature for a file is on the ledger. It also returns `false` if the ledger cannot be
 /// read.
-pub(super) fn is_signed(log: &Log, manifest: Offset) -> bool {
+pub(super) fn is_signed(log: &FileTopicState, manifest: Offset) -> bool {
     let signed = log.ledgers().consensus.global().stated(log.ledger, Level::Checked, log.org(), manifest);
     signed.or_log("a file is checked again").flatten().is_some()
 }

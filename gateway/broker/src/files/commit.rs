@@ -1,7 +1,7 @@
 //! This module completes a file by publishing its manifest. Files that are submitted at one node appear in the order of
 //! their submission.
 
-use super::writer::Ordering;
+use super::writer::PendingPieceOffset;
 use super::{Condition, File, FileError, FileTopic, TIMEOUT, Writer};
 use tokio::time::Instant;
 use waybill_ledger::manifest::Manifest;
@@ -24,7 +24,7 @@ pub struct Prepared {
 /// A file whose manifest is on its way to the ledger.
 pub struct Submitted {
     prepared: Prepared,
-    ordering: Ordering,
+    ordering: PendingPieceOffset,
 }
 
 impl Prepared {

@@ -11,7 +11,7 @@
 //! So a stranger that declines a topic which is offered to everybody does not hold up any delivery.
 
 use super::FileError;
-use super::log::Log;
+use super::log::FileTopicState;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_ledger::evidence::Level;
 use waybill_ledger::state_machine::Unaccepted;
@@ -39,7 +39,7 @@ pub enum Delivery {
 
 /// The [`recipients`] of a file, and the former readers that have signed for it.
 pub(super) fn deliveries(
-    log: &Log,
+    log: &FileTopicState,
     partition: &Partition,
     manifest: Offset,
     sender: &OrgId,
@@ -61,7 +61,7 @@ pub(super) fn deliveries(
 
 /// Returns the readers for which a sender's files are meant now. Each comes with the state that a file has while that
 /// reader has not signed for it.
-pub(super) fn recipients(log: &Log, partition: &Partition, sender: &OrgId) -> BTreeMap<OrgId, Delivery> {
+pub(super) fn recipients(log: &FileTopicState, partition: &Partition, sender: &OrgId) -> BTreeMap<OrgId, Delivery> {
     let system = log.ledgers().system();
     // Take the topic and the readers' responses from one snapshot. Otherwise a reader that has just accepted would
     // appear in neither.

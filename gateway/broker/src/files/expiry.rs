@@ -1,6 +1,6 @@
 //! This module raises an alert for each file that this node has sent and that expires before every reader has it.
 
-use super::log::{AT_ONCE, Log};
+use super::log::{AT_ONCE, FileTopicState};
 use super::{Delivery, FileError, delivery};
 use waybill_connector::Connector;
 use waybill_connector::store::StoreError;
@@ -13,7 +13,7 @@ use waybill_types::files::DropReason;
 
 /// Reports the undelivered files that the log start offset has passed since the last call. The cursor is durable,
 /// because the owner also expires files while their sender is down.
-pub(super) async fn report(log: &Log, connector: &Connector, naming: &Naming) -> Result<(), FileError> {
+pub(super) async fn report(log: &FileTopicState, connector: &Connector, naming: &Naming) -> Result<(), FileError> {
     let unavailable = |error: StoreError| FileError::Unavailable(error.to_string());
     let partition = log.partition()?;
     let reader = &partition.replica.reader;
@@ -44,7 +44,7 @@ pub(super) async fn report(log: &Log, connector: &Connector, naming: &Naming) ->
 
 /// Says which readers lack a file, or returns `None` if there is nothing to report. A lazy topic's readers are not
 /// missed, because they pull only what they want.
-fn lack(log: &Log, partition: &Partition, manifest: &BatchEntry) -> Result<Option<String>, FileError> {
+fn lack(log: &FileTopicState, partition: &Partition, manifest: &BatchEntry) -> Result<Option<String>, FileError> {
     let deliveries = delivery::deliveries(log, partition, manifest.base_offset, &manifest.sender)?;
     if deliveries.is_empty() {
         let is_from_source = manifest.send.piece.as_ref().is_some_and(|piece| piece.kind.is_in_place());

@@ -2,7 +2,7 @@
 
 use super::delivery::{Delivery, deliveries};
 use super::layout::{Layout, Note, Run};
-use super::log::Log;
+use super::log::FileTopicState;
 use super::{FileError, FileTopic, TIMEOUT, checking};
 use crate::exchange::deliver;
 use bytes::Bytes;
@@ -246,7 +246,7 @@ impl Reading {
 }
 
 /// The bytes of some chunks of a layout.
-pub(super) async fn chunks(log: &Log, chunks: &[(Offset, u64)]) -> Result<Vec<Bytes>, FileError> {
+pub(super) async fn chunks(log: &FileTopicState, chunks: &[(Offset, u64)]) -> Result<Vec<Bytes>, FileError> {
     let entries = entries(log, chunks)?;
     let sized = entries.iter().zip(log.records(&entries, TIMEOUT).await?).map(|(entry, record)| {
         let has_size = |bytes: &Bytes| entry.chunk().is_some_and(|chunk| chunk.size_bytes as usize == bytes.len());
@@ -255,7 +255,7 @@ pub(super) async fn chunks(log: &Log, chunks: &[(Offset, u64)]) -> Result<Vec<By
     sized.collect()
 }
 
-fn entries(log: &Log, chunks: &[(Offset, u64)]) -> Result<Vec<Arc<BatchEntry>>, FileError> {
+fn entries(log: &FileTopicState, chunks: &[(Offset, u64)]) -> Result<Vec<Arc<BatchEntry>>, FileError> {
     let entries = log.entries(&Vec::from_iter(chunks.iter().map(|(offset, _)| *offset)))?;
     if entries.len() == chunks.len() { Ok(entries) } else { Err(FileError::NoFile) }
 }

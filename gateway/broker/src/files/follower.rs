@@ -4,7 +4,7 @@
 //! even on lazy topics, though not beyond their sender's budget.
 
 use super::catalogue::Version;
-use super::log::{AT_ONCE, Log, concerns};
+use super::log::{AT_ONCE, FileTopicState, concerns};
 use super::{FILES_MAX, FileError, checking};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ struct Position {
 
 /// Keeps the catalogue up to date. It returns when the topic is deleted, or the organisation is no longer a party to
 /// it.
-pub(super) async fn follow(log: &Log) {
+pub(super) async fn follow(log: &FileTopicState) {
     let following = async {
         // When restarting after a panic, resume at the last block seen, because files that are already in the catalogue
         // may have been dropped since.
@@ -62,7 +62,7 @@ pub(super) async fn follow(log: &Log) {
 }
 
 impl Position {
-    async fn advance(&mut self, log: &Log, reader: &Reader) -> Result<(), FileError> {
+    async fn advance(&mut self, log: &FileTopicState, reader: &Reader) -> Result<(), FileError> {
         let height = reader.executed_height();
         let end = reader.log_end_offset();
         let log_start = reader.log_start_offset();
@@ -114,7 +114,7 @@ impl Position {
         Ok(())
     }
 
-    fn add(&mut self, log: &Log, entry: &BatchEntry) {
+    fn add(&mut self, log: &FileTopicState, entry: &BatchEntry) {
         let Some(file) = entry.file() else { return };
         *self.uploads.entry(file).or_default() += u64::from(entry.send.size_bytes);
         if !entry.is_manifest() {
@@ -136,7 +136,7 @@ impl Position {
 
 /// Waits until the sender of these manifests has room in its budget, or somebody at this node asks for the topic's
 /// files.
-async fn await_room_or_reader(log: &Log, offsets: &[Offset]) -> Result<(), FileError> {
+async fn await_room_or_reader(log: &FileTopicState, offsets: &[Offset]) -> Result<(), FileError> {
     let mut is_wanted = log.is_wanted.subscribe();
     let first = log.entries(&offsets[..offsets.len().min(1)])?.pop().filter(|first| first.sender != *log.org());
     let Some((first, tally)) = first.zip(log.exchange.tally()) else { return Ok(()) };
@@ -151,7 +151,7 @@ async fn await_room_or_reader(log: &Log, offsets: &[Offset]) -> Result<(), FileE
 
 /// Reads the names in a page of manifests, and returns the manifests that cannot be read now. The page is split into
 /// parts, so that the store can read some on other threads while this thread processes the rest.
-async fn read_page(log: &Log, page: Vec<Offset>) -> Vec<Offset> {
+async fn read_page(log: &FileTopicState, page: Vec<Offset>) -> Vec<Offset> {
     let read = |part| async move {
         read_names(log, part).await.or_log("the names of files are read later").unwrap_or_else(|| part.to_vec())
     };
@@ -159,7 +159,7 @@ async fn read_page(log: &Log, page: Vec<Offset>) -> Vec<Offset> {
 }
 
 /// Reads the names in one part of a page, and returns the manifests that cannot be read now.
-async fn read_names(log: &Log, offsets: &[Offset]) -> Result<Vec<Offset>, FileError> {
+async fn read_names(log: &FileTopicState, offsets: &[Offset]) -> Result<Vec<Offset>, FileError> {
     await_room_or_reader(log, offsets).await?;
     let mut entries = log.entries(offsets)?;
     entries.retain(|entry| entry.dropped.is_none() && entry.withheld != Some(Withheld::Rejected));

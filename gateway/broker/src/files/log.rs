@@ -28,7 +28,7 @@ use waybill_types::{Codec, Height, LedgerEntry, LedgerId, NodeId, Offset, OrgId,
 pub(super) const AT_ONCE: usize = 512;
 const HEIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) struct Log {
+pub(super) struct FileTopicState {
     pub exchange: Arc<Exchange>,
     pub ledger: LedgerId,
     pub catalogue: RwLock<Catalogue>,
@@ -54,14 +54,14 @@ pub(super) fn concerns(ledgers: &Ledgers, id: TopicId) -> bool {
         && !ledgers.consensus.following().is_dormant(LedgerId::new(id, 0))
 }
 
-impl Log {
+impl FileTopicState {
     pub fn new(exchange: Arc<Exchange>, id: TopicId) -> Self {
         let ledgers = &exchange.ledgers;
         let owner = ledgers.system().topic(id).map_or(&ledgers.org, |topic| &topic.owner).clone();
         let (seen, unread, checks, is_wanted, truncated, layouts) = Default::default();
         let catalogue = Catalogue::new(owner).into();
         let elsewhere = (Instant::now(), 0).into();
-        Log {
+        FileTopicState {
             exchange,
             ledger: LedgerId::new(id, 0),
             catalogue,

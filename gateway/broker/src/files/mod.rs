@@ -74,7 +74,7 @@ use crate::access::Session;
 use crate::exchange::Exchange;
 use crate::quotas::Quotas;
 use crate::topics::Topics;
-use log::Log;
+use log::FileTopicState;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ pub struct Files {
     topics: Arc<Topics>,
     quotas: Arc<Quotas>,
     room: Arc<Semaphore>,
-    logs: Mutex<HashMap<TopicId, Arc<Log>>>,
+    logs: Mutex<HashMap<TopicId, Arc<FileTopicState>>>,
 }
 
 impl Files {
@@ -232,9 +232,9 @@ impl Files {
         }
     }
 
-    fn log(self: &Arc<Self>, id: TopicId) -> Arc<Log> {
+    fn log(self: &Arc<Self>, id: TopicId) -> Arc<FileTopicState> {
         let start = || {
-            let log = Arc::new(Log::new(self.exchange.clone(), id));
+            let log = Arc::new(FileTopicState::new(self.exchange.clone(), id));
             self.exchange.tasks.restarting_job("files", (self.clone(), log.clone()), move |(files, log)| async move {
                 let tasks = files.exchange.tasks.group();
                 let _stopping = StopOnDrop(tasks.clone());

@@ -1,7 +1,7 @@
 //! This module queries the sources and sinks on all of the organisation's nodes, including separate connectors. The
 //! node that asks must have authorised the user.
 
-use super::log::{AT_ONCE, Log};
+use super::log::{AT_ONCE, FileTopicState};
 use super::{Event, FileError, Files, SinkView};
 use futures_util::future::join_all;
 use std::path::Path;
@@ -47,7 +47,7 @@ impl Files {
 }
 
 /// Returns the reports of all nodes, and the nodes that have not answered. Releases up to 0.3 refuse the call.
-pub(super) async fn ask(log: &Log, request: Request, within: Duration) -> (Vec<Report>, Vec<NodeId>) {
+pub(super) async fn ask(log: &FileTopicState, request: Request, within: Duration) -> (Vec<Report>, Vec<NodeId>) {
     let node = &log.ledgers().consensus;
     let mut others: Vec<_> = node.roster().nodes_of(log.org()).iter().map(|other| other.id).collect();
     others.retain(|other| *other != node.id());
@@ -65,7 +65,7 @@ pub(super) async fn ask(log: &Log, request: Request, within: Duration) -> (Vec<R
     (reports, silent)
 }
 
-async fn answer(log: &Log, request: Request) -> Vec<Report> {
+async fn answer(log: &FileTopicState, request: Request) -> Vec<Report> {
     let source = log.folders.lock().source.as_ref().and_then(Weak::upgrade);
     let sinks: Vec<_> = log.folders.lock().sinks.iter().filter_map(Weak::upgrade).collect();
     let mut reports = Vec::new();
@@ -100,7 +100,7 @@ async fn answer(log: &Log, request: Request) -> Vec<Report> {
     reports
 }
 
-async fn write_again(log: &Log, sink: &dyn SinkView, manifest: Offset) -> Result<(), FileError> {
+async fn write_again(log: &FileTopicState, sink: &dyn SinkView, manifest: Offset) -> Result<(), FileError> {
     // The asking node may be ahead of this one.
     Box::pin(log.settle()).await?;
     let entry = log.entries(&[manifest])?.pop().filter(|entry| entry.is_manifest()).ok_or(FileError::NoFile)?;

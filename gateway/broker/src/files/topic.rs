@@ -1,7 +1,7 @@
 //! This module presents a topic of files as one user may use it. It authorises each operation, and finds and lists
 //! files.
 
-use super::log::{AT_ONCE, Log};
+use super::log::{AT_ONCE, FileTopicState};
 use super::{Delivery, File, FileError, Files, Listed, Listing, Page, TIMEOUT, delivery};
 use crate::access::Session;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const SMALL_BYTES: u32 = 64 << 10;
 #[derive(Clone)]
 pub struct FileTopic {
     pub(super) files: Arc<Files>,
-    pub(super) log: Arc<Log>,
+    pub(super) log: Arc<FileTopicState>,
     /// `None` for the node's own work.
     pub(super) session: Option<Arc<Session>>,
     pub(super) name: Arc<str>,
@@ -50,7 +50,7 @@ pub enum Condition {
 }
 
 impl FileTopic {
-    pub(super) fn new(files: Arc<Files>, log: Arc<Log>, session: Option<Session>, name: &str) -> Self {
+    pub(super) fn new(files: Arc<Files>, log: Arc<FileTopicState>, session: Option<Session>, name: &str) -> Self {
         FileTopic {
             files,
             log,

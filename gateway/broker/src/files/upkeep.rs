@@ -2,7 +2,7 @@
 //! expired files, because only the owner can read every name.
 
 use super::catalogue::Version;
-use super::log::Log;
+use super::log::FileTopicState;
 use super::{Delivery, FileError, TIMEOUT, checking, delivery, expiry};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const NAMES_PER_LOOK: usize = 1024;
 /// An upload that began without a note cannot be continued, so it is abandoned after this long.
 const NAMELESS_MS: u64 = 4 * TIMEOUT.as_millis() as u64;
 
-pub(super) async fn follow(log: Arc<Log>, naming: Naming, check_every: Duration) {
+pub(super) async fn follow(log: Arc<FileTopicState>, naming: Naming, check_every: Duration) {
     let node = &log.ledgers().consensus;
     let mut after = None;
     let mut expired_at = Instant::now();
@@ -62,7 +62,7 @@ pub(super) async fn follow(log: Arc<Log>, naming: Naming, check_every: Duration)
     }
 }
 
-async fn abandon(log: &Log, Partition { topic, replica }: &Partition) -> Result<(), FileError> {
+async fn abandon(log: &FileTopicState, Partition { topic, replica }: &Partition) -> Result<(), FileError> {
     let timeout_ms = upload_timeout(&topic.policy.settings).as_millis() as u64;
     let now_ms = log.ledgers().removal_ms();
     let reader = &replica.reader;
@@ -85,7 +85,11 @@ async fn abandon(log: &Log, Partition { topic, replica }: &Partition) -> Result<
 }
 
 /// Drops superseded versions, so that each name is left with one. A replaced version stays until its readers have it.
-async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Arc<str>>) -> Result<(), FileError> {
+async fn drop_superseded(
+    log: &FileTopicState,
+    partition: &Partition,
+    after: &mut Option<Arc<str>>,
+) -> Result<(), FileError> {
     let from = (after.take().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
     let names: Vec<_> = log.catalogue.read().repeated.range(from).take(NAMES_PER_LOOK).cloned().collect();
     if names.is_empty() {
@@ -123,7 +127,7 @@ async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Ar
     log.drop_files(replaced, DropReason::Replaced, None).await.map(drop)
 }
 
-async fn expire(log: &Log, Partition { topic, replica }: &Partition) -> Result<(), FileError> {
+async fn expire(log: &FileTopicState, Partition { topic, replica }: &Partition) -> Result<(), FileError> {
     let Some(retention) = Settings::parse(&topic.policy.settings).ok().and_then(|it| it.retention) else {
         return Ok(());
     };

@@ -33,9 +33,9 @@ const WRITABLE_WITHIN: Duration = Duration::from_secs(5);
 const WRITABLE_POLL: Duration = Duration::from_millis(50);
 
 /// Resolves to a piece's offset once this node has it on its ledger.
-pub(super) struct Ordering(Job<Result<Offset, FileError>>);
+pub(super) struct PendingPieceOffset(Job<Result<Offset, FileError>>);
 
-impl Ordering {
+impl PendingPieceOffset {
     pub async fn offset(self) -> Result<Offset, FileError> {
         self.0.await.map_err(|_| Refusal::NotLeader)?
     }
@@ -58,7 +58,7 @@ pub struct Writer {
     /// The chunk that is being filled. A full chunk is sent only when more bytes arrive, so that a file of one chunk
     /// needs no opening note.
     buffer: Bytes,
-    ordering: VecDeque<Ordering>,
+    ordering: VecDeque<PendingPieceOffset>,
 }
 
 impl Writer {
@@ -189,7 +189,11 @@ impl FileTopic {
     }
 
     /// Queues a piece as a producer's batch with `acks=all`. A guard that has failed is [`FileError::ConditionFailed`].
-    pub(super) async fn publish(&self, mut canonical: Canonical, piece: Piece) -> Result<Ordering, FileError> {
+    pub(super) async fn publish(
+        &self,
+        mut canonical: Canonical,
+        piece: Piece,
+    ) -> Result<PendingPieceOffset, FileError> {
         let exchange = self.log.exchange.clone();
         let size_bytes = canonical.facts().size_bytes;
         self.charge(PartnerOperation::Write, size_bytes as usize).await;
@@ -227,7 +231,7 @@ impl FileTopic {
         metrics::counter!("waybill_produced_bytes_total").increment(size_bytes.into());
         // Await the outcome in a separate job. Erasures wait for undecided batches, and the client may pause for a long
         // time before it asks for the outcome.
-        Ok(Ordering(self.log.exchange.tasks.job("file-piece", async move {
+        Ok(PendingPieceOffset(self.log.exchange.tasks.job("file-piece", async move {
             let since = Instant::now();
             let deadline = Instant::now() + TIMEOUT;
             let replica = &partition.replica;

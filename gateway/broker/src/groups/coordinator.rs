@@ -62,7 +62,7 @@ pub struct Coordinator {
     state: watch::Receiver<CoordinatorState>,
     /// When `state` last changed.
     changed_at: Arc<Mutex<Instant>>,
-    groups: Arc<Running>,
+    groups: Arc<GroupTaskQueues>,
     commits: Arc<Commits>,
     /// Notified when a share group has saved dead letters.
     pub(crate) dead_letters: Arc<Notify>,
@@ -70,7 +70,7 @@ pub struct Coordinator {
 }
 
 /// The request queue of each running group task, keyed by the group's name.
-type Running = DashMap<String, mpsc::Sender<Request>>;
+type GroupTaskQueues = DashMap<String, mpsc::Sender<Request>>;
 
 /// A group as ListGroups shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]

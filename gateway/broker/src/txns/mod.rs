@@ -29,7 +29,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
 use waybill_tasks::{Tasks, contain};
 use waybill_types::LedgerId;
-use waybill_types::txn::Ending;
+use waybill_types::txn::TxnOutcome;
 
 /// How long a request waits for markers. After that they are written in the background.
 const MARKERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -197,7 +197,7 @@ impl TxnCoordinator {
         if let Err(refusal) = self.write(id, TxnStep::Complete(marker)).await {
             return tracing::warn!(id, ?refusal, "a prepared transaction could not be completed, and will be retried");
         }
-        let is_commit = marker.ending == Ending::Commit;
+        let is_commit = marker.ending == TxnOutcome::Commit;
         metrics::counter!("waybill_txns_total", "ending" => if is_commit { "commit" } else { "abort" }).increment(1);
         for (group, offsets) in offsets.iter().filter(|_| is_commit) {
             for (ledger, committed) in offsets.iter().filter(|(_, committed)| committed.offset >= 0) {

@@ -185,7 +185,7 @@ fn memory_is_bounded_and_idle_series_make_room() {
     assert_eq!(detector.observe(&of(SERIES_MAX), Tally::of(1)), Err(Full));
     detector.retain(|series| *series == of(0));
     detector.advance((HISTORY_HOURS as u64 + 1) * HOUR_MS);
-    assert_eq!(detector.standings().count(), 0);
+    assert_eq!(detector.statuses().count(), 0);
 
     let mut run = Run::after(0);
     run.pass(20 * WEEK, |hour| if hour % 5 == 0 { hour * hour * hour * 1000 } else { 1 });

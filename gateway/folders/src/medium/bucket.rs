@@ -1,6 +1,6 @@
 //! Lists, reads, moves and deletes the objects below a prefix in a bucket.
 
-use super::{Met, Stamp, changed, unless_absent};
+use super::{ListedEntry, Stamp, changed, unless_absent};
 use crate::root::{check_name, is_temporary};
 use bytes::Bytes;
 use object_store::list::PaginatedListOptions;
@@ -62,7 +62,7 @@ impl Bucket {
 
     /// Lists all objects below the prefix. The client fails a whole page if it cannot represent one key, so we shrink
     /// the page until that key is alone, and continue after it.
-    pub(crate) async fn list(&self, mut meet: impl FnMut(Met)) -> io::Result<()> {
+    pub(crate) async fn list(&self, mut meet: impl FnMut(ListedEntry)) -> io::Result<()> {
         let prefix = if self.prefix.as_ref().is_empty() { String::new() } else { format!("{}/", self.prefix) };
         let mut position = PaginatedListOptions::default();
         let mut page_keys = PAGE_KEYS_MAX;
@@ -74,7 +74,7 @@ impl Bucket {
                     for object in &page.result.objects {
                         let name = object.location.as_ref().strip_prefix(&prefix).unwrap_or_default();
                         if !name.is_empty() && !is_temporary(name) {
-                            meet(Met::File(name, stamp_of(object)));
+                            meet(ListedEntry::File(name, stamp_of(object)));
                         }
                     }
                     if page.page_token.is_none() {
@@ -87,7 +87,7 @@ impl Bucket {
                 Err(Error::InvalidPath {
                     source: PathError::EmptySegment { path } | PathError::BadSegment { path, .. },
                 }) if last_odd.as_ref() < Some(&path) => {
-                    meet(Met::Odd(path.strip_prefix(&prefix).unwrap_or(&path), ODD_NAME));
+                    meet(ListedEntry::Odd(path.strip_prefix(&prefix).unwrap_or(&path), ODD_NAME));
                     // Azure's listings include the key at which they begin, so append a tab to get past it. No valid
                     // key sorts between the key and this offset.
                     position = PaginatedListOptions { offset: Some(format!("{path}\t")), ..Default::default() };

@@ -2,7 +2,7 @@
 //! unmounted or replaced while the node runs.
 
 use super::aside::Aside;
-use super::{Inspected, Met, SECOND_NS, Stamp, changed, unless_absent};
+use super::{Inspected, ListedEntry, SECOND_NS, Stamp, changed, unless_absent};
 use crate::root::{Place, Root, is_temporary};
 use crate::system;
 use bytes::Bytes;
@@ -87,7 +87,7 @@ impl Stamp {
 
 /// Visits everything below the root, without following links and except for temporary files. `enters` is asked before
 /// each folder is listed, with a path that is empty or ends in `/`. Fails only if the root cannot be listed.
-pub(crate) fn walk(root: &Root, enters: &dyn Fn(&str) -> bool, meet: &mut dyn FnMut(Met)) -> io::Result<()> {
+pub(crate) fn walk(root: &Root, enters: &dyn Fn(&str) -> bool, meet: &mut dyn FnMut(ListedEntry)) -> io::Result<()> {
     let mut left = vec![String::new()];
     while let Some(prefix) = left.pop() {
         if !enters(&prefix) {
@@ -95,24 +95,24 @@ pub(crate) fn walk(root: &Root, enters: &dyn Fn(&str) -> bool, meet: &mut dyn Fn
         }
         match root.descend(&prefix).and_then(|folder| list(&folder, &prefix, &mut left, meet)).map_err(link_as_absent) {
             Err(error) if prefix.is_empty() => return Err(error),
-            Err(error) if error.kind() != ErrorKind::NotFound => meet(Met::Unreadable(&prefix, error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => meet(ListedEntry::Unreadable(&prefix, error)),
             _ => {}
         }
     }
     Ok(())
 }
 
-fn list(folder: &Root, prefix: &str, folders: &mut Vec<String>, meet: &mut dyn FnMut(Met)) -> io::Result<()> {
+fn list(folder: &Root, prefix: &str, folders: &mut Vec<String>, meet: &mut dyn FnMut(ListedEntry)) -> io::Result<()> {
     for entry in Dir::read_from(&folder.0)? {
         let entry = entry?;
         let name = [prefix, &entry.file_name().to_string_lossy()].concat();
         let Some(leaf) = entry.file_name().to_str().ok().filter(|_| name.len() <= NAME_BYTES_MAX) else {
-            meet(Met::Odd(&name, &format!("a name is not UTF-8, or has more than {NAME_BYTES_MAX} bytes")));
+            meet(ListedEntry::Odd(&name, &format!("a name is not UTF-8, or has more than {NAME_BYTES_MAX} bytes")));
             continue;
         };
         if let Some(aside) = Aside::listed(prefix, leaf) {
             let is_due = aside.is_due(folder).unwrap_or(false);
-            meet(Met::Aside(aside, is_due));
+            meet(ListedEntry::Aside(aside, is_due));
         }
         if [".", "..", "lost+found"].contains(&leaf) || is_temporary(leaf) {
             continue;
@@ -120,11 +120,11 @@ fn list(folder: &Root, prefix: &str, folders: &mut Vec<String>, meet: &mut dyn F
         match rustix::fs::statat(&folder.0, leaf, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => match FileType::from_raw_mode(stat.st_mode) {
                 FileType::Directory => folders.push(name + "/"),
-                FileType::RegularFile => meet(Met::File(&name, Stamp::of_entry(&stat))),
-                _ => meet(Met::Special(&name)),
+                FileType::RegularFile => meet(ListedEntry::File(&name, Stamp::of_entry(&stat))),
+                _ => meet(ListedEntry::Special(&name)),
             },
             Err(Errno::NOENT) => {}
-            Err(error) => meet(Met::Unreadable(&name, error.into())),
+            Err(error) => meet(ListedEntry::Unreadable(&name, error.into())),
         }
     }
     Ok(())

@@ -47,7 +47,7 @@ impl PartialEq for Medium {
 }
 
 /// One entry that a listing finds.
-pub(crate) enum Met<'a> {
+pub(crate) enum ListedEntry<'a> {
     File(&'a str, Stamp),
     /// A link, a pipe or a device.
     Special(&'a str),

@@ -11,7 +11,7 @@ use waybill_broker::files::Event;
 use waybill_types::{Height, Offset, OrgId};
 
 /// One file that the sink has yet to write.
-pub(super) struct Waiting {
+pub(super) struct UnwrittenFile {
     pub sender: OrgId,
     /// The offset of the file's first batch.
     pub file: Offset,
@@ -34,7 +34,7 @@ pub(super) struct Waiting {
 
 #[derive(Default)]
 pub(super) struct Unwritten {
-    files: BTreeMap<Offset, Waiting>,
+    files: BTreeMap<Offset, UnwrittenFile>,
     aside: BTreeSet<(OrgId, Arc<str>, Offset)>,
     /// For each sender, the offset up to which files have already waited for a stuck file's whole time-out.
     delayed_through: HashMap<OrgId, Offset>,
@@ -44,7 +44,7 @@ pub(super) struct Unwritten {
 
 impl Unwritten {
     pub fn add(&mut self, offset: Offset, sender: &OrgId, file: Offset, time_ms: u64) {
-        self.files.entry(offset).or_insert_with(|| Waiting {
+        self.files.entry(offset).or_insert_with(|| UnwrittenFile {
             sender: sender.clone(),
             file,
             time_ms,
@@ -59,15 +59,15 @@ impl Unwritten {
         });
     }
 
-    pub fn get(&mut self, offset: Offset) -> Option<&mut Waiting> {
+    pub fn get(&mut self, offset: Offset) -> Option<&mut UnwrittenFile> {
         self.files.get_mut(&offset)
     }
 
-    pub fn iter(&mut self) -> impl Iterator<Item = (Offset, &mut Waiting)> {
+    pub fn iter(&mut self) -> impl Iterator<Item = (Offset, &mut UnwrittenFile)> {
         self.files.iter_mut().map(|(offset, waiting)| (*offset, waiting))
     }
 
-    pub fn remove(&mut self, offset: Offset) -> Option<Waiting> {
+    pub fn remove(&mut self, offset: Offset) -> Option<UnwrittenFile> {
         let waiting = self.files.remove(&offset)?;
         self.aside.remove(&(waiting.sender.clone(), waiting.name.clone(), offset));
         self.stalled.remove(&offset);

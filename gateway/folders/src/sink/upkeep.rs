@@ -3,7 +3,7 @@
 //! The node leaves the checking of files to the sink, so the sink reads and signs for a file even if it waits or is
 //! left out. The organisation's nodes then keep the file until it is written.
 
-use super::unwritten::Waiting;
+use super::unwritten::UnwrittenFile;
 use super::{PAGE_MAX, Sink};
 use crate::session::Failure;
 use crate::state::Row;
@@ -36,7 +36,7 @@ impl Sink {
         }
     }
 
-    pub(super) fn check_ahead(&self, offset: Offset, waiting: &mut Waiting) {
+    pub(super) fn check_ahead(&self, offset: Offset, waiting: &mut UnwrittenFile) {
         if !std::mem::replace(&mut waiting.is_checked_ahead, true) {
             self.unchecked.add(&waiting.sender, offset);
         }
@@ -156,7 +156,7 @@ impl Sink {
         let mut unwritten = self.unwritten.lock();
         let oldest =
             unwritten.iter().find(|(_, it)| it.event.as_ref().is_none_or(|event| event.stage != Stage::Refused));
-        let wait = oldest.map(|(offset, Waiting { sender, event, .. })| {
+        let wait = oldest.map(|(offset, UnwrittenFile { sender, event, .. })| {
             let sink = &self.settings.medium;
             let cause = event.as_ref().map_or("it has not arrived whole", |event| &event.reason);
             (

@@ -7,7 +7,7 @@ use super::Source;
 use super::attempt::OVERWRITTEN;
 use super::unsent::Seen;
 use crate::medium::folder::{self, Folder};
-use crate::medium::{Medium, Met, Stamp};
+use crate::medium::{ListedEntry, Medium, Stamp};
 use crate::mounts;
 use crate::root::{Root, check_name};
 use crate::session::{ALERT_EVERY, Failure};
@@ -161,7 +161,7 @@ impl Source {
             let is_unmounted = now.path == before.path && now.depth > before.depth;
             let mut is_in_use = false;
             folder::walk(root, &|_| true, &mut |met| {
-                if let Met::File(name, _) = met {
+                if let ListedEntry::File(name, _) = met {
                     is_in_use |= !is_unmounted || self.tracker.lock().sent(&state.key(name.as_bytes())).is_some();
                 }
             })?;
@@ -195,14 +195,16 @@ impl Scan {
         folder::walk(root, &enters, &mut |met| self.meet(met))
     }
 
-    fn meet(&self, met: Met) {
+    fn meet(&self, met: ListedEntry) {
         match met {
-            Met::File(name, stamp) => self.see(name, stamp),
-            Met::Aside(aside, is_due) => self.source.asides.see(aside, is_due, self.source.origin.settings.watch),
-            Met::Special(name) => self.leave_out(name, Stage::Skipped, &"it is a link or a special file"),
-            Met::Odd(name, _) | Met::Unreadable(name, _) if self.excludes(name) => {}
-            Met::Odd(name, reason) => self.leave_out(name, Stage::Refused, &reason),
-            Met::Unreadable(name, error) => {
+            ListedEntry::File(name, stamp) => self.see(name, stamp),
+            ListedEntry::Aside(aside, is_due) => {
+                self.source.asides.see(aside, is_due, self.source.origin.settings.watch)
+            }
+            ListedEntry::Special(name) => self.leave_out(name, Stage::Skipped, &"it is a link or a special file"),
+            ListedEntry::Odd(name, _) | ListedEntry::Unreadable(name, _) if self.excludes(name) => {}
+            ListedEntry::Odd(name, reason) => self.leave_out(name, Stage::Refused, &reason),
+            ListedEntry::Unreadable(name, error) => {
                 self.leave_out(name, Stage::Refused, &format!("a folder cannot be read completely: {error}"));
                 self.left_out.lock().unreadable.push(name.to_owned());
             }

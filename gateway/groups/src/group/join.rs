@@ -1,7 +1,7 @@
 //! This module handles JoinGroup, with which a member asks for a place in the next generation.
 
 use super::interface::{GroupError, Join, JoinRefusal, Joined, JoinedMember, Output, Protocol};
-use super::member::{Member, Waiting, make_member_id};
+use super::member::{Member, UnansweredRequests, make_member_id};
 use super::rebalance::Preparing;
 use super::sync::After;
 use super::{Group, State};
@@ -141,7 +141,7 @@ impl Group {
     fn update_member(&mut self, now_ms: u64, member_id: &str, join: Join) {
         let before = self.members.get_mut(member_id).and_then(|member| member.update(join));
         // The client gave up on its earlier request. Fail that, in case it is still waiting.
-        let waiting = Waiting { member_id: member_id.to_owned(), join: before, sync: None };
+        let waiting = UnansweredRequests { member_id: member_id.to_owned(), join: before, sync: None };
         self.answer_waiting(waiting, GroupError::RebalanceInProgress);
         self.rebalance(now_ms);
     }

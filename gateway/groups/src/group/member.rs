@@ -45,7 +45,7 @@ pub(super) struct WaitingJoin {
 
 /// The requests of one member that are still to be answered.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct UnansweredRequests {
     pub(super) member_id: String,
     pub(super) join: Option<Token>,
     pub(super) sync: Option<Token>,
@@ -136,8 +136,8 @@ impl Member {
     }
 
     /// Takes its unanswered requests.
-    pub(super) fn waiting(mut self) -> Waiting {
-        Waiting { join: self.join.take().map(|join| join.token), sync: self.sync.take(), member_id: self.id }
+    pub(super) fn waiting(mut self) -> UnansweredRequests {
+        UnansweredRequests { join: self.join.take().map(|join| join.token), sync: self.sync.take(), member_id: self.id }
     }
 
     pub(super) fn has_same_protocols(&self, protocols: &[Protocol]) -> bool {

@@ -3,7 +3,7 @@
 //! It waits for the members to join, elects a leader and handles time-outs.
 
 use super::interface::{GroupError, JoinRefusal, Output};
-use super::member::Waiting;
+use super::member::UnansweredRequests;
 use super::sync::After;
 use super::{Group, State};
 
@@ -173,7 +173,7 @@ impl Group {
         }
     }
 
-    pub(super) fn answer_waiting(&mut self, waiting: Waiting, error: GroupError) {
+    pub(super) fn answer_waiting(&mut self, waiting: UnansweredRequests, error: GroupError) {
         if let Some(token) = waiting.join {
             // An unknown member must rejoin without an id.
             let member_id = if error == GroupError::UnknownMember { String::new() } else { waiting.member_id };

@@ -16,7 +16,7 @@ use waybill_broker::txns::TxnCoordinator;
 use waybill_ledger::organisation::{AclOperation, ResourceKind, Txn, TxnPhase};
 use waybill_protocol::error::Refusal;
 use waybill_protocol::pattern;
-use waybill_types::txn::Ending;
+use waybill_types::txn::TxnOutcome;
 
 /// Kafka's states. The last two do not occur here.
 const STATES: [&str; 8] = [
@@ -34,10 +34,10 @@ fn state(txn: &Txn) -> &'static str {
     match (txn.phase, txn.marker.ending) {
         (TxnPhase::Empty, _) => "Empty",
         (TxnPhase::Ongoing, _) => "Ongoing",
-        (TxnPhase::Prepare, Ending::Commit) => "PrepareCommit",
-        (TxnPhase::Prepare, Ending::Abort) => "PrepareAbort",
-        (TxnPhase::Complete, Ending::Commit) => "CompleteCommit",
-        (TxnPhase::Complete, Ending::Abort) => "CompleteAbort",
+        (TxnPhase::Prepare, TxnOutcome::Commit) => "PrepareCommit",
+        (TxnPhase::Prepare, TxnOutcome::Abort) => "PrepareAbort",
+        (TxnPhase::Complete, TxnOutcome::Commit) => "CompleteCommit",
+        (TxnPhase::Complete, TxnOutcome::Abort) => "CompleteAbort",
     }
 }
 

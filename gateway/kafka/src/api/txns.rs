@@ -30,7 +30,7 @@ use waybill_ledger::organisation::{AclOperation, AddToTxn, CommitOffsets, EndTxn
 use waybill_protocol::error::codes::Retriability;
 use waybill_protocol::error::{GroupError, Refusal};
 use waybill_protocol::wire::versions::Api;
-use waybill_types::txn::Ending;
+use waybill_types::txn::TxnOutcome;
 
 /// The first version of TxnOffsetCommit and EndTxn in protocol 2.
 const PROTOCOL_2_SINCE: i16 = 5;
@@ -187,7 +187,7 @@ async fn keep_offsets(
 pub async fn end(session: &Session, txns: &Arc<TxnCoordinator>, request: EndTxnRequest) -> EndTxnResponse {
     let end = EndTxn {
         producer: ProducerEpoch { id: request.producer_id.0, epoch: request.producer_epoch },
-        ending: if request.committed { Ending::Commit } else { Ending::Abort },
+        ending: if request.committed { TxnOutcome::Commit } else { TxnOutcome::Abort },
         bumps_epoch: session.context.version >= PROTOCOL_2_SINCE,
     };
     let ended = async { txns.end(&session.txn_id(&request.transactional_id, AclOperation::Write)?, end).await };

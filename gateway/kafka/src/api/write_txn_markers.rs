@@ -17,7 +17,7 @@ use waybill_broker::exchange::publish::acknowledge;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::ledgers;
 use waybill_protocol::error::Refusal;
-use waybill_types::txn::{Ending, Marker};
+use waybill_types::txn::{Marker, TxnOutcome};
 use waybill_types::{LedgerEntry, Outcome, Rejection};
 
 /// Tries the abort in each partition of each marker, and returns one result per partition.
@@ -74,7 +74,7 @@ async fn abort(
         return Err(Refusal::InvalidTxnState);
     }
     let marker =
-        Marker { producer_id, producer_epoch: asked.producer_epoch, number: txn.number, ending: Ending::Abort };
+        Marker { producer_id, producer_epoch: asked.producer_epoch, number: txn.number, ending: TxnOutcome::Abort };
     let outcome = ledgers::order(&replica, LedgerEntry::Marker(marker)).await.map_err(|error| {
         tracing::debug!(ledger = %replica.ledger, %error, "a client's abort marker has no outcome");
         Refusal::RequestTimedOut

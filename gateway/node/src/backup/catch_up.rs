@@ -34,7 +34,7 @@ use waybill_ledger::state_machine::may_write;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::hint::Hint;
 use waybill_tasks::{Backoff, spawn_blocking};
-use waybill_types::txn::{Ending, Marker, TxnId};
+use waybill_types::txn::{Marker, TxnId, TxnOutcome};
 use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Takeover, codec_struct};
 
 const FILE: &str = "restored";
@@ -290,7 +290,7 @@ async fn end_txns(node: &Node, state: &RestoreState, may_abort: bool) -> bool {
                 tracing::warn!(parent: &replica.span(), ledger = %replica.ledger, %error, "cannot find out how a lost node's transaction ended");
                 None
             });
-            match marker.filter(|marker| may_abort || marker.ending == Ending::Commit) {
+            match marker.filter(|marker| may_abort || marker.ending == TxnOutcome::Commit) {
                 Some(marker) if is_executed(replica, "a lost node's marker", LedgerEntry::Marker(marker)).await => {
                     tracing::info!(parent: &replica.span(), ledger = %replica.ledger, ?marker, "ended a transaction that a lost node had left open");
                 }
@@ -313,7 +313,7 @@ fn marker(
         is_committed = is_committed || shows_commit(&other.reader, txn)?;
     }
     let producer_epoch = reader.entry_at(first)?.and_then(|entry| entry.send.producer).map_or(0, |it| it.epoch);
-    let ending = if is_committed { Ending::Commit } else { Ending::Abort };
+    let ending = if is_committed { TxnOutcome::Commit } else { TxnOutcome::Abort };
     Ok(Some(Marker { producer_id: txn.producer_id, producer_epoch, number: txn.number, ending }))
 }
 

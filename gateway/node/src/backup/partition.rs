@@ -121,7 +121,7 @@ pub(super) struct Copier<'a> {
 }
 
 /// A piece of batches that is being filled.
-struct Open {
+struct OpenPiece {
     offsets: Range<Offset>,
     /// Each with its sender.
     batches: Vec<(OrgId, Exported)>,
@@ -131,9 +131,9 @@ struct Open {
     awaits: bool,
 }
 
-impl Open {
+impl OpenPiece {
     fn at(offset: Offset) -> Self {
-        Open { offsets: offset..offset, batches: Vec::new(), size_bytes: 0, lacking: 0, awaits: false }
+        OpenPiece { offsets: offset..offset, batches: Vec::new(), size_bytes: 0, lacking: 0, awaits: false }
     }
 }
 
@@ -210,7 +210,7 @@ impl Copier<'_> {
             self.kept(origin).end = first;
             settled = selection.settled_until(first..point.offsets.end.max(end)).await?;
             for offsets in self.outdated(selection, may_differ).await? {
-                awaits |= self.replace(selection, Open::at(offsets.start), offsets.end).await?;
+                awaits |= self.replace(selection, OpenPiece::at(offsets.start), offsets.end).await?;
             }
             awaits |= self.append(selection, point.offsets.end).await?;
         }
@@ -259,9 +259,9 @@ impl Copier<'_> {
         let last = kept.batches.last().cloned();
         let covered = last.as_ref().map_or(kept.end, |last| last.end.max(kept.end));
         let Some(first) = selection.first(covered..end).await? else { return Ok(false) };
-        let mut open = Open::at(first);
+        let mut open = OpenPiece::at(first);
         if let Some(last) = last.filter(|it| it.piece.size_bytes < SMALL_PIECE_BYTES) {
-            let mut again = Open::at(last.first);
+            let mut again = OpenPiece::at(last.first);
             self.fill(selection, &mut again, last.end).await?;
             // Replace the small piece only if the new one is complete: the old one may have the only copy of a batch.
             if again.lacking == 0 {
@@ -274,12 +274,12 @@ impl Copier<'_> {
     /// Sends new pieces from the start of `open` up to `end`, and puts them in the index in place of the old ones.
     ///
     /// Returns whether they lack batches that will probably be here soon.
-    async fn replace(&mut self, selection: Selection<'_>, mut open: Open, end: Offset) -> Result<bool, Failure> {
+    async fn replace(&mut self, selection: Selection<'_>, mut open: OpenPiece, end: Offset) -> Result<bool, Failure> {
         let mut awaits = false;
         loop {
             self.fill(selection, &mut open, end).await?;
-            let next = Open::at(open.offsets.end);
-            let Open { offsets, batches, lacking, awaits: awaits_more, .. } = std::mem::replace(&mut open, next);
+            let next = OpenPiece::at(open.offsets.end);
+            let OpenPiece { offsets, batches, lacking, awaits: awaits_more, .. } = std::mem::replace(&mut open, next);
             awaits |= awaits_more;
             let mut new = None;
             if !batches.is_empty() || lacking > 0 {
@@ -311,7 +311,7 @@ impl Copier<'_> {
     }
 
     /// Adds batches until the piece is full, or has every batch before `end`.
-    async fn fill(&self, selection: Selection<'_>, open: &mut Open, end: Offset) -> Result<(), Failure> {
+    async fn fill(&self, selection: Selection<'_>, open: &mut OpenPiece, end: Offset) -> Result<(), Failure> {
         let reader = &self.replica.reader;
         let mut pages = selection.pages(open.offsets.end..end);
         while open.size_bytes < PIECE_BYTES

@@ -1,7 +1,8 @@
 //! Handles *branches*: blocks of this node that a takeover has left out.
 //!
 //! ```text
-//! the successor hears of its own restrictions there -> the branch is written to files -> the node starts again, with the ledger rewound
+//! the successor hears of its own restrictions there -> the branch is written to files -> the node starts again, with
+//! the ledger rewound
 //!     -> it follows the takeover -> it submits its own restrictions again
 //! ```
 //! The node leaves a branch without an operator's command only if its organisation has signed nothing in the branch.
@@ -36,7 +37,7 @@ use crate::ledgers::Ledgers;
 pub use branch::Branch;
 use export::Content;
 pub use following::{Follower, will_rewind, with_dependants};
-use restrictions::Shown;
+use restrictions::ShownBranch;
 
 /// The directory of the branches' files in a data directory.
 pub const DIR: &str = "branches";
@@ -163,7 +164,7 @@ impl Branches {
 
     /// On a successor, takes the blocks that a follower shows, and queues our restrictions in them to be submitted
     /// again.
-    async fn hear(&self, shown: Shown) -> Result<(), Failure> {
+    async fn hear(&self, shown: ShownBranch) -> Result<(), Failure> {
         let node = self.ledgers.consensus.clone();
         let ledger = shown.start.ledger;
         // Errors must be returned: the follower shows the blocks again after an error, but never after a success.

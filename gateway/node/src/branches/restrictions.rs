@@ -26,26 +26,26 @@ use crate::registry;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a follower shows to a successor.
-pub(super) struct Shown {
+pub(super) struct ShownBranch {
     /// The branch's first blocks. They prove up to which offset both histories have the same records.
     pub start: Anchor,
     restricting: Anchor,
 }
-codec_struct!(Shown { start, restricting });
+codec_struct!(ShownBranch { start, restricting });
 
 /// The certified blocks of a branch in which others have restricted anything.
-pub(super) fn to_show(branch: &Branch) -> Result<Vec<Shown>, Failure> {
+pub(super) fn to_show(branch: &Branch) -> Result<Vec<ShownBranch>, Failure> {
     let from = |height: Height| -> Result<Option<Anchor>, Failure> {
         let Some(certificate) = branch.reader.certificate_covering(height)? else { return Ok(None) };
         let (_, stretch) = Stretch::blocks(&branch.reader, height - 1, certificate.checkpoint.height)?;
         Ok(if let Stretch::Blocks(range) = stretch { Some(*range) } else { None })
     };
-    let mut shown = Vec::<Shown>::new();
+    let mut shown = Vec::<ShownBranch>::new();
     for height in &branch.restricting {
         if shown.last().is_none_or(|last| last.restricting.certificate.checkpoint.height < *height)
             && let (Some(start), Some(restricting)) = (from(branch.shared + 1)?, from(*height)?)
         {
-            shown.push(Shown { start, restricting });
+            shown.push(ShownBranch { start, restricting });
         }
     }
     Ok(shown)
@@ -58,7 +58,7 @@ pub(super) async fn tell(node: &Node, successor: NodeId, shown: Bytes) -> bool {
 
 /// Returns our organisation's restrictions in the shown blocks, with the hash of each block. The result is empty unless
 /// a takeover has left those blocks out.
-pub(super) fn ours_in(node: &Node, shown: &Shown) -> Result<Vec<(Digest, Vec<LedgerEntry>)>, Failure> {
+pub(super) fn ours_in(node: &Node, shown: &ShownBranch) -> Result<Vec<(Digest, Vec<LedgerEntry>)>, Failure> {
     let Some(shared) = last_shared(node, shown)? else { return Ok(Vec::new()) };
     let roster = node.roster();
     let mut found = Vec::new();
@@ -77,7 +77,7 @@ pub(super) fn ours_in(node: &Node, shown: &Shown) -> Result<Vec<(Digest, Vec<Led
 
 /// Returns our last block before the shown ones, or `None` unless they belong to a branch that our own lost replicas
 /// have certified.
-fn last_shared(node: &Node, Shown { start, restricting }: &Shown) -> Result<Option<Header>, Failure> {
+fn last_shared(node: &Node, ShownBranch { start, restricting }: &ShownBranch) -> Result<Option<Header>, Failure> {
     let epoch = start.certificate.checkpoint.epoch;
     let Some((replica, first)) = node.replica(start.ledger).zip(start.blocks.first()) else { return Ok(None) };
     let Some(lost) = replica.reader.terms().of(epoch).map(|term| term.membership.clone()) else { return Ok(None) };

@@ -68,7 +68,7 @@ pub(super) async fn follow(node: &Node, quorums: &Quorums, notices: &Notices) {
         let roster = node.roster();
         let online = quorums.online();
         let mut damaged = Vec::new();
-        let mut orphans = Vec::new();
+        let mut quorumless = Vec::new();
         for replica in node.replicas() {
             node.waits().set(replica.ledger, Waiter::Ledger, ledger_wait(&replica, &online));
             let replicas = replica.reader.membership();
@@ -76,7 +76,7 @@ pub(super) async fn follow(node: &Node, quorums: &Quorums, notices: &Notices) {
                 if replica.lost_blocks().is_some() {
                     damaged.extend((replicas.size() == 1).then_some(replica.ledger));
                 } else if roster.has_lost(&replica.membership()) && roster.member(node.id()).is_some() {
-                    orphans.push(replica.ledger);
+                    quorumless.push(replica.ledger);
                 }
             }
         }
@@ -86,7 +86,7 @@ pub(super) async fn follow(node: &Node, quorums: &Quorums, notices: &Notices) {
             (!ledgers.is_empty()).then(|| Vec::from_iter(ledgers.into_iter().map(|ledger| describe(&system, ledger))))
         };
         notices.set(Kind::BlocksLost, named(damaged).map(Problem::blocks_lost));
-        notices.set(Kind::NeedsTakeover, named(orphans).map(Problem::needs_takeover));
+        notices.set(Kind::NeedsTakeover, named(quorumless).map(Problem::needs_takeover));
         notices.set(Kind::LedgerTime, named(ahead).map(Problem::ledger_time));
     }
 }

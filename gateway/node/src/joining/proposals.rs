@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
 use waybill_identity::Identity;
-use waybill_identity::proposal::{Admission, Docket, Filed, MergeError, Proposal, Standing, describe};
+use waybill_identity::proposal::{Admission, Docket, Filed, MergeError, Proposal, ProposalStatus, describe};
 use waybill_ledger::genesis::is_same_change;
 use waybill_ledger::roster::{ChangeError, MissingSignatures, Roster};
 use waybill_links::Service;
@@ -176,8 +176,8 @@ impl Proposals {
         let org = &self.ledgers.org;
         let subject = filed.proposal.subject();
         let names = |orgs: &[OrgId]| orgs.iter().map(OrgId::as_str).collect::<Vec<_>>().join(", ");
-        let (waits_for, needs_us) = match &filed.standing {
-            Standing::Open(MissingSignatures { own, others, of }) => {
+        let (waits_for, needs_us) = match &filed.status {
+            ProposalStatus::Open(MissingSignatures { own, others, of }) => {
                 let core = match *others {
                     0 => None,
                     all if all == of.len() => Some(names(of)),
@@ -187,12 +187,12 @@ impl Proposals {
                 let needs_us = *own && subject == org || *others > 0 && of.contains(org);
                 (format!("the approval of {}", signers.join(", and of ")), needs_us)
             }
-            Standing::Signed => match self.obstacles.lock().get(&filed.id) {
+            ProposalStatus::Signed => match self.obstacles.lock().get(&filed.id) {
                 Some(obstacle) => (format!("the system ledger ({obstacle})"), false),
                 None => ("the system ledger".into(), false),
             },
-            Standing::Declined(by) => (format!("nothing: it is declined by {}", names(by)), false),
-            Standing::Past => ("nothing".into(), false),
+            ProposalStatus::Declined(by) => (format!("nothing: it is declined by {}", names(by)), false),
+            ProposalStatus::Past => ("nothing".into(), false),
         };
         let sponsor = roster.owner(filed.proposal.sponsor).unwrap_or(subject).clone();
         Pending { what: describe(&roster, &filed.proposal.change), sponsor, waits_for, needs_us, filed }
@@ -201,7 +201,7 @@ impl Proposals {
     /// Waits while a proposal has all its signatures and is not in force. Returns it if it is still pending at the
     /// deadline.
     pub async fn settled(&self, id: &Digest, deadline: tokio::time::Instant) -> Option<Pending> {
-        let has_settled = || self.alive(id).map_or(true, |filed| filed.standing != Standing::Signed).then_some(());
+        let has_settled = || self.alive(id).map_or(true, |filed| filed.status != ProposalStatus::Signed).then_some(());
         // After a time-out the answer says what it waits for.
         let _ = self.ledgers.wait_for(deadline, has_settled).await;
         self.alive(id).ok().map(|filed| self.explain(filed))

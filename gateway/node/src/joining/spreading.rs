@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_identity::proposal::{Filed, Proposal, Standing};
+use waybill_identity::proposal::{Filed, Proposal, ProposalStatus};
 use waybill_links::Service;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Codec, Digest, NetworkChange, NodeId, Outcome, Rejection};
@@ -71,7 +71,7 @@ pub async fn follow(proposals: Arc<Proposals>) {
 
 /// What another node has of the proposals.
 #[derive(Default)]
-struct Told {
+struct PeerProposals {
     taken: BTreeMap<Digest, Proposal>,
     /// The end of the pause that follows when the node has not taken a proposal.
     pause_until: Option<Instant>,
@@ -80,7 +80,7 @@ struct Told {
 async fn spread(proposals: &Proposals) {
     let node = &proposals.ledgers.consensus;
     let mut changed = proposals.changed.subscribe();
-    let mut told = BTreeMap::<NodeId, Told>::new();
+    let mut told = BTreeMap::<NodeId, PeerProposals>::new();
     loop {
         changed.borrow_and_update();
         let all = proposals.all();
@@ -96,7 +96,7 @@ async fn spread(proposals: &Proposals) {
             let concerns = |filed: &&Filed| {
                 let is_party = org == filed.proposal.subject() || roster.owner(filed.proposal.sponsor) == Some(org);
                 // A past proposal matters only for its certificate, which the sponsor's node hands over.
-                if filed.standing == Standing::Past {
+                if filed.status == ProposalStatus::Past {
                     *peer == filed.proposal.sponsor
                 } else {
                     is_party || roster.is_core(org)
@@ -112,7 +112,7 @@ async fn spread(proposals: &Proposals) {
     }
 }
 
-async fn offer(ledgers: &Ledgers, peer: NodeId, told: &mut Told, all: Vec<&Filed>) {
+async fn offer(ledgers: &Ledgers, peer: NodeId, told: &mut PeerProposals, all: Vec<&Filed>) {
     told.taken.retain(|id, _| all.iter().any(|filed| filed.id == *id));
     if told.pause_until.is_some_and(|until| Instant::now() < until) {
         return;
@@ -135,7 +135,8 @@ async fn submit(proposals: &Proposals) {
     let mut due = BTreeMap::<Digest, Instant>::new();
     loop {
         let ours = *changed.borrow_and_update();
-        let signed: Vec<_> = proposals.all().into_iter().filter(|filed| filed.standing == Standing::Signed).collect();
+        let signed: Vec<_> =
+            proposals.all().into_iter().filter(|filed| filed.status == ProposalStatus::Signed).collect();
         let is_signed = |id: &Digest| signed.iter().any(|filed| filed.id == *id);
         due.retain(|id, _| is_signed(id));
         proposals.obstacles.lock().retain(|id, _| is_signed(id));

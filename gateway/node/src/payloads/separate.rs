@@ -58,7 +58,7 @@ impl Payloads for Separate {
         });
         Box::new(move |send, _| {
             let (executed, outcome) = oneshot::channel();
-            queue.try_send(Waiting { send, executed }).map_err(|_| Refusal::QuorumUnavailable)?;
+            queue.try_send(QueuedSend { send, executed }).map_err(|_| Refusal::QuorumUnavailable)?;
             Ok(Box::pin(async move { outcome.await.map_err(|_| Refusal::NotLeader)? }))
         })
     }
@@ -86,7 +86,7 @@ impl Payloads for Separate {
 }
 
 /// A batch's `Send` entry that is queued for the next request to the connector.
-struct Waiting {
+struct QueuedSend {
     send: SendEntry,
     executed: Waiter,
 }
@@ -109,7 +109,11 @@ impl Waiters {
 
 /// Submits the queued batches until the queue closes. Outcomes that are still pending then come from the connector's
 /// reports alone.
-async fn drive(Separate { connector, tasks }: Separate, replica: ReplicaHandle, queue: &mut mpsc::Receiver<Waiting>) {
+async fn drive(
+    Separate { connector, tasks }: Separate,
+    replica: ReplicaHandle,
+    queue: &mut mpsc::Receiver<QueuedSend>,
+) {
     let waiters = Waiters::default();
     let turns = Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
     let submit = async {

@@ -4,7 +4,7 @@
 //! One [lane](super::lane) follows our receipts. A batch that they have passed over waits there until one covers it.
 
 use super::fill::page;
-use super::lane::{Attempt, Kind, Lane, Open, Outcome};
+use super::lane::{Attempt, Kind, Lane, OpenReason, Outcome};
 use super::{Shortfall, StepError, Work};
 use crate::payloads::at_once;
 use crate::received;
@@ -23,7 +23,7 @@ use waybill_types::conditions::Sealing;
 /// The pause after a failure, and while no event would tell of a change.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 /// The state of a batch that is tried again, but is not reported as missing.
-const QUIETLY: Open = Open::Lacking(Lack::Refused);
+const QUIETLY: OpenReason = OpenReason::Lacking(Lack::Refused);
 
 /// The progress of copying. Every batch before `next` that we have signed for is either here or in the lane.
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Work<'_> {
     /// Copies received batches whenever an attempt is due. Never returns.
     pub(super) async fn keep_copying(self) {
         let mut wake = self.partition.wake.subscribe();
-        let mut hurry = self.all.hurry.subscribe();
+        let mut hurry = self.reconciler.hurry.subscribe();
         loop {
             wake.mark_unchanged();
             // Boxed, since a node has thousands of idle partitions.
@@ -85,14 +85,14 @@ impl Work<'_> {
         let last = if replica.is_some() { global.last_received(self.ledger, self.node.org())? } else { None };
         let (Some(replica), Some(last)) = (replica, last) else {
             *self.partition.copies.lock() = Copies::default();
-            self.all.note_shortfall(self.ledger, Origin::Received, Shortfall::default());
+            self.reconciler.note_shortfall(self.ledger, Origin::Received, Shortfall::default());
             return Ok(None);
         };
 
         let began = Instant::now();
         if let Some(attempt) = self.next_attempt(&replica, last + 1, began)? {
             let outcome = self.copy_page(&replica, &attempt).await?;
-            let first_lost = outcome.first(Open::Lacking(Lack::Lost));
+            let first_lost = outcome.first(OpenReason::Lacking(Lack::Lost));
             let lane = &mut self.partition.copies.lock().lane;
             lane.note(&attempt, outcome, Instant::now());
             self.report_loss(lane, first_lost);
@@ -105,7 +105,7 @@ impl Work<'_> {
             copies.noted = Some(start);
         }
         let shortfall = Shortfall::of(&copies.lane);
-        self.all.note_shortfall(self.ledger, Origin::Received, shortfall);
+        self.reconciler.note_shortfall(self.ledger, Origin::Received, shortfall);
         // Poll, because no event tells us when the replica has caught up with the global ledger, or another node has
         // given batches up.
         let must_look = copies.next <= last || shortfall != Shortfall::default();
@@ -131,7 +131,7 @@ impl Work<'_> {
             copies.lane.hurry(now);
         }
         let mut signed = Vec::new();
-        for run in copies.lane.runs().filter(|run| run.open == Open::PassedOver) {
+        for run in copies.lane.runs().filter(|run| run.open == OpenReason::PassedOver) {
             let offsets = run.offsets.start..=run.offsets.end - 1;
             if !self.node.global().received(self.ledger, self.node.org(), offsets)?.is_empty() {
                 signed.push(run.offsets.start);
@@ -160,7 +160,8 @@ impl Work<'_> {
         let mut follows = false;
         for (entry, want) in wanted {
             let found = states.binary_search_by_key(&entry.base_offset, |(offset, _)| *offset);
-            let state = if want == Want::Unsigned { Some(Open::PassedOver) } else { found.ok().map(|at| states[at].1) };
+            let state =
+                if want == Want::Unsigned { Some(OpenReason::PassedOver) } else { found.ok().map(|at| states[at].1) };
             open.extend(state.map(|state| (entry.base_offset..entry.last_offset() + 1, state, follows)));
             follows = state.is_some();
         }
@@ -200,7 +201,11 @@ impl Work<'_> {
     }
 
     /// Tries to get the absent batches. Returns the first offset of each batch that stays in the lane, with the reason.
-    async fn get_absent(self, replica: &ReplicaHandle, absent: Vec<Absent>) -> Result<Vec<(Offset, Open)>, StepError> {
+    async fn get_absent(
+        self,
+        replica: &ReplicaHandle,
+        absent: Vec<Absent>,
+    ) -> Result<Vec<(Offset, OpenReason)>, StepError> {
         let asked: Vec<_> = absent.iter().map(|one| one.entry.clone()).collect();
         let acquired = self.acquirer(replica).acquire(&asked).await;
 
@@ -214,14 +219,14 @@ impl Work<'_> {
             self.discard(&Vec::from_iter(gone), &[], Disposal::Destroy).await?;
         }
         let left = self.absent(&wanted).await?;
-        self.all.note_copied((wanted.len() - left.len()) as u64);
+        self.reconciler.note_copied((wanted.len() - left.len()) as u64);
 
         let state = |now: &Absent| {
             let offset = now.entry.base_offset;
             let place = asked.binary_search_by_key(&offset, |entry| entry.base_offset).ok()?;
             let open = match acquired[place] {
                 // The batch has just been copied, and its key is still being stored.
-                Ok(()) => Open::Arriving,
+                Ok(()) => OpenReason::Arriving,
                 Err(lack) => self.why_absent(replica, &absent[place], now.want, lack)?,
             };
             Some((offset, open))
@@ -231,7 +236,7 @@ impl Work<'_> {
 
     /// Says how a batch that could not be acquired stays in the lane, or returns `None` if it is not looked for again.
     /// `want` is what the ledgers say after the attempt.
-    fn why_absent(self, replica: &ReplicaHandle, one: &Absent, want: Want, lack: Lack) -> Option<Open> {
+    fn why_absent(self, replica: &ReplicaHandle, one: &Absent, want: Want, lack: Lack) -> Option<OpenReason> {
         if want < Want::Yes {
             return (lack == Lack::Unavailable).then_some(QUIETLY);
         }
@@ -245,8 +250,8 @@ impl Work<'_> {
             _ if one.has_payload && one.entry.send.sealing() == Some(Sealing::KeyOnReceipt) => QUIETLY,
             // A full disk has its own alert, and must not keep a new node from becoming ready.
             Lack::Unavailable if !has_room => QUIETLY,
-            Lack::Lost if is_behind => Open::Arriving,
-            _ => Open::Lacking(lack),
+            Lack::Lost if is_behind => OpenReason::Arriving,
+            _ => OpenReason::Lacking(lack),
         })
     }
 
@@ -264,7 +269,7 @@ impl Work<'_> {
             let Outcome { end, open } = self.copy_page(replica, &attempt).await?;
             for (batch, open, follows) in open {
                 let joins = was_lost && follows;
-                was_lost = matches!(open, Open::Lacking(lack) if is_lost(lack));
+                was_lost = matches!(open, OpenReason::Lacking(lack) if is_lost(lack));
                 match lost.last_mut() {
                     _ if !was_lost => {}
                     Some((last, batches)) if joins || last.end == batch.start => {

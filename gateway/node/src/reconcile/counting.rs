@@ -28,9 +28,9 @@ const REST: u32 = 19;
 const ALERT_EVERY: Duration = Duration::from_secs(600);
 
 /// Counts every ledger after a start, and then those that have lost payloads.
-pub(super) async fn follow(all: Arc<Reconciler>) {
-    let node = &all.node;
-    let tally = all.connector.tally();
+pub(super) async fn follow(reconciler: Arc<Reconciler>) {
+    let node = &reconciler.node;
+    let tally = reconciler.connector.tally();
     let mut due: BTreeSet<_> = node.global().ledgers().into_iter().map(|(ledger, _)| ledger).collect();
     due.extend(node.replicas().iter().map(|replica| replica.ledger));
     due.retain(|ledger| *ledger != LedgerId::SYSTEM && !node.global().system().is_at_home(ledger.topic));
@@ -38,14 +38,14 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
         due.extend(tally.take_outdated());
         for ledger in std::mem::take(&mut due) {
             let began = Instant::now();
-            if let Err(error) = all.work(&Partition::new(ledger)).count().await {
+            if let Err(error) = reconciler.work(&Partition::new(ledger)).count().await {
                 tracing::debug!(%ledger, %error, "partners' payloads cannot be counted now");
                 due.insert(ledger);
-            } else if began >= all.counted_by {
+            } else if began >= reconciler.counted_by {
                 sleep(began.elapsed() * REST).await;
             }
         }
-        all.is_counted.send_replace(true);
+        reconciler.is_counted.send_replace(true);
         if due.is_empty()
             && budgets::owes_measurement(node)
             && node.global().system().rules().know_acceptance()
@@ -58,14 +58,14 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
 }
 
 /// Raises the alerts, resumes pulling when there is room again, and saves the counts.
-pub(super) async fn watch(all: Arc<Reconciler>) {
-    let tally = all.connector.tally();
+pub(super) async fn watch(reconciler: Arc<Reconciler>) {
+    let tally = reconciler.connector.tally();
     let mut stopped = BTreeMap::new();
     let mut unstored = HashMap::<OrgId, u64>::new();
     let mut alerted = HashMap::<OrgId, Instant>::new();
     // Load the organisation ledger first, or we may not see a raised budget. A node that cannot reach the others goes
     // on without it.
-    let _ = all.node.organisation_barrier(LOADING_TIMEOUT).await;
+    let _ = reconciler.node.organisation_barrier(LOADING_TIMEOUT).await;
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
         stopped.extend(tally.take_stopped());
@@ -75,12 +75,12 @@ pub(super) async fn watch(all: Arc<Reconciler>) {
             let count = tally.unstored(sender);
             let has_unstored = unstored.insert(sender.clone(), count).unwrap_or(0) < count;
             if (has_unstored || tally.room(sender) == 0) && !alerted.contains_key(sender) {
-                all.node.findings().raise(all.finding(sender, *ledger));
+                reconciler.node.findings().raise(reconciler.finding(sender, *ledger));
                 alerted.insert(sender.clone(), Instant::now());
             }
         }
         if stopped.extract_if(.., |sender, _| tally.room(sender) > 0).count() > 0 {
-            all.hurry.send_replace(());
+            reconciler.hurry.send_replace(());
         }
         if let Err(error) = tally.save() {
             tracing::warn!(%error, "the counts of partners' payloads cannot be saved");

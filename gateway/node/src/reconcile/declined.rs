@@ -25,7 +25,7 @@ impl Work<'_> {
         if !has_copies && (*is_done || !self.may_have_copies()?) {
             return Ok(true);
         }
-        let _turn = self.all.disposing.acquire().await;
+        let _turn = self.reconciler.disposing.acquire().await;
         self.connector.settle().await?;
         self.forget_pulls()?;
         let first = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);

@@ -15,9 +15,9 @@ use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_types::files::DropReason;
 use waybill_types::{Height, Offset};
 
-pub(super) async fn learn_of_sinks(all: Arc<Reconciler>) {
-    kept_files::await_reports(&all.node).await;
-    all.knows_sinks.store(true, Ordering::Release);
+pub(super) async fn learn_of_sinks(reconciler: Arc<Reconciler>) {
+    kept_files::await_reports(&reconciler.node).await;
+    reconciler.knows_sinks.store(true, Ordering::Release);
 }
 
 impl Work<'_> {
@@ -30,7 +30,7 @@ impl Work<'_> {
         while done < newest {
             let drops = reader.drops_after(done)?;
             done = drops.last().map_or(newest, |last| last.height);
-            let _turn = self.all.disposing.acquire().await;
+            let _turn = self.reconciler.disposing.acquire().await;
             self.connector.settle().await?;
             // Destroying a page at a time would copy the later pages again and again, so all are removed first.
             // Abandoned uploads are also destroyed now, because no later erasure could find them by name.
@@ -60,7 +60,7 @@ impl Work<'_> {
     }
 
     pub(super) fn kept_files(self) -> KeptFiles {
-        match self.all.knows_sinks.load(Ordering::Acquire) {
+        match self.reconciler.knows_sinks.load(Ordering::Acquire) {
             true => KeptFiles::of(self.node, self.ledger.topic),
             false => KeptFiles::all(self.ledger.topic),
         }
@@ -83,7 +83,7 @@ impl Work<'_> {
         let kept = self.kept_files();
         let written: BTreeSet<_> = noted.iter().copied().filter(|file| !kept.has_file(*file)).collect();
         if !written.is_empty() {
-            let _turn = self.all.disposing.acquire().await;
+            let _turn = self.reconciler.disposing.acquire().await;
             for page in reader.pieces(written.clone(), Height::MAX) {
                 let mut pieces = page?;
                 pieces.retain(|piece| self.discarded(piece).is_some() || piece.base_offset < reader.log_start_offset());
@@ -96,7 +96,7 @@ impl Work<'_> {
     }
 
     fn change_noted(self, change: impl FnOnce(&mut BTreeSet<Offset>)) -> Result<(), StepError> {
-        let _alone = self.all.noting_kept.lock();
+        let _alone = self.reconciler.noting_kept.lock();
         let notes = &self.connector.progress().kept;
         let mut noted = notes.read(self.ledger)?.unwrap_or_default();
         change(&mut noted);
@@ -105,7 +105,7 @@ impl Work<'_> {
 
     /// Returns a batch's payload if it must be removed along with its dropped file.
     pub(super) fn discarded(self, entry: &Arc<BatchEntry>) -> Option<Removal> {
-        let is_kept = entry.dropped == Some(DropReason::Erased) && self.all.keeps_erased.is_some();
+        let is_kept = entry.dropped == Some(DropReason::Erased) && self.reconciler.keeps_erased.is_some();
         (entry.is_discarded() && !is_kept).then(|| Removal::of(entry, &entry.version()))
     }
 }

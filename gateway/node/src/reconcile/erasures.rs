@@ -51,12 +51,12 @@ pub(super) struct State {
     /// How far the global ledger had come at the last look at it.
     anchored: Option<Anchored>,
     /// Our standing at the last check. When it rises, an answer may become due for erasures that needed none before.
-    standing: Standing,
+    role: ErasureRole,
 }
 
 /// This node's part in a partition, which decides whether it must answer erasures.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum ErasureRole {
     /// The node has no replica that follows the ledger, so it can neither check nor answer.
     #[default]
     NotFollowing,
@@ -92,7 +92,7 @@ enum Stage {
 
 /// The payloads that have been gathered to be destroyed together.
 #[derive(Default)]
-struct Pending {
+struct GatheredPayloads {
     payloads: Vec<Removal>,
     listed: Vec<Commitment>,
     /// Why an earlier part is not destroyed yet. The rest is still removed, so that a database needs one `VACUUM` for
@@ -139,11 +139,11 @@ impl Work<'_> {
         state: &mut State,
         orphans: &mut orphans::State,
     ) -> Result<bool, StepError> {
-        let standing = self.standing(source)?;
-        if standing > state.standing {
+        let role = self.role(source)?;
+        if role > state.role {
             *state = State::default();
         }
-        state.standing = standing;
+        state.role = role;
         self.learn_of_erasures(source, state)?;
         self.note_wait(source, state);
         if state.stages.values().all(|stage| *stage >= Stage::Answered) {
@@ -151,10 +151,10 @@ impl Work<'_> {
         }
         // An erased name may have had uploads that were abandoned.
         self.remove_dropped(source).await?;
-        let turn = self.all.disposing.acquire().await;
+        let turn = self.reconciler.disposing.acquire().await;
         let reached = self.destroy_erased(source, state.at(Stage::Seen)).await?;
         let count = reached.iter().filter(|(_, stage)| matches!(stage, Stage::Destroyed | Stage::CarriedOut)).count();
-        if count > 0 && self.all.keeps_erased.is_none() {
+        if count > 0 && self.reconciler.keeps_erased.is_none() {
             tracing::info!(ledger = %self.ledger, erasures = count, "erased payloads are destroyed");
         }
         // An erasure of only our own copies counts as answered, since no ledger takes an answer to it.
@@ -168,7 +168,7 @@ impl Work<'_> {
             return Ok(true);
         };
         for erasure in [state.at(Stage::Destroyed), state.at(Stage::CarriedOut)].concat() {
-            if self.is_answered(replica, &erasure, standing)? {
+            if self.is_answered(replica, &erasure, role)? {
                 state.stages.insert(erasure, Stage::Answered);
             }
         }
@@ -183,7 +183,7 @@ impl Work<'_> {
             }
         }
         drop(turn);
-        if self.all.keeps_erased.is_none() {
+        if self.reconciler.keeps_erased.is_none() {
             let mut erased = [state.at(Stage::CarriedOut), state.at(Stage::Answered)].concat();
             erased.truncate(2 * ERASURES_MAX);
             *self.partition.erased.lock() = erased;
@@ -196,7 +196,8 @@ impl Work<'_> {
             unanswered.retain(|erasure| erasure.first < forgotten_before);
         }
         for erasure in self.erased_everywhere(unanswered).await {
-            let destroy = Destroy { first: erasure.first, last: erasure.last, kept: self.all.keeps_erased.clone() };
+            let destroy =
+                Destroy { first: erasure.first, last: erasure.last, kept: self.reconciler.keeps_erased.clone() };
             let outcome = match order(replica, LedgerEntry::Destroy(destroy)).await {
                 Ok(outcome) => outcome,
                 Err(error) => {
@@ -230,14 +231,14 @@ impl Work<'_> {
         self.node.waits().set(self.ledger, Waiter::Erasure, wait);
     }
 
-    fn standing(self, source: &Source) -> Result<Standing, StepError> {
-        let (Some(replica), org) = (source.replica(), self.node.org()) else { return Ok(Standing::NotFollowing) };
+    fn role(self, source: &Source) -> Result<ErasureRole, StepError> {
+        let (Some(replica), org) = (source.replica(), self.node.org()) else { return Ok(ErasureRole::NotFollowing) };
         Ok(if participation::reads(self.node, replica) {
-            Standing::Reader
+            ErasureRole::Reader
         } else if self.node.global().last_received(self.ledger, org)?.is_some() {
-            Standing::FormerReader
+            ErasureRole::FormerReader
         } else {
-            Standing::Bystander
+            ErasureRole::Bystander
         })
     }
 
@@ -278,7 +279,7 @@ impl Work<'_> {
     /// Destroys the payloads of these erasures as far as that is possible now, and returns the stage that each erasure
     /// has reached.
     async fn destroy_erased(self, source: &Source, seen: Vec<Erasure>) -> Result<Vec<(Erasure, Stage)>, StepError> {
-        let mut pending = Pending::default();
+        let mut pending = GatheredPayloads::default();
         let mut reached = Vec::new();
         if seen.is_empty() {
             return Ok(reached);
@@ -302,13 +303,13 @@ impl Work<'_> {
         self,
         source: &Source,
         reached: &[(Erasure, Stage)],
-        pending: &mut Pending,
+        pending: &mut GatheredPayloads,
     ) -> Result<(), StepError> {
         let gathered = reached.iter().filter(|(_, stage)| matches!(stage, Stage::Destroyed | Stage::CarriedOut));
         let erasures: Vec<_> = gathered.map(|(erasure, _)| erasure.clone()).collect();
         // A replica that no longer follows its ledger still has the batches that we have sent.
         let Some(replica) = self.node.replica(self.ledger) else { return Ok(()) };
-        if erasures.is_empty() || self.all.keeps_erased.is_some() {
+        if erasures.is_empty() || self.reconciler.keeps_erased.is_some() {
             return Ok(());
         }
         for (entry, key) in self.undecided_rewrites(&replica.reader, &erasures).await? {
@@ -324,7 +325,7 @@ impl Work<'_> {
     }
 
     /// Destroys the gathered payloads, if there are at least `at_least` of them.
-    async fn destroy(self, pending: &mut Pending, at_least: usize) -> Result<(), StepError> {
+    async fn destroy(self, pending: &mut GatheredPayloads, at_least: usize) -> Result<(), StepError> {
         if pending.payloads.len() + pending.listed.len() >= at_least {
             let payloads = std::mem::take(&mut pending.payloads);
             let listed = std::mem::take(&mut pending.listed);
@@ -338,7 +339,12 @@ impl Work<'_> {
 
     /// Gathers the payloads that have records of an erasure. Returns the stage that the erasure reaches once they are
     /// destroyed.
-    async fn find_erased(self, reader: &Reader, erasure: &Erasure, pending: &mut Pending) -> Result<Stage, StepError> {
+    async fn find_erased(
+        self,
+        reader: &Reader,
+        erasure: &Erasure,
+        pending: &mut GatheredPayloads,
+    ) -> Result<Stage, StepError> {
         let log_start = reader.log_start_offset();
         let mut is_ours = false;
         // Blocks before the log start may be cut off.
@@ -352,7 +358,7 @@ impl Work<'_> {
         {
             return Ok(Stage::Void);
         }
-        if self.all.keeps_erased.is_some() {
+        if self.reconciler.keeps_erased.is_some() {
             return Ok(Stage::CarriedOut);
         }
         let mut stage = Stage::CarriedOut;
@@ -408,7 +414,7 @@ impl Work<'_> {
         self,
         source: &Source,
         erasure: &Erasure,
-        pending: &mut Pending,
+        pending: &mut GatheredPayloads,
     ) -> Result<Stage, StepError> {
         let last = self.node.global().sent_at(self.ledger, erasure.last)?;
         let end = last.map_or(erasure.last, |batch| *batch.offsets().end()) + 1;
@@ -419,7 +425,7 @@ impl Work<'_> {
                 .as_ref()
                 .is_none_or(|sender| *sender == payload.sender && (sender != self.node.org() || source.is_deleted))
         };
-        if self.all.keeps_erased.is_some() {
+        if self.reconciler.keeps_erased.is_some() {
             return Ok(Stage::CarriedOut);
         }
         for page in source.pages(erasure.first..end) {
@@ -454,7 +460,7 @@ impl Work<'_> {
     }
 
     /// Gathers all pieces of the file that an erasure names by one of them.
-    async fn find_unfollowed_file(self, erasure: &Erasure, pending: &mut Pending) -> Result<(), StepError> {
+    async fn find_unfollowed_file(self, erasure: &Erasure, pending: &mut GatheredPayloads) -> Result<(), StepError> {
         let global = self.node.global();
         let file_of = |batch: &SentBatch| Some(batch.send.piece.as_ref()?.file.unwrap_or(batch.base_offset));
         let named = global.sent_at(self.ledger, erasure.last)?;
@@ -545,19 +551,19 @@ impl Work<'_> {
     }
 
     /// Whether the ledger has our organisation's answer, or would not take one.
-    fn is_answered(self, replica: &ReplicaHandle, erasure: &Erasure, standing: Standing) -> Result<bool, StepError> {
+    fn is_answered(self, replica: &ReplicaHandle, erasure: &Erasure, role: ErasureRole) -> Result<bool, StepError> {
         let reader = &replica.reader;
         let org = self.node.org();
         if erasure.last < reader.log_start_offset() && !reader.rules().is_some_and(Rules::erasures_outlive_the_log) {
             return Ok(true);
         }
         let said = audit::answers(self.node.global(), self.ledger, erasure.first..=erasure.last, 0)?;
-        let ours = if self.all.keeps_erased.is_some() { Copies::Kept } else { Copies::Destroyed };
+        let ours = if self.reconciler.keeps_erased.is_some() { Copies::Kept } else { Copies::Destroyed };
         Ok(match said.iter().find(|answer| answer.organisation == org.as_str()) {
             Some(answer) => answer.copies == ours,
             // Before the global ledger has the erasure, it does not say who had copies.
             None if self.node.global().whole_height(self.ledger) < erasure.height => false,
-            None => standing == Standing::Bystander,
+            None => role == ErasureRole::Bystander,
         })
     }
 
@@ -566,7 +572,7 @@ impl Work<'_> {
     async fn erased_everywhere(self, mut erasures: Vec<Erasure>) -> Vec<Erasure> {
         erasures.retain(|erasure| erasure.height <= self.node.global().whole_height(self.ledger));
         // An organisation that keeps its copies has nothing to wait for.
-        if erasures.is_empty() || self.all.keeps_erased.is_some() {
+        if erasures.is_empty() || self.reconciler.keeps_erased.is_some() {
             return erasures;
         }
         let ask = |node| self.node.call(node, Service::Erased, self.ledger.to_bytes(), SIBLING_TIMEOUT);

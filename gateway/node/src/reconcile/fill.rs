@@ -6,7 +6,7 @@
 //!
 //! Each sender has its own [lane](super::lane), so a sender that is away does not delay the others.
 
-use super::lane::{Attempt, Kind, Lane, Open, Outcome};
+use super::lane::{Attempt, Kind, Lane, OpenReason, Outcome};
 use super::source::Source;
 use super::{Filling, Shortfall, StepError, Work};
 use crate::delivery::unsigned;
@@ -58,7 +58,7 @@ enum Need {
     Nothing,
     Get,
     /// The batch stays in its lane for this reason.
-    Wait(Open),
+    Wait(OpenReason),
 }
 
 /// When a lane may look at fresh offsets.
@@ -94,7 +94,7 @@ impl Work<'_> {
                 sleep(RETRY_PAUSE).await;
                 continue;
             }
-            self.all.note_shortfall(self.ledger, Origin::Sent, Shortfall::default());
+            self.reconciler.note_shortfall(self.ledger, Origin::Sent, Shortfall::default());
             // The wait cannot fail: the channel's sender belongs to the partition, which outlives this loop.
             let _ = wake.changed().await;
         }
@@ -138,7 +138,7 @@ impl Work<'_> {
         let notes = &self.connector.progress().filled;
         let mut progress = replica.progress();
         let mut wake = self.partition.wake.subscribe();
-        let mut hurry = self.all.hurry.subscribe();
+        let mut hurry = self.reconciler.hurry.subscribe();
         let mut noted: Cursor = notes.read(self.ledger)?.unwrap_or_default();
         *self.partition.filling.lock() = Filling::from(&noted);
         let mut paces = HashMap::<OrgId, Pace>::new();
@@ -196,7 +196,7 @@ impl Work<'_> {
                         None => due_at = due_at.into_iter().chain(lane.due_at(fresh_at)).min(),
                     }
                 }
-                self.all.note_shortfall(
+                self.reconciler.note_shortfall(
                     self.ledger,
                     Origin::Sent,
                     filling.lanes.get(self.node.org()).map(Shortfall::of).unwrap_or_default(),
@@ -276,9 +276,10 @@ impl Work<'_> {
     fn on_outcome(self, sender: &OrgId, attempt: &Attempt, outcome: Outcome, pace: &mut Pace, began: Instant) {
         let is_ours = sender == self.node.org();
         let end = outcome.end;
-        let lacking = |lack| outcome.open.iter().filter(move |it| it.1 == Open::Lacking(lack)).map(|it| it.0.start);
-        self.all.outdated.add(self.ledger, lacking(Lack::Outdated));
-        let first_lost = outcome.first(Open::Lacking(Lack::Lost));
+        let lacking =
+            |lack| outcome.open.iter().filter(move |it| it.1 == OpenReason::Lacking(lack)).map(|it| it.0.start);
+        self.reconciler.outdated.add(self.ledger, lacking(Lack::Outdated));
+        let first_lost = outcome.first(OpenReason::Lacking(Lack::Lost));
         let mut filling = self.partition.filling.lock();
         let lane = filling.lanes.entry(sender.clone()).or_default();
         debug_assert!(
@@ -338,8 +339,8 @@ impl Work<'_> {
             self.sort_own(&entries, attempt).await
         } else {
             entries.retain(|entry| entry.sender == *sender && reader.is_live(entry));
-            self.all.await_first_count().await;
-            self.all.await_siblings_copies().await;
+            self.reconciler.await_first_count().await;
+            self.reconciler.await_siblings_copies().await;
             self.sort_partners(replica, &entries).await?
         };
         debug_assert_eq!(needs.len(), entries.len(), "each batch must have one need");
@@ -365,11 +366,11 @@ impl Work<'_> {
                 Need::Nothing => None,
                 Need::Wait(open) => Some(open),
                 Need::Get => match obtained.next().unwrap_or(Err(Lack::Unavailable)) {
-                    Ok(()) => (!is_ours).then_some(Open::Unsigned),
+                    Ok(()) => (!is_ours).then_some(OpenReason::Unsigned),
                     // The original of a batch that is served in place may be gone for good. The check of its file
                     // decides whether to ask again.
                     Err(Lack::Refused) if entry.is_in_place() => None,
-                    Err(lack) => Some(Open::Lacking(lack)),
+                    Err(lack) => Some(OpenReason::Lacking(lack)),
                 },
             };
             let state = state.filter(|_| reader.is_live(entry));
@@ -385,7 +386,9 @@ impl Work<'_> {
     ///
     /// Differing clocks may make this wrong, but the scrub after a start compares everything.
     fn has_just_stored(self, entry: &BatchEntry) -> bool {
-        entry.send.connector == self.node.id() && entry.former().is_empty() && entry.time_ms > self.all.started_ms
+        entry.send.connector == self.node.id()
+            && entry.former().is_empty()
+            && entry.time_ms > self.reconciler.started_ms
     }
 
     /// Decides what each of our own batches needs. A repeated attempt reads all of them, because a stored batch may be
@@ -400,9 +403,9 @@ impl Work<'_> {
         let need = |(place, entry): (usize, &Arc<BatchEntry>)| match holdings.as_ref().map(|holdings| holdings[place]) {
             Some(holding) if holding.is_whole() => Need::Nothing,
             _ if attempt.kind == Kind::Repeated => Need::Get,
-            Some(_) if now_ms < entry.time_ms + COPIED_AFTER_MS => Need::Wait(Open::Arriving),
+            Some(_) if now_ms < entry.time_ms + COPIED_AFTER_MS => Need::Wait(OpenReason::Arriving),
             Some(_) => Need::Get,
-            None => Need::Wait(Open::Lacking(Lack::Unavailable)),
+            None => Need::Wait(OpenReason::Lacking(Lack::Unavailable)),
         };
         entries.iter().enumerate().map(need).collect()
     }
@@ -430,12 +433,14 @@ impl Work<'_> {
         let need = |(place, entry): (usize, &Arc<BatchEntry>)| match &holdings {
             // A chunk that waits for its manifest is pulled when the file is checked.
             _ if entry.withheld.is_some() => Need::Nothing,
-            Err(_) => Need::Wait(Open::Lacking(Lack::Unavailable)),
+            Err(_) => Need::Wait(OpenReason::Lacking(Lack::Unavailable)),
             Ok(Some(held)) if is_received(entry) && held[place].has_current && !held[place].has_key => Need::Get,
             Ok(Some(held)) if is_received(entry) && held[place].has_current => Need::Nothing,
             _ if is_received(entry) && !(pulls && entry.base_offset < dropped_before) => Need::Nothing,
-            _ if !pulls => Need::Wait(Open::Unsigned),
-            _ if replica.reader.may_fetch(org, entry, now_ms).is_err() => Need::Wait(Open::Lacking(Lack::Refused)),
+            _ if !pulls => Need::Wait(OpenReason::Unsigned),
+            _ if replica.reader.may_fetch(org, entry, now_ms).is_err() => {
+                Need::Wait(OpenReason::Lacking(Lack::Refused))
+            }
             _ => Need::Get,
         };
         Ok(entries.iter().enumerate().map(need).collect())

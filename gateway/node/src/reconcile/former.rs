@@ -17,15 +17,15 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 /// Each question costs about 300 bytes. With more ledgers, they take turns.
 const LEDGERS_PER_ROUND: usize = 8;
 
-pub(super) async fn follow(all: Arc<Reconciler>) {
-    let node = &all.node;
-    let global = all.node.global();
+pub(super) async fn follow(reconciler: Arc<Reconciler>) {
+    let node = &reconciler.node;
+    let global = reconciler.node.global();
     let mut asked = 0;
     let mut followed = Selection::new(node, Node::follows);
     loop {
         waybill_tasks::tick(ASK_EVERY).await;
         let followed = followed.current();
-        let mut former = all.partitions_where(|ledger| !followed.contains_key(ledger));
+        let mut former = reconciler.partitions_where(|ledger| !followed.contains_key(ledger));
         former.retain(|partition| {
             let ledger = partition.ledger;
             let source = Source::of(node, partition.ledger);
@@ -33,7 +33,7 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
                 && !source.is_deleted
                 && (node.is_member() || global.visibility(ledger) == Visibility::Parties)
                 && global.deletions_wanted(ledger, &partition.heard.lock()).is_some()
-                && all.work(partition).may_have_copies().or_log("others are asked for deletions") != Some(false)
+                && reconciler.work(partition).may_have_copies().or_log("others are asked for deletions") != Some(false)
         });
         for _ in 0..former.len().min(LEDGERS_PER_ROUND) {
             let partition = former[asked % former.len()].clone();

@@ -15,7 +15,7 @@ const RUNS_MAX: usize = 4096;
 
 /// Why a batch is still in its lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Open {
+pub(super) enum OpenReason {
     /// The batch is so new that its copy may be on the way.
     Arriving,
     /// An attempt is under way beside others.
@@ -29,15 +29,15 @@ pub(super) enum Open {
     Lacking(Lack),
 }
 
-impl Open {
+impl OpenReason {
     /// The pause after this many attempts that ended the same way.
     fn pause(self, attempts: u32) -> Duration {
         let (first_ms, max_ms) = match self {
-            Open::Arriving => (500, 500),
-            Open::Reserved | Open::PassedOver => (u32::MAX.into(), u64::MAX),
-            Open::Unsigned => (5_000, 30_000),
-            Open::Lacking(Lack::Unavailable) => (500, 15_000),
-            Open::Lacking(Lack::Refused | Lack::AtPartners | Lack::Outdated | Lack::Lost) => (1_000, 600_000),
+            OpenReason::Arriving => (500, 500),
+            OpenReason::Reserved | OpenReason::PassedOver => (u32::MAX.into(), u64::MAX),
+            OpenReason::Unsigned => (5_000, 30_000),
+            OpenReason::Lacking(Lack::Unavailable) => (500, 15_000),
+            OpenReason::Lacking(Lack::Refused | Lack::AtPartners | Lack::Outdated | Lack::Lost) => (1_000, 600_000),
         };
         Duration::from_millis((first_ms << attempts.saturating_sub(1).min(16)).min(max_ms))
     }
@@ -48,7 +48,7 @@ impl Open {
 pub(super) struct Run {
     pub offsets: Range<Offset>,
     pub batches: u64,
-    pub open: Open,
+    pub open: OpenReason,
     /// How many attempts in a row have ended for this reason.
     pub attempts: u32,
     due: Instant,
@@ -80,12 +80,12 @@ pub(super) struct Outcome {
     pub end: Offset,
     /// The batches that stay open, in ascending order, each with the reason. The flag says whether the attempt's
     /// previous batch is in this list too.
-    pub open: Vec<(Range<Offset>, Open, bool)>,
+    pub open: Vec<(Range<Offset>, OpenReason, bool)>,
 }
 
 impl Outcome {
     /// The first offset that stays open for this reason.
-    pub fn first(&self, reason: Open) -> Option<Offset> {
+    pub fn first(&self, reason: OpenReason) -> Option<Offset> {
         self.open.iter().find(|(_, open, _)| *open == reason).map(|(offsets, ..)| offsets.start)
     }
 }
@@ -120,7 +120,7 @@ impl Lane {
         let mut end = None;
         for (offsets, lack) in failed.into_iter().filter(|(offsets, _)| !is_known(offsets)) {
             let follows = end.replace(offsets.end) == Some(offsets.start);
-            open.push((offsets, Open::Lacking(lack), follows));
+            open.push((offsets, OpenReason::Lacking(lack), follows));
         }
         self.note(&Attempt { ranges: Vec::new(), kind: Kind::Repeated }, Outcome { end: 0, open }, now);
     }
@@ -148,14 +148,14 @@ impl Lane {
 
     /// Makes every failed run due now.
     pub fn hurry(&mut self, now: Instant) {
-        let failed = self.runs.values_mut().filter(|run| matches!(run.open, Open::Lacking(_)));
+        let failed = self.runs.values_mut().filter(|run| matches!(run.open, OpenReason::Lacking(_)));
         failed.for_each(|run| run.due = run.due.min(now));
     }
 
     /// Postpones the unsigned runs from offset `first` on. Our receipts for them are deferred until `until`, so there
     /// is no need to look for them earlier.
     pub fn defer_unsigned(&mut self, first: Offset, until: Instant) {
-        let unsigned = self.runs.range_mut(first..).filter(|(_, run)| run.open == Open::Unsigned);
+        let unsigned = self.runs.range_mut(first..).filter(|(_, run)| run.open == OpenReason::Unsigned);
         unsigned.for_each(|(_, run)| run.due = until + run.open.pause(1));
     }
 
@@ -193,7 +193,7 @@ impl Lane {
     /// Reserves all fresh offsets for an attempt, which may run beside any other attempt except one of [`Kind::Fresh`].
     pub fn reserve(&mut self, now: Instant) -> Option<Attempt> {
         let offsets = self.fresh()?;
-        let open = Open::Reserved;
+        let open = OpenReason::Reserved;
         self.fresh.start = offsets.end;
         self.runs.insert(
             offsets.start,
@@ -220,7 +220,7 @@ impl Lane {
             Kind::Fresh => self.fresh.start = self.fresh.start.max(end),
             Kind::Reserved => {
                 let unseen = self.runs.range_mut(attempt.ranges[0].clone());
-                unseen.for_each(|(_, run)| (run.open, run.due) = (Open::Arriving, now));
+                unseen.for_each(|(_, run)| (run.open, run.due) = (OpenReason::Arriving, now));
             }
             Kind::Repeated => {}
         }
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    const LOST: Open = Open::Lacking(Lack::Lost);
+    const LOST: OpenReason = OpenReason::Lacking(Lack::Lost);
 
     /// Runs an attempt that sees up to `page` batches of one offset each. Returns those that are done.
     fn run(lane: &mut Lane, now: Instant, page: usize, fails: impl Fn(Offset) -> bool) -> Option<Vec<Offset>> {

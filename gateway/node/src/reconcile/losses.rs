@@ -3,7 +3,7 @@
 //! Giving up our own batches is an erasure, so every organisation's consumers skip them, and the ledger says who gave
 //! them up and when. Giving up [received ones](crate::received) concerns only our own consumers.
 
-use super::lane::{Lane, Open};
+use super::lane::{Lane, OpenReason};
 use super::{Reconciler, StepError, Work};
 use crate::deletion::erase::{EraseError, erase};
 use crate::ledgers::{Ledgers, Partition};
@@ -138,8 +138,8 @@ fn losses_in(lane: &Lane, ledger: LedgerId, origin: Origin) -> Vec<Loss> {
     let mut losses: Vec<Loss> = Vec::new();
     for run in lane.runs() {
         let lack = match run.open {
-            Open::Lacking(lack @ (Lack::Lost | Lack::AtPartners)) => lack,
-            Open::Lacking(Lack::Unavailable) if run.attempts > 1 => Lack::Unavailable,
+            OpenReason::Lacking(lack @ (Lack::Lost | Lack::AtPartners)) => lack,
+            OpenReason::Lacking(Lack::Unavailable) if run.attempts > 1 => Lack::Unavailable,
             _ => continue,
         };
         match losses.last_mut() {

@@ -68,7 +68,7 @@ use waybill_connector::store::{Disposal, Removed, StoreError};
 use waybill_connector::{Connector, Lack, Removal};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::global::Heard;
+use waybill_ledger::global::ProvedDeletions;
 use waybill_ledger::organisation::sinks::Mark;
 use waybill_ledger::partition::{BatchEntry, ReadError};
 use waybill_ledger::receipt::SourceError;
@@ -150,7 +150,7 @@ struct Partition {
     /// The erasures that this node has carried out.
     erased: Mutex<Vec<Erasure>>,
     /// What other nodes have proved about the ledger since this node stopped following it.
-    heard: Mutex<Arc<Heard>>,
+    heard: Mutex<Arc<ProvedDeletions>>,
     /// Held while this node has a fence under way: a ledger entry after which its abandoned entries can no longer
     /// execute.
     fence: Arc<Semaphore>,
@@ -174,7 +174,7 @@ struct Filling {
 /// One partition, and everything needed to reconcile it.
 #[derive(Clone, Copy)]
 struct Work<'a> {
-    all: &'a Reconciler,
+    reconciler: &'a Reconciler,
     node: &'a Node,
     connector: &'a Connector,
     partition: &'a Partition,
@@ -318,7 +318,7 @@ impl Reconciler {
             }
             Entry::Vacant(new) => {
                 let partition = new.insert(Partition::new(ledger)).clone();
-                Some(PartitionWorker { all: self.clone(), partition })
+                Some(PartitionWorker { reconciler: self.clone(), partition })
             }
         }
     }
@@ -349,32 +349,32 @@ impl Reconciler {
     }
 
     fn work<'a>(&'a self, partition: &'a Partition) -> Work<'a> {
-        Work { all: self, node: &self.node, connector: &self.connector, partition, ledger: partition.ledger }
+        Work { reconciler: self, node: &self.node, connector: &self.connector, partition, ledger: partition.ledger }
     }
 }
 
 /// The worker that reconciles one partition. Its steps keep durable cursors, so it can start again after a panic.
 #[derive(Clone)]
 pub(crate) struct PartitionWorker {
-    all: Arc<Reconciler>,
+    reconciler: Arc<Reconciler>,
     partition: Arc<Partition>,
 }
 
 impl PartitionWorker {
     /// Reconciles the partition until its topic is deleted and nothing of it is left.
     pub(crate) async fn run(self) {
-        let PartitionWorker { all, partition } = self;
-        let work = all.work(&partition);
+        let PartitionWorker { reconciler, partition } = self;
+        let work = reconciler.work(&partition);
         tokio::select! {
             () = work.keep_filling() => {}
             () = work.keep_copying() => {}
             () = work.keep_disposing() => {}
         }
         for origin in [Origin::Sent, Origin::Received] {
-            all.note_shortfall(partition.ledger, origin, Shortfall::default());
+            reconciler.note_shortfall(partition.ledger, origin, Shortfall::default());
         }
-        all.connector.forget(partition.ledger);
-        all.partitions.lock().remove(&partition.ledger);
+        reconciler.connector.forget(partition.ledger);
+        reconciler.partitions.lock().remove(&partition.ledger);
     }
 }
 
@@ -401,7 +401,7 @@ impl<'a> Work<'a> {
     /// Repeats the steps that remove payloads, until the topic is deleted and nothing of the partition is left.
     async fn keep_disposing(self) {
         let mut wake = self.partition.wake.subscribe();
-        let mut hurry = self.all.hurry.subscribe();
+        let mut hurry = self.reconciler.hurry.subscribe();
         let mut steps = Steps::default();
         loop {
             // Do not stretch the pause if there are erasures: each takes several passes, and somebody is waiting for
@@ -486,26 +486,26 @@ impl<'a> Work<'a> {
 
     async fn replace(self, source: &Source, state: &mut cleaner::Replacements) -> Result<bool, StepError> {
         let Some(replica) = source.replica() else { return Ok(true) };
-        let archived = match self.all.knows_sinks.load(Ordering::Acquire) {
+        let archived = match self.reconciler.knows_sinks.load(Ordering::Acquire) {
             true => unarchived::content_mark(self.node, self.ledger),
             false => Some(Mark::default()),
         };
-        let keeps_erased = self.all.keeps_erased.is_some();
-        Ok(self.log(replica).replace_copies(state, &self.all.replacing, keeps_erased, archived).await?)
+        let keeps_erased = self.reconciler.keeps_erased.is_some();
+        Ok(self.log(replica).replace_copies(state, &self.reconciler.replacing, keeps_erased, archived).await?)
     }
 
     /// Gets or verifies batches that our organisation has sent, and counts them towards a new node's progress.
     async fn acquire_sent(self, replica: &'a ReplicaHandle, entries: &[Arc<BatchEntry>]) -> Vec<Result<(), Lack>> {
         let acquired = self.acquirer(replica).acquire(entries).await;
-        self.all.note_copied(acquired.iter().flatten().count() as u64);
+        self.reconciler.note_copied(acquired.iter().flatten().count() as u64);
         acquired
     }
 
     fn acquirer(self, replica: &'a ReplicaHandle) -> Acquirer<'a> {
-        Acquirer { node: self.node, connector: self.connector, replica, turns: &self.all.pulling }
+        Acquirer { node: self.node, connector: self.connector, replica, turns: &self.reconciler.pulling }
     }
 
     fn log(self, replica: &'a ReplicaHandle) -> cleaner::Log<'a> {
-        cleaner::Log { node: self.node, connector: self.connector, replica, outdated: &self.all.outdated }
+        cleaner::Log { node: self.node, connector: self.connector, replica, outdated: &self.reconciler.outdated }
     }
 }

@@ -5,7 +5,7 @@
 //! Partners' copies do not count, because partners may drop them at any time.
 
 use super::fill::page;
-use super::lane::{Attempt, Kind, Lane, Open};
+use super::lane::{Attempt, Kind, Lane, OpenReason};
 use super::{Partition, Reconciler, Source, StepError};
 use crate::wanted::{self, Origin, Want};
 use crate::{siblings, whereabouts};
@@ -114,7 +114,7 @@ pub(super) fn answer_others(reconciler: &Arc<Reconciler>) {
 
 /// One node's count.
 struct Counting<'a> {
-    all: &'a Reconciler,
+    reconciler: &'a Reconciler,
     /// The other nodes that stay, and respond.
     others: Vec<NodeId>,
     is_leaving: bool,
@@ -139,11 +139,11 @@ impl Counting<'_> {
             ranges.iter_mut().for_each(|range| range.start = range.start.max(end));
             ranges.retain(|range| !range.is_empty() && end > next);
             let mut entries = select(entries)?;
-            let mut here = self.all.has_each(&entries).await?.into_iter();
+            let mut here = self.reconciler.has_each(&entries).await?.into_iter();
             entries.retain(|_| here.next() == Some(self.is_leaving));
             for other in &self.others {
                 let mut there =
-                    whereabouts::held_by(&self.all.node, *other, reader.ledger(), &entries).await.into_iter();
+                    whereabouts::held_by(&self.reconciler.node, *other, reader.ledger(), &entries).await.into_iter();
                 entries.retain(|_| there.next() != Some(true));
             }
             count.batches += entries.len() as u64;
@@ -172,13 +172,13 @@ impl Reconciler {
                 .extend(node.replica(partition.ledger).zip(last).map(|(replica, last)| (partition, replica, last + 1)));
         }
         sleep(if is_leaving && !received.is_empty() { RECEIVED_COPIED_AFTER } else { COPIED_AFTER }).await;
-        let counting = Counting { all: self, others, is_leaving, until };
+        let counting = Counting { reconciler: self, others, is_leaving, until };
         for (partition, log_end, replica) in partitions {
             let mut ranges = Vec::new();
             {
                 let filling = partition.filling.lock();
                 let lane = filling.lanes.get(node.org());
-                let is_awaited = |open| matches!(open, Open::Arriving | Open::Lacking(Lack::Unavailable));
+                let is_awaited = |open| matches!(open, OpenReason::Arriving | OpenReason::Lacking(Lack::Unavailable));
                 ranges.extend(
                     lane.into_iter()
                         .flat_map(Lane::runs)
@@ -199,7 +199,7 @@ impl Reconciler {
                 true => std::iter::once(0..end).collect(),
                 false => {
                     let copies = partition.copies.lock();
-                    let awaited = copies.lane.runs().filter(|run| run.open == Open::Lacking(Lack::Unavailable));
+                    let awaited = copies.lane.runs().filter(|run| run.open == OpenReason::Lacking(Lack::Unavailable));
                     awaited.map(|run| run.offsets.clone()).collect()
                 }
             };

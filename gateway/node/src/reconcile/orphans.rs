@@ -121,7 +121,7 @@ impl Work<'_> {
                 return Ok(false);
             }
         }
-        let _turn = self.all.disposing.acquire().await;
+        let _turn = self.reconciler.disposing.acquire().await;
         self.partition.has_proposed.store(false, Ordering::Relaxed);
         // The flag is set when a write begins, and the search must see its payload.
         self.connector.settle().await?;
@@ -165,7 +165,7 @@ impl Work<'_> {
     }
 
     fn has_verdict(self, replica: &ReplicaHandle) -> bool {
-        verdict(replica, self.connector.proposals(), None, &self.all.tasks).is_some()
+        verdict(replica, self.connector.proposals(), None, &self.reconciler.tasks).is_some()
     }
 
     /// Returns the nodes that have proposed payloads here at or above their heights in `from`.
@@ -240,7 +240,7 @@ impl Work<'_> {
                 replica,
                 self.connector.proposals(),
                 insists.then(|| self.partition.fence.clone()),
-                &self.all.tasks,
+                &self.reconciler.tasks,
             )?
         } else {
             let request = (self.ledger, insists).to_bytes();

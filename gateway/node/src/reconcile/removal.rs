@@ -61,7 +61,7 @@ impl Work<'_> {
         if end <= next.min(wanted - 1) || source.is_deleted && end < wanted {
             return Ok(false);
         }
-        let _turn = self.all.disposing.acquire().await;
+        let _turn = self.reconciler.disposing.acquire().await;
         self.connector.settle().await?;
         let mut offsets = next..end.min(wanted);
         if let Some(reader) = source.replica().map(|it| &it.reader).filter(|it| it.has_files()) {
@@ -104,7 +104,7 @@ impl Work<'_> {
 
     /// The offset before which no receipt archive needs the deleted payloads any more.
     fn archived_before(self, source: &Source) -> Offset {
-        if !self.all.knows_sinks.load(Ordering::Acquire) {
+        if !self.reconciler.knows_sinks.load(Ordering::Acquire) {
             return 0;
         }
         let global = self.node.global();

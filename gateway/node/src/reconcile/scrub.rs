@@ -37,13 +37,15 @@ impl Pace {
     }
 }
 
-pub(super) async fn follow(all: Arc<Reconciler>) {
+pub(super) async fn follow(reconciler: Arc<Reconciler>) {
     sleep(FIRST_AFTER).await;
     // The first pass checks only the stores' indexes. They show what a restored backup lacks, long before all payloads
     // could be read.
     let mut reads = false;
     loop {
-        let pass = scrub(&all, reads && !all.connector.stores().any(|(_, store)| store.charges_for_reads())).await;
+        let pass =
+            scrub(&reconciler, reads && !reconciler.connector.stores().any(|(_, store)| store.charges_for_reads()))
+                .await;
         if let Err(error) = &pass {
             tracing::warn!(%error, "the scrub of the stores has failed, and will begin again");
         }
@@ -56,21 +58,22 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
 }
 
 /// Makes one pass over all ledgers. Without `reads`, a payload that is in a store's index counts as intact.
-async fn scrub(all: &Reconciler, reads: bool) -> Result<(), StepError> {
+async fn scrub(reconciler: &Reconciler, reads: bool) -> Result<(), StepError> {
     let mut pace = Pace(Instant::now());
     let mut named = 0;
-    let running = all.partitions().into_iter().map(|partition| partition.ledger);
-    let mut ledgers = Vec::from_iter(running.chain(all.node.global().deleted_ledgers(None)).collect::<BTreeSet<_>>());
+    let running = reconciler.partitions().into_iter().map(|partition| partition.ledger);
+    let mut ledgers =
+        Vec::from_iter(running.chain(reconciler.node.global().deleted_ledgers(None)).collect::<BTreeSet<_>>());
     // Start at an arbitrary ledger, so that a node that restarts often does not always scrub the same ledgers.
-    let first = all.node.clock().now_ms() as usize % ledgers.len().max(1);
+    let first = reconciler.node.clock().now_ms() as usize % ledgers.len().max(1);
     ledgers.rotate_left(first);
     for ledger in ledgers {
-        let partition = all.partition(ledger).unwrap_or_else(|| Partition::new(ledger));
-        named += all.work(&partition).scrub(reads, &mut pace).await?;
+        let partition = reconciler.partition(ledger).unwrap_or_else(|| Partition::new(ledger));
+        named += reconciler.work(&partition).scrub(reads, &mut pace).await?;
     }
     // Count the stores last, so that removals by retention during the pass make the result too low, and not too high.
     let mut unlabelled = 0;
-    for (_, store) in all.connector.stores() {
+    for (_, store) in reconciler.connector.stores() {
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
             let census = store.census(from).await?;
@@ -154,7 +157,7 @@ impl Work<'_> {
         received.retain(|(_, want)| *want > Want::Unsigned);
         let received: Vec<_> = received.into_iter().map(|(entry, _)| entry).collect();
         // Looked up again, since a damaged copy has just been removed.
-        let missing = received.iter().zip(self.all.has_each(&received).await?).filter(|(_, is_here)| !is_here);
+        let missing = received.iter().zip(self.reconciler.has_each(&received).await?).filter(|(_, is_here)| !is_here);
         self.reopen_received(missing.map(|(entry, _)| entry.base_offset..entry.last_offset() + 1).collect());
 
         held.retain(|(_, holding)| reads || !holding.is_whole());

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use waybill_connector::Removal;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::global::{GlobalLedger, Heard, SentBatch};
+use waybill_ledger::global::{GlobalLedger, ProvedDeletions, SentBatch};
 use waybill_ledger::pages::HasOffsets;
 use waybill_ledger::partition::BatchEntry;
 use waybill_types::{LedgerId, Offset};
@@ -20,7 +20,7 @@ pub(super) struct Source {
     followed: Option<ReplicaHandle>,
     pub is_deleted: bool,
     /// What has happened after the last block of the global ledger's copy.
-    pub heard: Option<Arc<Heard>>,
+    pub heard: Option<Arc<ProvedDeletions>>,
 }
 
 /// Every payload that some consecutive batches have had.
@@ -41,7 +41,7 @@ impl Source {
     }
 
     /// Adds what other nodes have proved about the ledger, which matters only without a replica.
-    pub fn with(self, heard: Arc<Heard>) -> Self {
+    pub fn with(self, heard: Arc<ProvedDeletions>) -> Self {
         Source { heard: self.followed.is_none().then_some(heard), ..self }
     }
 

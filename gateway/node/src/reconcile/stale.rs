@@ -44,7 +44,7 @@ impl Work<'_> {
         held: &[(Arc<BatchEntry>, Holding)],
     ) -> Result<(), StepError> {
         let reader = &replica.reader;
-        let keeps_erased = self.all.keeps_erased.is_some();
+        let keeps_erased = self.reconciler.keeps_erased.is_some();
         let erasures = self.log(replica).erasures()?;
         let mut stale = Vec::new();
         let mut partners = Vec::new();

@@ -3,7 +3,7 @@
 //! It says whether a new node has its payloads yet, which payloads are missing, and which stores fail.
 
 use super::Reconciler;
-use super::lane::{Lane, Open};
+use super::lane::{Lane, OpenReason};
 use crate::policy::settings::min_insync;
 use crate::wanted::Origin;
 use crate::{newest, siblings};
@@ -107,9 +107,9 @@ impl Shortfall {
         let mut shortfall = Shortfall::default();
         for run in lane.runs() {
             match run.open {
-                Open::Lacking(Lack::Lost) if run.attempts > 1 => shortfall.lost += run.batches,
-                Open::Lacking(Lack::AtPartners) => shortfall.at_partners += run.batches,
-                Open::Lacking(Lack::Unavailable) if run.attempts > 1 => shortfall.awaited += run.batches,
+                OpenReason::Lacking(Lack::Lost) if run.attempts > 1 => shortfall.lost += run.batches,
+                OpenReason::Lacking(Lack::AtPartners) => shortfall.at_partners += run.batches,
+                OpenReason::Lacking(Lack::Unavailable) if run.attempts > 1 => shortfall.awaited += run.batches,
                 _ => {}
             }
         }
@@ -242,10 +242,10 @@ impl Reconciler {
 /// ends.
 fn awaited_before(end: Offset, lane: Option<&Lane>, next: Offset) -> u64 {
     let is_awaited = |open, attempts| match open {
-        Open::Lacking(Lack::Lost) => attempts < 2,
+        OpenReason::Lacking(Lack::Lost) => attempts < 2,
         // The cleaner replaces the batch within seconds, if it can.
-        Open::Lacking(Lack::Outdated) => attempts < 5,
-        open => matches!(open, Open::Arriving | Open::Lacking(Lack::Unavailable)),
+        OpenReason::Lacking(Lack::Outdated) => attempts < 5,
+        open => matches!(open, OpenReason::Arriving | OpenReason::Lacking(Lack::Unavailable)),
     };
     let runs = lane.into_iter().flat_map(Lane::runs).filter(|run| is_awaited(run.open, run.attempts));
     let ranges =
@@ -255,37 +255,37 @@ fn awaited_before(end: Offset, lane: Option<&Lane>, next: Offset) -> u64 {
 
 /// Returns when a new node has all that its organisation had sent and received at its start, as far as that can be had
 /// from its other nodes.
-pub(super) async fn await_payloads(all: Arc<Reconciler>) {
-    if all.status.lock().copying.is_none() {
+pub(super) async fn await_payloads(reconciler: Arc<Reconciler>) {
+    if reconciler.status.lock().copying.is_none() {
         return;
     }
-    await_copies(&all).await;
-    await_vote(&all.node).await;
+    await_copies(&reconciler).await;
+    await_vote(&reconciler.node).await;
     // Only the organisation's ledger knows its private topics.
-    let _ = all.node.organisation_barrier(LEADER_TIMEOUT).await;
-    let system = all.node.global().system();
+    let _ = reconciler.node.organisation_barrier(LEADER_TIMEOUT).await;
+    let system = reconciler.node.global().system();
     if system.topics().any(|topic| topic.is_at_home()) {
-        await_copies(&all).await;
+        await_copies(&reconciler).await;
     }
-    if let Err(error) = fs::remove_file(all.dir.join(NEW_FILE)) {
-        tracing::warn!(%error, dir = %all.dir.display(), "the next start will treat this node as new again");
+    if let Err(error) = fs::remove_file(reconciler.dir.join(NEW_FILE)) {
+        tracing::warn!(%error, dir = %reconciler.dir.display(), "the next start will treat this node as new again");
     }
-    all.status.lock().copying = None;
+    reconciler.status.lock().copying = None;
 }
 
-async fn await_copies(all: &Reconciler) {
+async fn await_copies(reconciler: &Reconciler) {
     let mut ends = None;
     loop {
         if ends.is_none() {
-            ends = all.log_ends().await;
+            ends = reconciler.log_ends().await;
         }
-        let offsets_left = ends
-            .as_ref()
-            .map(|ends| ends.iter().map(|(ledger, end, certified)| all.offsets_left(*ledger, *end, *certified)).sum());
+        let offsets_left = ends.as_ref().map(|ends| {
+            ends.iter().map(|(ledger, end, certified)| reconciler.offsets_left(*ledger, *end, *certified)).sum()
+        });
         if offsets_left == Some(0) {
             return;
         }
-        all.status.lock().copying.iter_mut().for_each(|copying| copying.offsets_left = offsets_left);
+        reconciler.status.lock().copying.iter_mut().for_each(|copying| copying.offsets_left = offsets_left);
         sleep(LOOK_EVERY).await;
     }
 }
@@ -317,9 +317,9 @@ async fn await_vote(node: &Node) {
 }
 
 /// Checks the stores periodically, and keeps the list of failing ones current. Never returns.
-pub(super) async fn watch_stores(all: Arc<Reconciler>) {
+pub(super) async fn watch_stores(reconciler: Arc<Reconciler>) {
     loop {
-        let checks = all.connector.stores().map(|(name, store)| async move {
+        let checks = reconciler.connector.stores().map(|(name, store)| async move {
             let checked = timeout(CHECK_TIMEOUT, store.check()).await;
             let error = checked
                 .map_or(Some("it does not answer".to_owned()), |checked| checked.err().map(|error| error.to_string()));
@@ -327,7 +327,7 @@ pub(super) async fn watch_stores(all: Arc<Reconciler>) {
             Some((name, error?))
         });
         let failing = join_all(checks).await.into_iter().flatten().collect();
-        all.status.lock().failing = failing;
+        reconciler.status.lock().failing = failing;
         waybill_tasks::tick(CHECK_EVERY).await;
     }
 }

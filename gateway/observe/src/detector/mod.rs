@@ -32,7 +32,7 @@ use store::Store;
 use tokio::time::sleep;
 use waybill_auth::Principal;
 use waybill_connector::Connector;
-use waybill_detector::{Counters, Standing};
+use waybill_detector::{Counters, SeriesStatus};
 use waybill_node::names::Naming;
 use waybill_tasks::Tasks;
 use waybill_types::TopicId;
@@ -106,8 +106,8 @@ impl Detection {
     }
 
     /// Every series, if this node is the organisation's detector. Blocks while a round is judged.
-    pub fn standings(&self) -> Option<Vec<Standing>> {
-        self.active.lock().as_ref().map(|active| active.detector.standings().collect())
+    pub fn statuses(&self) -> Option<Vec<SeriesStatus>> {
+        self.active.lock().as_ref().map(|active| active.detector.statuses().collect())
     }
 
     /// This node's amounts since the last call.

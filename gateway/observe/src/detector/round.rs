@@ -177,7 +177,7 @@ impl Active {
     }
 
     fn save(&mut self, detection: &Detection, now_ms: u64) {
-        if self.stamp == Stamp::default() && self.detector.standings().next().is_none() {
+        if self.stamp == Stamp::default() && self.detector.statuses().next().is_none() {
             return;
         }
         let saved_ms = now_ms.max(self.stamp.saved_ms.saturating_add(1));
@@ -196,7 +196,7 @@ struct Gauges([f64; 3]);
 impl Gauges {
     fn show(&mut self, detector: &Detector) {
         let mut values = [1.0, 0.0, 0.0];
-        detector.standings().for_each(|standing| values[if standing.usual.is_some() { 1 } else { 2 }] += 1.0);
+        detector.statuses().for_each(|status| values[if status.usual.is_some() { 1 } else { 2 }] += 1.0);
         self.set(values);
     }
 

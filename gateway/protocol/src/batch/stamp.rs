@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_combine};
 use waybill_types::entry::{Producer, SendEntry};
-use waybill_types::txn::Ending;
+use waybill_types::txn::TxnOutcome;
 
 use super::build::Builder;
 use super::header::{CHECKED_FROM, HEADER_BYTES, Header, LENGTH_END};
@@ -47,10 +47,10 @@ impl Stamped {
     pub const MARKER_BYTES: usize = HEADER_BYTES + 17;
 
     /// Kafka's control batch that ends a producer's transaction.
-    pub fn marker(offset: i64, producer: Producer, ending: Ending, time_ms: i64, leader_epoch: i32) -> Self {
+    pub fn marker(offset: i64, producer: Producer, ending: TxnOutcome, time_ms: i64, leader_epoch: i32) -> Self {
         // Key and value both begin with their version, 0. The key holds the kind of marker, and the value holds the
         // coordinator's epoch.
-        let key = [0, 0, 0, u8::from(ending == Ending::Commit)];
+        let key = [0, 0, 0, u8::from(ending == TxnOutcome::Commit)];
         let value = [0; 6];
         let builder =
             Builder::new(time_ms).record(time_ms, Some(&key), Some(&value)).producer(producer.id, producer.epoch, -1);

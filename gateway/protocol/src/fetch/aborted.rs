@@ -63,7 +63,7 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::HashSet;
     use waybill_types::entry::{Producer, SendEntry};
-    use waybill_types::txn::Ending;
+    use waybill_types::txn::TxnOutcome;
 
     fn data(offset: i64, id: i64, aborted_from: Option<i64>) -> Stamped {
         let builder = Builder::new(0).record(0, None, None).producer(id, 0, 0);
@@ -76,7 +76,7 @@ mod tests {
     fn marker(offset: i64, id: i64, aborted_from: Option<i64>) -> Stamped {
         let producer = Producer { id, epoch: 0, base_sequence: -1, txn_number: None };
         let mut stamped =
-            Stamped::marker(offset, producer, aborted_from.map_or(Ending::Commit, |_| Ending::Abort), 0, 0);
+            Stamped::marker(offset, producer, aborted_from.map_or(TxnOutcome::Commit, |_| TxnOutcome::Abort), 0, 0);
         stamped.aborted_from = aborted_from;
         stamped
     }

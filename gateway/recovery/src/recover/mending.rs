@@ -17,7 +17,7 @@ use super::examination::NodeCopy;
 use super::{Case, Plan};
 use crate::later_nodes::LaterNodes;
 use crate::rejoin::client::{RejoinClient, SystemCopy};
-use crate::running::Running;
+use crate::running::RestoringNode;
 use crate::source::Source;
 use crate::{Failure, payloads};
 use waybill_setup::credentials::Root;
@@ -109,18 +109,18 @@ fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Op
         plan.found.push("If all our other nodes are lost for good, add --dismiss-all.".into());
     }
     plan.steps.extend(dismissed.iter().map(|node| format!("Dismisses node {node}, which must never start again.")));
-    let is_orphan = |replicas: &Membership| {
+    let is_quorumless = |replicas: &Membership| {
         replicas.is_only_of(node.org())
             && !replicas.has_quorum(|member| roster.member(member.node).is_some() && !dismissed.contains(&member.node))
     };
-    let orphans = node.replicas().iter().filter(|replica| is_orphan(&replica.reader.membership())).count();
-    if orphans == 0 && dismissed.is_empty() {
+    let quorumless = node.replicas().iter().filter(|replica| is_quorumless(&replica.reader.membership())).count();
+    if quorumless == 0 && dismissed.is_empty() {
         return Ok(None);
     }
     plan.found.push(format!(
         "{} {}.",
-        count(orphans, "ledger"),
-        agreeing(orphans, "has lost the nodes that sequenced it", "have lost the nodes that sequenced them")
+        count(quorumless, "ledger"),
+        agreeing(quorumless, "has lost the nodes that sequenced it", "have lost the nodes that sequenced them")
     ));
     plan.steps.push(format!("Takes them over. Their offsets jump by {}.", restore.gap.unwrap_or(GAP)));
     plan.lost.push("Writes that only the lost nodes had.".into());
@@ -147,7 +147,7 @@ async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor,
 
     let node = Node::start(directory.parts(prepared, port.clone())).await?;
     let running =
-        Running { restore, later_nodes, directory, rejoin, successor, node: &node, started: Instant::now(), say };
+        RestoringNode { restore, later_nodes, directory, rejoin, successor, node: &node, started: Instant::now(), say };
     let taken = async {
         running.get_admitted(&port).await?;
         running.catch_up().await;

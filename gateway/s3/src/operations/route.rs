@@ -4,7 +4,7 @@
 //! the bucket that a copy reads from.
 
 use super::{copy, uploads, write};
-use crate::call::{Answer, Call, Visit, attached};
+use crate::call::{Answer, Call, UnadmittedRequest, attached};
 use crate::door::{COPY_SOURCE, Door};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Uri};
@@ -28,7 +28,7 @@ enum Operation {
 
 impl S3Route for Writes {
     fn is_match(&self, method: &Method, _: &Uri, headers: &HeaderMap, extensions: &mut Extensions) -> bool {
-        let Ok(visit) = attached::<Visit>(extensions) else { return false };
+        let Ok(visit) = attached::<UnadmittedRequest>(extensions) else { return false };
         let has = |name| visit.parameter(name).is_some();
         let is_copy = headers.contains_key(COPY_SOURCE);
         let operation = match *method {

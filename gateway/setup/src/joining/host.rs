@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 use waybill_broker::broker::Broker;
 use waybill_identity::Identity;
 use waybill_identity::invitation::{ALPN, Answer, Application, Greeting, Hello, Invitation, Session, Welcome};
-use waybill_identity::proposal::{Admission, Filed, Standing};
+use waybill_identity::proposal::{Admission, Filed, ProposalStatus};
 use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::joining::{Issued, Usage};
 use waybill_tasks::{Tasks, blocking};
@@ -72,7 +72,7 @@ impl Host {
             return wire::send(&mut stream, &Greeting::Unknown).await;
         };
         let has_key = |key: &PublicKey| hello.is_from(key, &session);
-        let answer = self.standing(&issued, has_key).await;
+        let answer = self.status(&issued, has_key).await;
         let may_apply = matches!(answer, Answer::Open { .. });
         let heritage = self.heritage(&issued, &answer).await;
         let proof = (&*self.identity, ledgers.consensus.network(), &session);
@@ -98,7 +98,7 @@ impl Host {
 
     /// Returns the first answer to a guest that has the code, which depends on whether the code is open, expired,
     /// withdrawn or used.
-    async fn standing(&self, issued: &Issued, has_key: impl Fn(&PublicKey) -> bool) -> Answer {
+    async fn status(&self, issued: &Issued, has_key: impl Fn(&PublicKey) -> bool) -> Answer {
         let inviter = &self.broker.ledgers.org;
         let expires_ms = issued.invitation.expires_ms;
         let refusal = match issued.usage {
@@ -142,7 +142,7 @@ impl Host {
             _ if roster.owner(node).is_some() => Answer::Refused(format!(
                 "node {node} has left the network, or its number was taken meanwhile: ask for a new code, and use an empty --dir"
             )),
-            Some(Filed { standing: Standing::Declined(by), .. }) => {
+            Some(Filed { status: ProposalStatus::Declined(by), .. }) => {
                 let by: Vec<_> = by.iter().map(ToString::to_string).collect();
                 Answer::Refused(format!("{} declined", by.join(" and ")))
             }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tempfile::NamedTempFile;
 use waybill_admin::dispatch::Request;
-use waybill_admin::operations::receipts::{Ending, OfFile, OfRecords, OwnCopy};
+use waybill_admin::operations::receipts::{ExportOutcome, OfFile, OfRecords, OwnCopy};
 use waybill_ledger::receipt::Exported;
 use waybill_protocol::text::plain;
 use waybill_types::plural::{agreeing, count};
@@ -158,9 +158,9 @@ async fn download(
         }
     }
     match from_json(buffer.strip_prefix(&[0; 4]).ok_or_else(malformed)?)? {
-        Ending::Done { exported, dropped } => Ok((spool, exported, dropped)),
-        Ending::Unavailable(reason) => Err(RemoteError::Unavailable(plain(&reason))),
-        Ending::Refused(reason) => Err(RemoteError::Refused(plain(&reason))),
+        ExportOutcome::Done { exported, dropped } => Ok((spool, exported, dropped)),
+        ExportOutcome::Unavailable(reason) => Err(RemoteError::Unavailable(plain(&reason))),
+        ExportOutcome::Refused(reason) => Err(RemoteError::Refused(plain(&reason))),
     }
 }
 

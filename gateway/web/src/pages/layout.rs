@@ -2,7 +2,7 @@
 
 use super::dropped;
 use super::widgets::{Tone, badge, number, text};
-use super::{Page, Visit, Waiting, file_log, find, records};
+use super::{OpenDecisionCounts, Page, Visit, file_log, find, records};
 use crate::paths::{SIGN_IN, SIGN_OUT, TO_PROVIDER};
 use crate::request::{Fields, link};
 use crate::sessions::Notice;
@@ -62,7 +62,7 @@ pub(crate) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
 }
 
 fn menu(visit: &Visit) -> Markup {
-    let Waiting { alerts, requests, holds } = visit.waiting();
+    let OpenDecisionCounts { alerts, requests, holds } = visit.open_decisions();
     let sees_cluster = visit.viewer.sees_cluster().is_ok();
     let entries = [
         ("/", "Overview", 0, true),

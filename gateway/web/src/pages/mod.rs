@@ -61,13 +61,13 @@ pub(crate) struct Visit<'a> {
     pub has_search: Cell<bool>,
     system: Arc<SystemState>,
     now_ms: u64,
-    waiting: OnceCell<Waiting>,
+    open_decisions: OnceCell<OpenDecisionCounts>,
     unwritable: OnceCell<Vec<(String, Unwritable)>>,
 }
 
 /// The number of things that are waiting for a decision, counting only those that the viewer may see.
 #[derive(Clone, Copy)]
-pub(crate) struct Waiting {
+pub(crate) struct OpenDecisionCounts {
     pub alerts: usize,
     pub requests: usize,
     pub holds: usize,
@@ -86,7 +86,7 @@ impl<'a> Visit<'a> {
             has_search: Cell::new(false),
             system: ledgers.system(),
             now_ms: ledgers.now_ms(),
-            waiting: OnceCell::new(),
+            open_decisions: OnceCell::new(),
             unwritable: OnceCell::new(),
         }
     }
@@ -105,8 +105,8 @@ impl<'a> Visit<'a> {
         self.unwritable.get_or_init(|| unwritable::visible(self))
     }
 
-    pub fn waiting(&self) -> Waiting {
-        *self.waiting.get_or_init(|| Waiting {
+    pub fn open_decisions(&self) -> OpenDecisionCounts {
+        *self.open_decisions.get_or_init(|| OpenDecisionCounts {
             alerts: alerts::open(self).len(),
             requests: requests::open(self).len(),
             holds: holds::count(self),

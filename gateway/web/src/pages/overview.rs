@@ -1,6 +1,6 @@
 //! The start page, which shows what needs attention and with whom we exchange data.
 
-use super::{Page, Visit, Waiting, alerts, backlogs, joining, network, partners, unwritable};
+use super::{OpenDecisionCounts, Page, Visit, alerts, backlogs, joining, network, partners, unwritable};
 use crate::pages::widgets::{Tone, number, section, text};
 use maud::{Markup, html};
 use waybill_node::health::Kind;
@@ -8,7 +8,7 @@ use waybill_node::health::Kind;
 const ALERTS_SHOWN: usize = 3;
 
 pub(super) fn page(visit: &Visit) -> Page {
-    let Waiting { alerts, requests, holds } = visit.waiting();
+    let OpenDecisionCounts { alerts, requests, holds } = visit.open_decisions();
     let topics = visit.viewer.topics();
     let sees_cluster = visit.viewer.sees_cluster().is_ok();
     let mut health = visit.site.broker.health.check();

@@ -3,7 +3,7 @@
 //! It verifies every proposal and addition before storing it, and limits the size of proposals and their number per
 //! organisation.
 
-use super::{LIFETIME_MS, Proposal, Standing, declined, words};
+use super::{LIFETIME_MS, Proposal, ProposalStatus, declined, words};
 use crate::invitation::Words;
 use rustls::pki_types::CertificateDer;
 use std::collections::BTreeMap;
@@ -46,13 +46,13 @@ pub struct Filed {
     /// The [words] that an approver compares to check the change.
     pub words: Words,
     /// The proposal's status as of the last merge or review.
-    pub standing: Standing,
+    pub status: ProposalStatus,
 }
 
 impl Filed {
     /// Whether it is neither declined nor past.
     pub fn can_pass(&self) -> bool {
-        matches!(self.standing, Standing::Open(_) | Standing::Signed)
+        matches!(self.status, ProposalStatus::Open(_) | ProposalStatus::Signed)
     }
 }
 
@@ -93,7 +93,7 @@ impl Docket {
         // Two organisations may propose the same change at once. A signature then counts for both proposals.
         let is_twin = |filed: &&mut Filed| is_same_change(&filed.proposal.change, &copy.change);
         let mut twins: Vec<_> = self.filed.values_mut().filter(is_twin).collect();
-        let alive = twins.iter().filter(|twin| !matches!(twin.standing, Standing::Declined(_)));
+        let alive = twins.iter().filter(|twin| !matches!(twin.status, ProposalStatus::Declined(_)));
         let consents = alive.flat_map(|twin| &twin.proposal.change.consents).chain(&copy.change.consents);
         let consents: Vec<_> = consents.cloned().collect();
         for filed in &mut twins {
@@ -101,9 +101,9 @@ impl Docket {
                 add_certificate(&mut filed.proposal, &copy);
                 add_declines(roster, filed, &copy);
             }
-            if filed.standing != Standing::Past {
+            if filed.status != ProposalStatus::Past {
                 add_consents(roster, &mut filed.proposal.change, &consents);
-                filed.standing = filed.proposal.standing(roster);
+                filed.status = filed.proposal.status(roster);
             }
         }
         Ok(before.as_ref() != self.find(&id).map(|filed| &filed.proposal))
@@ -112,9 +112,9 @@ impl Docket {
     /// Updates each proposal's status after a change of the roster, and drops proposals that have lapsed or are past. A
     /// proposal that has admitted a node is kept until it lapses, so that the node can fetch its certificate.
     pub fn review(&mut self, roster: &Roster, now_ms: u64) {
-        self.filed.retain(|_, Filed { proposal, standing, .. }| {
+        self.filed.retain(|_, Filed { proposal, status, .. }| {
             let fits = check(roster, &proposal.change).is_ok() && roster.member(proposal.sponsor).is_some();
-            *standing = if fits { proposal.standing(roster) } else { Standing::Past };
+            *status = if fits { proposal.status(roster) } else { ProposalStatus::Past };
             let is_admitted = proposal.admission.as_ref().is_some_and(|it| roster.member(it.node).is_some());
             (fits || is_admitted) && now_ms < proposal.made_ms.saturating_add(LIFETIME_MS)
         });
@@ -123,8 +123,8 @@ impl Docket {
     fn file(&mut self, roster: &Roster, proposal: Proposal) {
         let id = proposal.id(roster);
         let words = words(self.network, &proposal.change);
-        let standing = proposal.standing(roster);
-        self.filed.insert(id, Filed { id, proposal, words, standing });
+        let status = proposal.status(roster);
+        self.filed.insert(id, Filed { id, proposal, words, status });
     }
 
     fn check_new(&self, roster: &Roster, now_ms: u64, id: &Digest, proposal: &Proposal) -> Result<(), MergeError> {

@@ -61,7 +61,7 @@ impl Admission {
 
 /// The status of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ProposalStatus {
     /// The proposal needs more signatures. Organisations that have declined are not listed.
     Open(MissingSignatures),
     /// The proposal has all the signatures that it needs.
@@ -109,18 +109,18 @@ impl Proposal {
     }
 
     /// Computes the proposal's status. This assumes that the change fits the roster, and that its signatures are valid.
-    fn standing(&self, roster: &Roster) -> Standing {
+    fn status(&self, roster: &Roster) -> ProposalStatus {
         let mut missing = roster.missing_signatures(&self.change);
         missing.of.retain(|org| !self.declines.contains_key(org));
         let is_needed = |org: &OrgId| {
             roster.owner(self.sponsor) == Some(org) || org == self.subject() && !self.change.part.nodes.is_empty()
         };
         if missing.of.len() < missing.others || self.declines.keys().any(is_needed) {
-            Standing::Declined(self.declines.keys().cloned().collect())
+            ProposalStatus::Declined(self.declines.keys().cloned().collect())
         } else if missing.own || missing.others > 0 {
-            Standing::Open(missing)
+            ProposalStatus::Open(missing)
         } else {
-            Standing::Signed
+            ProposalStatus::Signed
         }
     }
 }

@@ -50,12 +50,12 @@ fn docket(roster: &Roster, copies: &[&Proposal]) -> Docket {
     docket
 }
 
-fn standings(docket: &Docket) -> Vec<Standing> {
-    docket.all().map(|filed| filed.standing.clone()).collect()
+fn statuses(docket: &Docket) -> Vec<ProposalStatus> {
+    docket.all().map(|filed| filed.status.clone()).collect()
 }
 
-fn open(others: usize, of: &[&str]) -> Standing {
-    Standing::Open(MissingSignatures { own: false, others, of: of.iter().map(|name| org(name)).collect() })
+fn open(others: usize, of: &[&str]) -> ProposalStatus {
+    ProposalStatus::Open(MissingSignatures { own: false, others, of: of.iter().map(|name| org(name)).collect() })
 }
 
 #[test]
@@ -63,17 +63,17 @@ fn signatures_merge_in_any_order_until_the_change_is_in_force() {
     let mut roster = rooted().roster();
     let proposal = proposed(&roster, 1, joining(&roster, "stark", 50));
     let [acme, globex, initech] = ["acme", "globex", "initech"].map(|name| approved(&roster, &proposal, &[name]));
-    assert_eq!(standings(&docket(&roster, &[&initech, &acme])), [open(1, &["globex", "umbrella"])]);
+    assert_eq!(statuses(&docket(&roster, &[&initech, &acme])), [open(1, &["globex", "umbrella"])]);
     let mut one = docket(&roster, &[&acme, &globex, &initech]);
     let other = docket(&roster, &[&initech, &globex, &acme]);
     let filed = one.all().next().unwrap().clone();
-    assert_eq!((&filed.standing, &filed.proposal), (&Standing::Signed, &other.find(&filed.id).unwrap().proposal));
+    assert_eq!((&filed.status, &filed.proposal), (&ProposalStatus::Signed, &other.find(&filed.id).unwrap().proposal));
     assert_eq!(one.merge(&roster, START_MS, acme.clone()), Ok(false));
 
     roster.check(&filed.proposal.change).unwrap();
     roster.apply(&filed.proposal.change);
     one.review(&roster, START_MS);
-    assert_eq!(standings(&one), []);
+    assert_eq!(statuses(&one), []);
     assert!(matches!(one.merge(&roster, START_MS, acme), Err(MergeError::Change(_))));
 }
 
@@ -83,9 +83,9 @@ fn two_that_propose_the_same_share_their_signatures() {
     let leaves = |names| signed(&roster, roster.change_without(&org("umbrella")).unwrap(), names);
     let first = proposed(&roster, 1, leaves(&["acme", "initech"]));
     let second = proposed(&roster, 2, leaves(&["globex"]));
-    assert_eq!(standings(&docket(&roster, &[&first, &second])), [Standing::Signed, Standing::Signed]);
+    assert_eq!(statuses(&docket(&roster, &[&first, &second])), [ProposalStatus::Signed, ProposalStatus::Signed]);
     let withdrawn = declined_by(&roster, &first, "acme", 1);
-    assert!(standings(&docket(&roster, &[&withdrawn, &second])).contains(&open(2, &["acme", "initech", "umbrella"])));
+    assert!(statuses(&docket(&roster, &[&withdrawn, &second])).contains(&open(2, &["acme", "initech", "umbrella"])));
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn it_is_declined_by_its_sponsor_or_by_so_many_that_it_cannot_pass() {
     let proposal = approved(&roster, &proposed(&roster, 1, joining(&roster, "stark", 50)), &["acme"]);
     let [acme, globex, initech] =
         [("acme", 11), ("globex", 2), ("initech", 3)].map(|(name, node)| declined_by(&roster, &proposal, name, node));
-    assert_eq!(standings(&docket(&roster, &[&globex])), [open(2, &["initech", "umbrella"])]);
-    let both = Standing::Declined(vec![org("globex"), org("initech")]);
-    assert_eq!(standings(&docket(&roster, &[&globex, &initech, &proposal])), [both]);
-    assert_eq!(standings(&docket(&roster, &[&acme, &proposal])), [Standing::Declined(vec![org("acme")])]);
+    assert_eq!(statuses(&docket(&roster, &[&globex])), [open(2, &["initech", "umbrella"])]);
+    let both = ProposalStatus::Declined(vec![org("globex"), org("initech")]);
+    assert_eq!(statuses(&docket(&roster, &[&globex, &initech, &proposal])), [both]);
+    assert_eq!(statuses(&docket(&roster, &[&acme, &proposal])), [ProposalStatus::Declined(vec![org("acme")])]);
 }
 
 #[test]
@@ -133,7 +133,10 @@ fn only_an_organisation_itself_proposes_its_nodes_and_only_its_root_certifies_th
     // The certificate may come after the change is in force, and the node may ask for it later still.
     roster.apply(&proposal.change);
     docket.review(&roster, START_MS);
-    assert_eq!((docket.merge(&roster, START_MS, by("globex")), standings(&docket)), (Ok(true), vec![Standing::Past]));
+    assert_eq!(
+        (docket.merge(&roster, START_MS, by("globex")), statuses(&docket)),
+        (Ok(true), vec![ProposalStatus::Past])
+    );
 }
 
 #[test]
@@ -157,5 +160,5 @@ fn forged_lapsed_and_excessive_proposals_are_refused() {
     (0..16).for_each(|_| assert_eq!(invite(50), Ok(true)));
     assert_eq!((invite(50), invite(1)), (Err(MergeError::TooMany(org("stark"))), Ok(true)));
     docket.review(&roster, START_MS + LIFETIME_MS);
-    assert_eq!(standings(&docket), []);
+    assert_eq!(statuses(&docket), []);
 }

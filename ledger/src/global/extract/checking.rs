@@ -4,7 +4,7 @@ use super::keeping::{Extract, Leaves, Replayed};
 use super::{Completeness, Listing, ListingWanted, digest_of};
 use crate::epochs::{Term, Terms, taken_over};
 use crate::global::{GlobalLedger, StoreError};
-use crate::partition::Proved;
+use crate::partition::ProvedLeaf;
 use crate::state_machine::{Cluster, SystemState};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,9 +124,9 @@ impl GlobalLedger {
         if *wanted != question_after(&before) {
             return Err(ExtractError::Overtaken);
         }
-        let fetched: BTreeMap<u64, Proved> = proofs
+        let fetched: BTreeMap<u64, ProvedLeaf> = proofs
             .iter()
-            .filter_map(|proof| Proved::from_bytes(proof).ok())
+            .filter_map(|proof| ProvedLeaf::from_bytes(proof).ok())
             .map(|proved| (proved.index, proved))
             .collect();
         let (listed, is_whole) = listed_leaves(&before, &listing, &fetched)?;
@@ -135,9 +135,9 @@ impl GlobalLedger {
             id: self.genesis.system_cluster(),
             membership: Arc::new(self.genesis.system_membership()),
         };
-        let ends: Vec<Proved> = epoch_ends(&listed).cloned().collect();
+        let ends: Vec<ProvedLeaf> = epoch_ends(&listed).cloned().collect();
         let terms = match listing.is_new() {
-            true => Proved::follow_epochs(&ends, LedgerId::SYSTEM, &cluster).ok(),
+            true => ProvedLeaf::follow_epochs(&ends, LedgerId::SYSTEM, &cluster).ok(),
             false => self.terms_of(LedgerId::SYSTEM),
         };
         let terms = terms.ok_or(ExtractError::Unproved("the end of an epoch"))?;
@@ -155,8 +155,9 @@ impl GlobalLedger {
         if !rules.are_known() && takeover.is_none() {
             return Err(ExtractError::NewerRules(rules));
         }
-        let holds =
-            |proved: &Proved| proved.index < checkpoint.tree_size && proved.holds(LedgerId::SYSTEM, &cluster, &terms);
+        let holds = |proved: &ProvedLeaf| {
+            proved.index < checkpoint.tree_size && proved.holds(LedgerId::SYSTEM, &cluster, &terms)
+        };
         if !is_whole || !fetched.values().all(holds) {
             return Err(ExtractError::Unproved("a leaf"));
         }
@@ -173,7 +174,7 @@ impl GlobalLedger {
         };
         if let Some(Replayed { keyring, .. }) = &replayed {
             // Check the authors' signatures too. Receipts carry them, and a leaf's hash does not cover them.
-            let is_signed = |proved: &Proved| {
+            let is_signed = |proved: &ProvedLeaf| {
                 let keys = proved.signed.leaf.origin.iter().flat_map(|(header, _)| keyring.keys_of(header.origin));
                 let keys: Vec<_> = keys.cloned().collect();
                 keys.is_empty() || proved.is_signed_by(&Membership { epoch: 0, members: keys })
@@ -206,7 +207,7 @@ impl GlobalLedger {
         &self,
         before: &Extract,
         listing: &Listing,
-        ends: &[Proved],
+        ends: &[ProvedLeaf],
         terms: &Terms,
     ) -> Result<Option<Takeover>, ExtractError> {
         let Some(last) = before.certificate().map(|last| &last.checkpoint) else { return Ok(None) };
@@ -245,7 +246,7 @@ fn question_after(extract: &Extract) -> ListingWanted {
 fn listed_leaves(
     before: &Extract,
     listing: &Listing,
-    fetched: &BTreeMap<u64, Proved>,
+    fetched: &BTreeMap<u64, ProvedLeaf>,
 ) -> Result<(Arc<Leaves>, bool), ExtractError> {
     let Some(listed) = &listing.leaves else {
         let is_ours = listing.digest == before.digest && fetched.is_empty();
@@ -263,6 +264,6 @@ fn listed_leaves(
     Ok((Arc::new(leaves), is_whole))
 }
 
-fn epoch_ends(leaves: &Leaves) -> impl Iterator<Item = &Proved> {
+fn epoch_ends(leaves: &Leaves) -> impl Iterator<Item = &ProvedLeaf> {
     leaves.values().map(Arc::as_ref).filter(|proved| Term::begun_by(&proved.signed.leaf).is_some())
 }

@@ -9,7 +9,7 @@ use crate::global::keys::Key;
 use crate::global::stage::{Stage, stored};
 use crate::global::{GlobalLedger, KnownEpoch, KnownTopic, StoreError, check_rules};
 use crate::keyring::Keyring;
-use crate::partition::Proved;
+use crate::partition::ProvedLeaf;
 use crate::state_machine::{SystemEvent, SystemState};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use waybill_types::{
 };
 
 /// Leaves of the system ledger, by their indices.
-pub(super) type Leaves = BTreeMap<u64, Arc<Proved>>;
+pub(super) type Leaves = BTreeMap<u64, Arc<ProvedLeaf>>;
 
 /// The part of the system ledger that a hidden member has. It is empty on all other nodes.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ struct Attestation {
     /// and replaces this one.
     has_news: bool,
     /// Our leaves that a takeover has left out. They prove what the lost replicas had certified.
-    left_out: Vec<Proved>,
+    left_out: Vec<ProvedLeaf>,
 }
 codec_struct!(Attestation { member, certificate, list, signatures, has_news, left_out });
 
@@ -80,7 +80,7 @@ impl Extract {
     }
 
     /// A leaf with its proof.
-    pub fn proved(&self, index: u64) -> Option<&Proved> {
+    pub fn proved(&self, index: u64) -> Option<&ProvedLeaf> {
         self.leaves.get(&index).map(Arc::as_ref)
     }
 
@@ -93,11 +93,11 @@ impl Extract {
         self.last.as_ref().map(|(_, last)| &last.certificate)
     }
 
-    pub(super) fn leaf(&self, index: u64, hash: Digest) -> Option<&Arc<Proved>> {
+    pub(super) fn leaf(&self, index: u64, hash: Digest) -> Option<&Arc<ProvedLeaf>> {
         self.leaves.get(&index).filter(|proved| proved.signed.leaf.hash() == hash)
     }
 
-    pub(super) fn leaves_not_in<'a>(&'a self, others: &'a Leaves) -> impl Iterator<Item = &'a Arc<Proved>> {
+    pub(super) fn leaves_not_in<'a>(&'a self, others: &'a Leaves) -> impl Iterator<Item = &'a Arc<ProvedLeaf>> {
         self.leaves.values().filter(|ours| others.get(&ours.index).is_none_or(|other| !Arc::ptr_eq(other, ours)))
     }
 
@@ -125,7 +125,7 @@ impl GlobalLedger {
             list: checked.digest,
             signatures: checked.signatures.clone(),
             has_news: replayed.is_some(),
-            left_out: before.leaves_not_in(leaves).map(|proved| Proved::clone(proved)).collect(),
+            left_out: before.leaves_not_in(leaves).map(|proved| ProvedLeaf::clone(proved)).collect(),
         };
         let number = match &before.last {
             Some((number, last)) if !last.has_news && !attestation.has_news => *number,
@@ -169,7 +169,8 @@ impl GlobalLedger {
     /// archive's own extract is at least as recent.
     pub fn import_extract(archive: &Archive, exported: &Bytes) -> Result<(), StoreError> {
         let corrupt = |error: DecodeError| StoreError::Corrupt { what: "the backup's extract".into(), error };
-        let (leaves, attestations) = <(Vec<Proved>, Vec<(u64, Attestation)>)>::from_bytes(exported).map_err(corrupt)?;
+        let (leaves, attestations) =
+            <(Vec<ProvedLeaf>, Vec<(u64, Attestation)>)>::from_bytes(exported).map_err(corrupt)?;
         let mut stage = Stage::new(archive);
         let place = |(_, it): &(u64, Attestation)| (it.certificate.checkpoint.epoch, it.certificate.checkpoint.height);
         if stage.at_or_before(&Key::Attestation(u64::MAX))?.as_ref().map(place) >= attestations.last().map(place) {
@@ -221,7 +222,7 @@ impl GlobalLedger {
         let Some(last) = Stage::new(&self.archive).at_or_before::<Attestation>(&Key::Attestation(u64::MAX))? else {
             return Ok(());
         };
-        let leaves = stored::<Arc<Proved>>(&self.archive, &Key::ExtractLeaf(0), &Key::ExtractLeaf(u64::MAX));
+        let leaves = stored::<Arc<ProvedLeaf>>(&self.archive, &Key::ExtractLeaf(0), &Key::ExtractLeaf(u64::MAX));
         let leaves: Leaves = leaves.collect::<Result<_, _>>()?;
         let replayed = self.replay_extract(&last.1.member, &leaves, None);
         check_rules(replayed.state.rules())?;

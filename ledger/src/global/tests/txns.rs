@@ -7,7 +7,7 @@ use crate::receipt::{self, Evidence, ExportError, Receipt, verify};
 use crate::state_machine::TXN_OPEN_MAX_MS;
 use Level::{TxnAborted, TxnCommitted, TxnContradicted};
 use waybill_types::Offset;
-use waybill_types::txn::Ending::{Abort, Commit};
+use waybill_types::txn::TxnOutcome::{Abort, Commit};
 
 /// Each batch's offset, which is also its producer's id, and what its receipt says.
 const ENDS: [(Offset, &[Level], &str); 7] = [

@@ -4,7 +4,7 @@ use super::*;
 use TxnError::{Fenced, Full, InvalidState, Prepared, UnknownProducer};
 use TxnPhase::{Complete, Empty, Ongoing, Prepare};
 use waybill_types::LedgerId;
-use waybill_types::txn::Ending::{self, Abort, Commit};
+use waybill_types::txn::TxnOutcome::{self, Abort, Commit};
 
 /// The first producer id of [`organisation`].
 const ID: i64 = 3 << 48;
@@ -31,7 +31,7 @@ fn add_offsets(entries: Vec<OffsetCommit>) -> TxnStep {
     TxnStep::Add(AddToTxn { offsets: Some(CommitOffsets { group: "g".into(), entries }), ..adding(0) })
 }
 
-fn end(protocol: u8, epoch: i16, ending: Ending) -> TxnStep {
+fn end(protocol: u8, epoch: i16, ending: TxnOutcome) -> TxnStep {
     TxnStep::End(EndTxn { producer: at(epoch), ending, bumps_epoch: protocol == 2 })
 }
 

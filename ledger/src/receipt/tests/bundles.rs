@@ -13,7 +13,7 @@ use waybill_types::LedgerEntry;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::conditions::{Decide, Declaration, InstallContract, Ruling, Runtime};
 use waybill_types::entry::{Destroy, Erase, Refuse, Rewrite, Rewritten, SendEntry, SystemChange};
-use waybill_types::txn::Ending;
+use waybill_types::txn::TxnOutcome;
 use waybill_types::{Commitment, Digest};
 
 const QUARANTINES_PAIRS: &str = r#"(module
@@ -81,11 +81,15 @@ pub(super) fn eventful() -> GlobalLedger {
         (
             10,
             1,
-            vec![declared(send_in_txn(1, 1, 1, 0)), marker(1, 1, Ending::Commit), declared(send_in_txn(1, 2, 1, 0))],
+            vec![
+                declared(send_in_txn(1, 1, 1, 0)),
+                marker(1, 1, TxnOutcome::Commit),
+                declared(send_in_txn(1, 2, 1, 0)),
+            ],
         ),
         (late, 2, vec![commit(1)]),
         (late, 2, vec![fixture::expired("acme", 2, 1)]),
-        (late, 1, vec![marker(2, 1, Ending::Commit), fixture::advance(14)]),
+        (late, 1, vec![marker(2, 1, TxnOutcome::Commit), fixture::advance(14)]),
         (late, 1, vec![declared(send(1, 1))]),
     ];
     let mut orders = Chain::partition(&genesis, &system, ORDERS_0);

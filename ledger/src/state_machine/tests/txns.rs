@@ -6,7 +6,7 @@ use super::*;
 use crate::receipt::fixture::{expired, marker, send_in_txn};
 use Rejection::*;
 use waybill_types::entry::Producer;
-use waybill_types::txn::Ending::{Abort, Commit};
+use waybill_types::txn::TxnOutcome::{Abort, Commit};
 
 /// When a transaction expires that began at the time of [`call`].
 const DUE_MS: u64 = 1000 + TXN_OPEN_MAX_MS;

@@ -18,9 +18,9 @@ const MEMORY: &str = "/dev/shm";
 
 /// The path of the in-memory file that holds the name of the current loss-free period.
 #[derive(Clone, Debug)]
-pub(super) struct Memory(PathBuf);
+pub(super) struct LossFreePeriod(PathBuf);
 
-impl Memory {
+impl LossFreePeriod {
     pub fn of(journal: JournalId) -> Self {
         let name = format!("waybill-journal-{journal}");
         #[cfg(feature = "simulation")]

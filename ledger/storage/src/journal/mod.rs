@@ -22,7 +22,8 @@
 //!
 //! record    0       4       8       16                32       36        40       44       48
 //!           | magic | crc   | nonce | stream          | length | payload | offset | synced | payload ... | zeros to a
-//!           | WBJR  | of    |       | (16 bytes)      |        | crc     |        |        |             | multiple of 8
+//!           | WBJR  | of    |       | (16 bytes)      |        | crc     |        |        |             | multiple of
+//!           8
 //!                     header
 //! ```
 //!
@@ -112,7 +113,7 @@ pub use scan::Visited;
 
 use crate::lock::FileLock;
 use crate::vital::Thread;
-use memory::Memory;
+use memory::LossFreePeriod;
 use queue::{Draft, Entry, Queue};
 use segments::Segments;
 use writer::Writer;
@@ -204,7 +205,7 @@ pub type Visitor<'v> = dyn FnMut(Visited<'_>) -> Result<(), Box<dyn std::error::
 #[derive(Debug)]
 pub struct Journal {
     id: JournalId,
-    memory: Memory,
+    memory: LossFreePeriod,
     memory_name: OnceLock<[u8; 16]>,
     queue: Arc<Queue>,
     segments: Arc<Segments>,
@@ -232,7 +233,7 @@ impl Journal {
         };
         let segments = Segments::new(dir, listing, &options);
         let segments = Arc::new(segments.map_err(OpenError::io("delete spares in", dir))?);
-        let memory = Memory::of(id);
+        let memory = LossFreePeriod::of(id);
         // A failed sync can surface here, because the kernel reports it to the next process that opens the file.
         let tail = recovery::recover(&segments, &options, visit).inspect_err(|_| memory.end())?;
         let queue = Arc::new(Queue::new(options.queue_bytes_limit));

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::error::fatal;
 use super::format::{self, BLOCK_BYTES, FIRST_RECORD, Kind, Position, RECORD_HEADER_BYTES, RecordHeader, StreamId};
 use super::group::Group;
-use super::memory::Memory;
+use super::memory::LossFreePeriod;
 use super::probe::{self, Step};
 use super::queue::{BarrierDone, Draft, Entry, ManyDone, OneDone, Queue};
 use super::segments::{Segment, Segments};
@@ -56,7 +56,7 @@ pub(super) struct Writer {
     segments: Arc<Segments>,
     queue: Arc<Queue>,
     options: Options,
-    memory: Memory,
+    memory: LossFreePeriod,
     segment: Arc<Segment>,
     /// Offset of the next record.
     end: u64,
@@ -88,7 +88,13 @@ enum Completion {
 }
 
 impl Writer {
-    pub fn new(segments: Arc<Segments>, queue: Arc<Queue>, options: Options, tail: Tail, memory: Memory) -> Self {
+    pub fn new(
+        segments: Arc<Segments>,
+        queue: Arc<Queue>,
+        options: Options,
+        tail: Tail,
+        memory: LossFreePeriod,
+    ) -> Self {
         let label = [metrics::Label::new("journal", options.name.clone())];
         let Tail { segment, end, capacity } = tail;
         debug_assert!(

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! the journal has grown -> it is synced -> the chain is stored -> a statement is signed -> peers and backups keep it
-//! next contact: they show it -> our current key has signed it, and our chain lacks it -> this node is a copy, and stops
+//! next contact: they show it -> our current key has signed it, and our chain lacks it -> this node is a copy, and
+//! stops
 //! ```
 //! Only the node's own key can sign such a statement, so no partner can stop a node.
 //!
@@ -29,7 +30,7 @@ use waybill_identity::Identity;
 use waybill_storage::journal::Journal;
 use waybill_types::NetworkId;
 
-use super::stop_signal::{Ending, ShownBy, Superseded};
+use super::stop_signal::{ShownBy, StopSignal, Superseded};
 use crate::node::storage::small_file::SmallFile;
 pub(crate) use announcing::Announcer;
 use chain::Chain;
@@ -42,7 +43,7 @@ pub struct History {
     network: NetworkId,
     identity: Arc<Identity>,
     journal: Arc<Journal>,
-    ending: Ending,
+    stop_signal: StopSignal,
     /// The chain as it is stored on disk.
     chain: Mutex<Chain>,
     run: AtomicU64,
@@ -62,12 +63,21 @@ impl History {
         network: NetworkId,
         identity: Arc<Identity>,
         journal: Arc<Journal>,
-        ending: Ending,
+        stop_signal: StopSignal,
     ) -> Self {
         let file = SmallFile::new(dir.join("history"));
         let chain =
             Mutex::new(file.try_load().map_or_else(|_| Chain::forgotten(crate::wall_ms()), Option::unwrap_or_default));
-        History { file, network, identity, journal, ending, chain, run: AtomicU64::new(0), newest: Default::default() }
+        History {
+            file,
+            network,
+            identity,
+            journal,
+            stop_signal,
+            chain,
+            run: AtomicU64::new(0),
+            newest: Default::default(),
+        }
     }
 
     /// A statement that covers all that the node has written so far.
@@ -112,7 +122,7 @@ impl History {
     /// Stops the node for good if another instance has made this statement.
     pub fn check(&self, statement: &Statement, shown_by: ShownBy) -> Result<(), Superseded> {
         if self.is_of_another_instance(statement) {
-            Err(self.ending.supersede(Superseded::Reset(shown_by)))
+            Err(self.stop_signal.supersede(Superseded::Reset(shown_by)))
         } else {
             Ok(())
         }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use waybill_types::OrgId;
 
 use super::history::History;
-use super::stop_signal::Ending;
+use super::stop_signal::StopSignal;
 use crate::node::network::pings::Liveness;
 use crate::node::network::roster::Network;
 use crate::node::storage::small_file::SmallFile;
@@ -53,7 +53,7 @@ pub(crate) struct Watch {
     pub liveness: Arc<Liveness>,
     pub peers: Peers,
     pub history: Arc<History>,
-    pub ending: Ending,
+    pub stop_signal: StopSignal,
 }
 
 impl Time {
@@ -142,7 +142,7 @@ impl Watch {
                 self.history.on_clock_jump();
             }
             if skew_ms.unsigned_abs() > JUMP_MS && agree_with(skew_ms, &offsets) {
-                self.ending.restart("the machine's clock was corrected, and a node reads it only when it starts");
+                self.stop_signal.restart("the machine's clock was corrected, and a node reads it only when it starts");
             }
             time.look(Seen { now_ms, has_jumped, others_agree, core_disagrees }, wall_ms);
             if stored.is_none_or(|(at, doubt)| at.elapsed() >= STORE_EVERY || doubt != time.doubt()) {

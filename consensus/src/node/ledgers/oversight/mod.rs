@@ -8,7 +8,7 @@
 //! | `witness` | as another organisation: countersigns a checkpoint if it extends all that the witness has signed before |
 //! | `forks`, `doubt` | proves that two histories were signed, and stops the partition; finds where they diverge |
 //! | `unordered` | notices that the sequencer leaves out our entries |
-//! | `orphans`, `takeover` | follows a ledger whose replicas are lost to its successor; becomes that successor |
+//! | `quorumless`, `takeover` | follows a ledger whose replicas are lost to its successor; becomes that successor |
 //! | `time_step` | sets back the time of a ledger that has run ahead |
 //! | `wire` | the calls between these jobs |
 

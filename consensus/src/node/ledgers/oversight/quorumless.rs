@@ -1,6 +1,6 @@
-//! Follows orphaned ledgers to their successors.
+//! Follows quorumless ledgers to their successors.
 //!
-//! An *orphan* is a ledger whose replicas all belong to one organisation, which has dismissed so many of them that no
+//! A ledger is *quorumless* if its replicas all belong to one organisation, which has dismissed so many of them that no
 //! quorum is left. Those replicas can no longer announce anything, so every node that keeps such a ledger polls the
 //! organisation's nodes until one has [taken it over](super::takeover). Each side then learns whether the takeover has
 //! left certified blocks out.
@@ -8,7 +8,7 @@
 //! The system ledger is treated in the same way while no quorum of its replicas responds. Any node of the core may have
 //! re-created it.
 
-use super::wire::{Enquiry, Standing};
+use super::wire::{Enquiry, TakeoverStatus};
 use super::{Context, ROUND};
 use crate::node::{Movements, Services};
 use crate::replica::ReplicaHandle;
@@ -41,20 +41,20 @@ pub struct Diverged {
     pub extract: Option<Arc<CheckedListing>>,
 }
 
-/// Selects the replicas whose ledgers are orphans. Each comes with the membership that is lost.
+/// Selects the replicas whose ledgers are quorumless. Each comes with the membership that is lost.
 pub(super) fn among(context: &Context, replicas: Vec<ReplicaHandle>) -> Vec<(ReplicaHandle, Arc<Membership>)> {
     let roster = context.network.roster();
-    let mut orphans = Vec::new();
+    let mut quorumless = Vec::new();
     let system = context.network.system();
     for replica in replicas {
         let lost = replica.reader.membership();
-        // A frozen topic is no orphan. Nobody else would trust a successor that our root admitted after our removal, so
-        // receipts must not name one.
+        // A frozen topic is not quorumless. Nobody else would trust a successor that our root admitted after our
+        // removal, so receipts must not name one.
         if replica.ledger != LedgerId::SYSTEM && roster.has_lost(&lost) && !system.is_frozen(replica.ledger.topic) {
-            orphans.push((replica, lost));
+            quorumless.push((replica, lost));
         }
     }
-    orphans
+    quorumless
 }
 
 pub(super) fn register(context: &Context, services: &Services) {
@@ -66,15 +66,15 @@ pub(super) fn register(context: &Context, services: &Services) {
 
 pub(super) async fn drive(context: Context) {
     let mut movements = Movements::of(&context.replicas).of_upkeep();
-    let mut orphans = Vec::new();
+    let mut quorumless = Vec::new();
     loop {
         waybill_tasks::tick(ROUND).await;
         look_for_founder(&context).await;
         if context.network.roster().revision() == 0 {
             continue;
         }
-        let found = among(&context, movements.take(orphans).into_values().flatten().collect());
-        orphans = found.iter().map(|(replica, _)| replica.ledger).collect();
+        let found = among(&context, movements.take(quorumless).into_values().flatten().collect());
+        quorumless = found.iter().map(|(replica, _)| replica.ledger).collect();
         let mut looks = Vec::new();
         for (replica, lost) in found.into_iter().filter(|(replica, _)| may_follow(&context, replica)) {
             looks.push(look_for_successor(&context, replica, lost));
@@ -97,8 +97,10 @@ async fn look_for_founder(context: &Context) {
     for node in context.responding().into_iter().filter(is_core) {
         let ours = replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height);
         match takeover_at(context, node, &replica).await {
-            Ok(Standing { takeover: Some(takeover), .. }) => return follow(context, node, &replica, takeover).await,
-            Ok(Standing { height, .. }) if height > ours => replica.inbox.fetch_from(node),
+            Ok(TakeoverStatus { takeover: Some(takeover), .. }) => {
+                return follow(context, node, &replica, takeover).await;
+            }
+            Ok(TakeoverStatus { height, .. }) if height > ours => replica.inbox.fetch_from(node),
             _ => {}
         }
     }
@@ -115,7 +117,7 @@ async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc
     let nodes = lost.members.first().into_iter().flat_map(|member| roster.nodes_of(&member.org));
     let nodes: Vec<NodeId> = nodes.map(|node| node.id).collect();
     for node in nodes.into_iter().filter(|node| responding.contains(node)) {
-        let Ok(Standing { takeover, height }) = takeover_at(context, node, &replica).await else { continue };
+        let Ok(TakeoverStatus { takeover, height }) = takeover_at(context, node, &replica).await else { continue };
         if let Some(takeover) = takeover {
             return follow(context, node, &replica, takeover).await;
         }
@@ -129,7 +131,7 @@ async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc
 
 /// Asks a node how far it has the ledger. The result includes a takeover only if that is valid and new to us. The
 /// takeover may end an epoch earlier than our last.
-async fn takeover_at(context: &Context, node: NodeId, replica: &ReplicaHandle) -> Result<Standing, CallError> {
+async fn takeover_at(context: &Context, node: NodeId, replica: &ReplicaHandle) -> Result<TakeoverStatus, CallError> {
     let terms = replica.reader.terms();
     let mut epochs: Vec<_> = terms.iter().map(|term| term.membership.clone()).collect();
     let last = terms.current().membership.clone();
@@ -139,19 +141,19 @@ async fn takeover_at(context: &Context, node: NodeId, replica: &ReplicaHandle) -
     let mut height = 0;
     for _ in 0..EPOCHS_ASKED_MAX {
         let Some(lost) = epochs.pop().filter(|lost| is_of_same_orderers(lost)) else { break };
-        let standing = ask(context, node, replica, &lost).await?;
+        let status = ask(context, node, replica, &lost).await?;
         let is_valid = |takeover: &Takeover| {
             takeover.last.ledger == replica.ledger
                 && terms.of(takeover.epoch).is_none_or(|ours| *ours.membership != takeover.membership())
                 && context.network.global().scrutiny().keyring().knows_parties_of(takeover)
                 && takeover.follows(replica.cluster, &lost)
         };
-        if standing.takeover.as_ref().is_some_and(is_valid) {
-            return Ok(standing);
+        if status.takeover.as_ref().is_some_and(is_valid) {
+            return Ok(status);
         }
-        height = standing.height;
+        height = status.height;
     }
-    Ok(Standing { height, takeover: None })
+    Ok(TakeoverStatus { height, takeover: None })
 }
 
 /// Fetches the takeover, unless it leaves out blocks that we have.
@@ -182,12 +184,12 @@ pub(super) async fn ask(
     node: NodeId,
     replica: &ReplicaHandle,
     lost: &Membership,
-) -> Result<Standing, CallError> {
+) -> Result<TakeoverStatus, CallError> {
     let enquiry = Enquiry { ledger: replica.ledger, epoch: lost.epoch, reached: reached(context, replica) };
     context.call(node, Service::Standing, &enquiry).await
 }
 
-fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &Enquiry) -> Option<Standing> {
+fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &Enquiry) -> Option<TakeoverStatus> {
     let replica = context
         .replicas
         .get(*ledger)
@@ -203,7 +205,7 @@ fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &E
     #[cfg(feature = "misbehave")]
     let takeover = takeover
         .map(|real| crate::misbehave::false_takeover(&real, &context.network.system(), &from.org).unwrap_or(real));
-    Some(Standing {
+    Some(TakeoverStatus {
         height: replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height),
         takeover,
     })

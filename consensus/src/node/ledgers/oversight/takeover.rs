@@ -1,14 +1,15 @@
-//! Makes this node the successor of the lost replicas of [orphans](super::quorumless).
+//! Makes this node the successor of the lost replicas of [quorumless ledgers](super::quorumless).
 //!
 //! ```text
-//! plan: ask parties and witnesses how far the ledger got -> fetch up to there -> the step -> the root signs it -> carry it out
+//! plan: ask parties and witnesses how far the ledger got -> fetch up to there -> the step -> the root signs it ->
+//! carry it out
 //! ```
-//! Each orphan has exactly one possible successor, so that two operators cannot begin two histories. The system ledger
-//! has no predetermined successor. It counts as lost while no quorum of its replicas responds, and the roots choose the
-//! node of the core that re-creates it.
+//! Each quorumless ledger has exactly one possible successor, so that two operators cannot begin two histories. The
+//! system ledger has no predetermined successor. It counts as lost while no quorum of its replicas responds, and the
+//! roots choose the node of the core that re-creates it.
 
 use super::quorumless::{self, LEDGERS_AT_A_TIME};
-use super::wire::{Enquiry, Standing};
+use super::wire::{Enquiry, TakeoverStatus};
 use super::{Context, Oversight, registered};
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
@@ -31,13 +32,13 @@ const LIMIT: Duration = Duration::from_secs(15);
 const PATIENCE: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// An orphan of our organisation, with the takeover that our root is to sign, or the obstacle to it.
+/// A quorumless ledger of our organisation, with the takeover that our root is to sign, or the obstacle to it.
 pub type Plan = (LedgerId, Result<Takeover, Obstacle>);
 
 /// Why a partition cannot be taken over, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    /// The partition is not an orphan.
+    /// The partition is not quorumless.
     #[error("it has enough replicas: only one whose lost nodes are dismissed can be taken over")]
     NotLost,
     /// The system ledger is not lost.
@@ -267,8 +268,8 @@ async fn copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -
         if node != context.network.me() && replica.keeps_it(node) {
             let responds = responding.contains(&node);
             calls.push(async move {
-                let standing = if responds { quorumless::ask(context, node, replica, lost).await.ok() } else { None };
-                (node, standing.map(|standing| standing.height))
+                let status = if responds { quorumless::ask(context, node, replica, lost).await.ok() } else { None };
+                (node, status.map(|status| status.height))
             });
         }
     }
@@ -283,7 +284,7 @@ async fn former_copies(context: &Context, replica: &ReplicaHandle, lost: &Member
     let mut calls = Vec::new();
     for node in context.responding().into_iter().filter(|node| is_registered && !replica.keeps_it(*node)) {
         calls.push(async move {
-            Some((context.call::<Standing>(node, Service::Standing, enquiry).await.ok()?.height, node))
+            Some((context.call::<TakeoverStatus>(node, Service::Standing, enquiry).await.ok()?.height, node))
         });
     }
     join_all(calls).await.into_iter().flatten().collect()

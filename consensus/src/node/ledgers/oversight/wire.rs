@@ -7,7 +7,7 @@
 //! | `Witnessed` | a ledger | the highest `Countersigned` that the node has signed itself, if any |
 //! | `Headers` | a ledger and a height | a [`Stretch`] that includes the height |
 //! | `Fork` | a `Fork` | `true` |
-//! | `Standing` | an [`Enquiry`] | a [`Standing`] |
+//! | `Standing` | an [`Enquiry`] | a [`TakeoverStatus`] |
 
 use waybill_ledger::witness::{Countersignature, Extension};
 use waybill_types::{Certificate, Epoch, Header, Height, LedgerId, Takeover, codec_enum, codec_struct};
@@ -56,13 +56,13 @@ codec_struct!(Enquiry { ledger, epoch, reached });
 
 /// What a node knows of a ledger whose replicas are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct TakeoverStatus {
     /// The last certified height that the answering node has.
     pub height: Height,
     /// The takeover that ended the epoch.
     pub takeover: Option<Takeover>,
 }
-codec_struct!(Standing { height, takeover });
+codec_struct!(TakeoverStatus { height, takeover });
 
 /// A byte that chooses the type, and a value of it.
 #[cfg(feature = "fuzzing")]
@@ -94,7 +94,7 @@ pub(crate) mod fuzzing {
                 .inspect(|fork| assert!(!fork.conflicts() || fork.earlier != fork.later))
                 .is_some(),
             Some((5, bytes)) => canonical::<Enquiry>(bytes).is_some(),
-            Some((6, bytes)) => canonical::<Standing>(bytes).is_some(),
+            Some((6, bytes)) => canonical::<TakeoverStatus>(bytes).is_some(),
             Some((7, bytes)) => canonical::<Exchange>(bytes).is_some(),
             _ => false,
         }
@@ -126,7 +126,7 @@ pub(crate) mod fuzzing {
             Stretch { headers: headers.clone(), certificate: certificate.clone() }.to_bytes(),
             Fork { earlier: certificate.clone(), headers, later: certificate.clone() }.to_bytes(),
             Enquiry { ledger, epoch: 1, reached: Some((sample_takeover().last, certificate)) }.to_bytes(),
-            Standing { height: 3, takeover: Some(sample_takeover()) }.to_bytes(),
+            TakeoverStatus { height: 3, takeover: Some(sample_takeover()) }.to_bytes(),
             // An `Exchange` of two statements.
             (statement, statement).to_bytes(),
         ];

@@ -14,7 +14,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use waybill_identity::{Identity, Peer};
 use waybill_ledger::fork::{Fork, History};
-use waybill_ledger::witness::{CLOCK_TOLERANCE_MS, COUNTERSIGNATURES_MAX, Countersignature, Countersigned, Memory};
+use waybill_ledger::witness::{
+    CLOCK_TOLERANCE_MS, COUNTERSIGNATURES_MAX, Countersignature, Countersigned, SignedCheckpoints,
+};
 use waybill_links::Service;
 use waybill_storage::hint::Hint;
 use waybill_types::{Certificate, Checkpoint, Codec, Digest, Height, LedgerId, Member, Membership};
@@ -24,12 +26,12 @@ pub(super) struct Witness {
     identity: Arc<Identity>,
     forks: Arc<Forks>,
     /// Locked from the check of an offer until its signature is durable. `None` if the file cannot be read.
-    memory: Option<Mutex<Memory>>,
+    memory: Option<Mutex<SignedCheckpoints>>,
 }
 
 impl Witness {
     pub fn open(context: Context, identity: Arc<Identity>, forks: Arc<Forks>, path: PathBuf) -> Arc<Self> {
-        let memory = Memory::open(path.clone()).inspect_err(|error| {
+        let memory = SignedCheckpoints::open(path.clone()).inspect_err(|error| {
             tracing::error!(file = %path.display(), %error,
                 "this node countersigns nothing, since it cannot read what it has signed: restore the file, or remove it to start again");
         });

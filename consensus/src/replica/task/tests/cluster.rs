@@ -139,10 +139,10 @@ struct Site {
     moments: Arc<Moments>,
     /// How often its machine has stopped.
     boots: u8,
-    running: Option<Running>,
+    running: Option<SteppedReplica>,
 }
 
-struct Running {
+struct SteppedReplica {
     task: Task,
     channels: Channels,
     handle: ReplicaHandle,
@@ -247,7 +247,7 @@ impl<'a> Cluster<'a> {
         let (mut task, channels, handle) = prepare(parts).unwrap();
         let begun = std::mem::take(&mut task.outputs);
         task.voting.reconnect_all();
-        site.running = Some(Running { task, channels, handle, links, journal, wakes: VecDeque::new() });
+        site.running = Some(SteppedReplica { task, channels, handle, links, journal, wakes: VecDeque::new() });
         if begun.into_iter().all(|output| self.perform(at, output)) {
             self.pump(at);
         }
@@ -557,7 +557,7 @@ impl<'a> Cluster<'a> {
         loop {
             let now_ms = self.now_ms;
             let Some(running) = &mut self.sites[at].running else { return };
-            let Running { task, channels, wakes, .. } = running;
+            let SteppedReplica { task, channels, wakes, .. } = running;
             while let Some(wake) = wakes.pop_front().or_else(|| channels.wake.try_recv().ok()) {
                 let fetched = matches!(wake, Wake::Fetched(_) | Wake::FetchedBehind(_));
                 task.on_wake(wake);
@@ -586,7 +586,7 @@ impl<'a> Cluster<'a> {
     /// Performs an output as the task does, and stops the replica if it is the moment. False if it is down then.
     fn perform(&mut self, at: usize, output: Output) -> bool {
         let Site { moments, running, .. } = &mut self.sites[at];
-        let Some(Running { task, channels, wakes, .. }) = running else { return false };
+        let Some(SteppedReplica { task, channels, wakes, .. }) = running else { return false };
         let sends = matches!(output, Output::Send { .. });
         let mut groups = 0;
         let mut waits = false;

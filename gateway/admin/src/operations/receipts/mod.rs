@@ -1,7 +1,7 @@
 //! Receipts with content: of records, and of files. [`OfOffset`], [`OfRange`] and [`OfFork`] export evidence alone.
 //!
 //! An export can fail after its first bytes. So a response is pieces of the receipt, each after its length as a `u32`,
-//! then a length of 0, and then an [`Ending`] in JSON.
+//! then a length of 0, and then an [`ExportOutcome`] in JSON.
 
 pub(super) mod evidence;
 mod listed;
@@ -103,7 +103,7 @@ impl Question for SignedGenesis {
 
 /// The outcome of an export, which is the last part of the response.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Ending {
+pub enum ExportOutcome {
     /// The receipt is complete.
     Done {
         /// A summary of what the receipt contains.
@@ -134,7 +134,8 @@ pub(super) async fn of_file(mut call: Call) -> Reply {
             exported => exported?,
         };
     let dropped = entry.dropped.map(|reason| (reason.to_string(), entry.base_offset));
-    Ok(missing.attach(typed(BINARY, [piece(&receipt), ending(Ok(Ending::Done { exported, dropped }))].concat())?))
+    Ok(missing
+        .attach(typed(BINARY, [piece(&receipt), ending(Ok(ExportOutcome::Done { exported, dropped }))].concat())?))
 }
 
 pub(super) async fn of_records(mut call: Call) -> Reply {
@@ -179,7 +180,7 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
             Some(only) => only.export(&global, (id, selection), &mut io),
             None => export_content(&global, (id, &selection), extent, read_for_receipt, &mut io),
         };
-        let done = exported.map(|exported| Ending::Done { exported, dropped: None });
+        let done = exported.map(|exported| ExportOutcome::Done { exported, dropped: None });
         let _ = block_on(io.0.send(Step::Send(ending(done.map_err(|error| explained(&explaining, id, error))))));
     });
     let export = Export { broker, session, topic: asked, id, steps };
@@ -271,11 +272,11 @@ fn piece(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
 
-fn ending(outcome: Result<Ending, FileError>) -> Vec<u8> {
+fn ending(outcome: Result<ExportOutcome, FileError>) -> Vec<u8> {
     let ending = match outcome {
         Ok(done) => done,
-        Err(FileError::Unavailable(reason)) => Ending::Unavailable(reason),
-        Err(error) => Ending::Refused(error.to_string()),
+        Err(FileError::Unavailable(reason)) => ExportOutcome::Unavailable(reason),
+        Err(error) => ExportOutcome::Refused(error.to_string()),
     };
     [piece(&[]), serde_json::to_vec(&ending).unwrap_or_default()].concat()
 }

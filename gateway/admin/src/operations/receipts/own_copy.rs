@@ -2,7 +2,7 @@
 //!
 //! Such a file needs no grant. The response has the same framing as a receipt with content.
 
-use super::{BINARY, Ending, ending, piece};
+use super::{BINARY, ExportOutcome, ending, piece};
 use crate::content::{TIMEOUT, charge_read, unread, unread_in};
 use crate::dispatch::{Call, Encoded, Request};
 use crate::reply::{Reply, typed};
@@ -45,7 +45,7 @@ pub(in crate::operations) async fn send_copy(mut call: Call) -> Reply {
     let (sender, mut pieces) = mpsc::channel(1);
     let sending = async move {
         let sent = Box::pin(send(&broker, &session, &request, &sender)).await;
-        let done = sent.map(|()| Ending::Done { exported: Exported::default(), dropped: None });
+        let done = sent.map(|()| ExportOutcome::Done { exported: Exported::default(), dropped: None });
         _ = sender.send(ending(done)).await;
     };
     // The response's stream polls the reading, so the reading stops when the user disconnects.

@@ -38,12 +38,12 @@ pub(super) struct Log<'a> {
 pub(super) struct Listed {
     pub end: Offset,
     pub entry: Option<Arc<BatchEntry>>,
-    pub standing: Standing,
+    pub searchability: Searchability,
 }
 
 /// What a search can do with some offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Searchability {
     /// The offsets hold no record that the search could want.
     Empty,
     Omitted(Omission),
@@ -58,7 +58,7 @@ pub(super) type Payload = Result<Canonical, Omission>;
 impl Listed {
     /// Returns the batch's entry, if the search is to read the batch.
     pub fn wanted(&self) -> Option<&Arc<BatchEntry>> {
-        self.entry.as_ref().filter(|_| matches!(self.standing, Standing::Ours | Standing::AtSender))
+        self.entry.as_ref().filter(|_| matches!(self.searchability, Searchability::Ours | Searchability::AtSender))
     }
 }
 
@@ -127,8 +127,9 @@ impl<'a> Log<'a> {
         let mut pages = own_batches::pages(node, self.ledger, offsets.start..end).page_size(ENTRIES_AT_ONCE);
         let entries = pages.next_page().map_err(internal)?;
         let hole = |end| {
-            let standing = if is_deleted { Standing::Omitted(Omission::Deleted) } else { Standing::Empty };
-            Listed { end, entry: None, standing }
+            let searchability =
+                if is_deleted { Searchability::Omitted(Omission::Deleted) } else { Searchability::Empty };
+            Listed { end, entry: None, searchability }
         };
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(vec![hole(end)]) };
         let erased = Erased::within(node, self.ledger, first.base_offset..=last.last_offset()).map_err(internal)?;
@@ -138,15 +139,15 @@ impl<'a> Log<'a> {
             // The global ledger lists no markers, so there can be gaps between its entries.
             listed.extend((entry.base_offset > next).then(|| hole(entry.base_offset)));
             next = entry.last_offset() + 1;
-            let standing = self.standing(&entry, &erased, deleted_before)?;
-            listed.push(Listed { end: next, entry: Some(entry), standing });
+            let searchability = self.searchability(&entry, &erased, deleted_before)?;
+            listed.push(Listed { end: next, entry: Some(entry), searchability });
         }
         Ok(listed)
     }
 
     /// The records of each batch that is [wanted](Listed::wanted), without those that are erased.
     pub async fn read(&self, listed: &[Listed], deadline: Instant) -> Result<Vec<Payload>, SearchError> {
-        let ours = listed.iter().filter(|batch| batch.standing == Standing::Ours);
+        let ours = listed.iter().filter(|batch| batch.searchability == Searchability::Ours);
         let ours: Vec<_> = ours.filter_map(Listed::wanted).cloned().collect();
         let copies = own_copies(self.exchange, &ours, deadline).await;
         let if_lacking = if copies.is_ok() { Omission::Unreadable } else { Omission::Unavailable };
@@ -156,7 +157,7 @@ impl<'a> Log<'a> {
         let mut places = Vec::new();
         let mut lacking = Vec::new();
         for (batch, entry) in listed.iter().filter_map(|batch| Some((batch, batch.wanted()?))) {
-            let copy = if batch.standing == Standing::Ours { copies.next().flatten() } else { None };
+            let copy = if batch.searchability == Searchability::Ours { copies.next().flatten() } else { None };
             payloads.push(match copy {
                 Some(copy) => Ok(copy.batch),
                 None if entry.last_offset() < deleted_before && if_lacking == Omission::Unreadable => {
@@ -242,17 +243,17 @@ impl<'a> Log<'a> {
         }
     }
 
-    fn standing(
+    fn searchability(
         &self,
         entry: &Arc<BatchEntry>,
         erased: &Erased,
         deleted_before: Offset,
-    ) -> Result<Standing, SearchError> {
+    ) -> Result<Searchability, SearchError> {
         let ledgers = &self.exchange.ledgers;
         let org = &ledgers.org;
         let offset = entry.base_offset;
         if entry.is_marker() || entry.file().is_some() && !entry.is_manifest() || erased.covers(entry) {
-            return Ok(Standing::Empty);
+            return Ok(Searchability::Empty);
         }
         let reader = self.replica.as_ref().map(|replica| &replica.reader);
         // The global ledger learns of a signature a moment after our replica.
@@ -263,10 +264,10 @@ impl<'a> Log<'a> {
                 .map_err(internal)?
                 .is_some_and(|it| it.contains_key(org))
         {
-            return Ok(Standing::Ours);
+            return Ok(Searchability::Ours);
         }
         if entry.last_offset() < deleted_before {
-            return Ok(Standing::Omitted(Omission::Deleted));
+            return Ok(Searchability::Omitted(Omission::Deleted));
         }
         if !self.is_granted
             || entry.withheld == Some(Withheld::Rejected)
@@ -277,9 +278,9 @@ impl<'a> Log<'a> {
                 .map_err(internal)?
                 .is_some_and(|it| it.contains_key(org))
         {
-            return Ok(Standing::Omitted(Omission::NotOurs));
+            return Ok(Searchability::Omitted(Omission::NotOurs));
         }
-        Ok(if self.may_fetch(entry) { Standing::AtSender } else { Standing::Omitted(Omission::Withheld) })
+        Ok(if self.may_fetch(entry) { Searchability::AtSender } else { Searchability::Omitted(Omission::Withheld) })
     }
 
     fn may_fetch(&self, entry: &BatchEntry) -> bool {

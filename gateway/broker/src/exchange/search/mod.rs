@@ -17,7 +17,7 @@ use super::Exchange;
 use crate::access::Session;
 use crate::audit::{Change, Explain};
 use crate::quotas::Quotas;
-use log::{Listed, Log, Standing};
+use log::{Listed, Log, Searchability};
 use matches::{Room, Sifted};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -222,7 +222,7 @@ impl Scan<'_> {
         let mut bytes = 0;
         listed.retain_mut(|batch| {
             let fits = bytes < bytes_max;
-            batch.standing = self.decide(batch);
+            batch.searchability = self.decide(batch);
             bytes += batch.wanted().map_or(0, |entry| u64::from(entry.size_bytes_max()));
             fits
         });
@@ -231,14 +231,14 @@ impl Scan<'_> {
         for batch in &listed {
             let due = next..batch.end.min(offsets.end);
             next = due.end;
-            if let Standing::Omitted(reason) = batch.standing {
+            if let Searchability::Omitted(reason) = batch.searchability {
                 self.progress.omit(reason, due.clone());
             }
             let Some(entry) = batch.wanted() else { continue };
             match payloads.next().ok_or(SearchError::Internal)? {
                 Ok(payload) => next = self.sift(log, entry, &payload, due).await?,
                 Err(reason) => {
-                    if reason == Omission::Unavailable && batch.standing == Standing::AtSender {
+                    if reason == Omission::Unavailable && batch.searchability == Searchability::AtSender {
                         self.progress.absent.insert(entry.sender.to_string());
                     }
                     self.progress.omit(reason, due);
@@ -252,16 +252,16 @@ impl Scan<'_> {
     }
 
     /// Decides whether this search reads, skips or omits a batch.
-    fn decide(&self, batch: &Listed) -> Standing {
-        let Some(entry) = &batch.entry else { return batch.standing };
+    fn decide(&self, batch: &Listed) -> Searchability {
+        let Some(entry) = &batch.entry else { return batch.searchability };
         let is_lazy = holds::pulls_lazily(&self.exchange.ledgers.consensus, entry.ledger);
         let may_pull = !is_lazy || self.search.pull_until_ms.is_some_and(|until_ms| entry.time_ms <= until_ms);
         let is_absent = self.progress.absent.contains(entry.sender.as_str());
-        match batch.standing {
-            _ if !self.search.criteria.includes_time(entry.time_ms) => Standing::Empty,
-            Standing::AtSender if !may_pull => Standing::Omitted(Omission::NotPulled),
-            Standing::AtSender if is_absent => Standing::Omitted(Omission::Unavailable),
-            standing => standing,
+        match batch.searchability {
+            _ if !self.search.criteria.includes_time(entry.time_ms) => Searchability::Empty,
+            Searchability::AtSender if !may_pull => Searchability::Omitted(Omission::NotPulled),
+            Searchability::AtSender if is_absent => Searchability::Omitted(Omission::Unavailable),
+            searchability => searchability,
         }
     }
 

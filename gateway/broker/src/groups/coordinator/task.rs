@@ -7,7 +7,7 @@ mod shares;
 pub(super) use shares::{Answered, IfMissing, ShareRequest};
 
 use super::expiry::{self, Fate};
-use super::{Coordinator, CoordinatorState, Deleted, ORGANISATION_TIMEOUT, Request, Running};
+use super::{Coordinator, CoordinatorState, Deleted, GroupTaskQueues, ORGANISATION_TIMEOUT, Request};
 use crate::groups::commits::Commits;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -36,7 +36,7 @@ const VACANT_LINGER: Duration = Duration::from_millis(10);
 const UNTIMED_SLEEP: Duration = Duration::from_secs(60);
 
 /// What happens when a write has been done, or has failed.
-enum Then {
+enum AfterGroupWrite {
     /// Notify the group, unless it has been deleted and recreated since.
     Persisted {
         incarnation: u64,
@@ -61,7 +61,7 @@ fn reply<T: Send + 'static>(to: oneshot::Sender<T>, answer: T) -> Reply {
     Box::new(move |is_saved| drop(is_saved.then(|| to.send(answer))))
 }
 
-type Writing = Pin<Box<dyn Future<Output = (Then, Option<Answer>)> + Send>>;
+type Writing = Pin<Box<dyn Future<Output = (AfterGroupWrite, Option<Answer>)> + Send>>;
 
 pub(super) struct GroupTask {
     name: String,
@@ -85,7 +85,7 @@ pub(super) struct GroupTask {
     clock: Clock,
     limits: Limits,
     /// The task map, so that we can remove ourselves. Weak, because it holds our own sender.
-    tasks: Weak<Running>,
+    tasks: Weak<GroupTaskQueues>,
     /// How often the group has been deleted and recreated in this task.
     incarnation: u64,
     next_token: u64,
@@ -95,7 +95,7 @@ pub(super) struct GroupTask {
     leaves: HashMap<Token, oneshot::Sender<Result<Vec<Left>, GroupError>>>,
     commits: HashMap<Token, oneshot::Sender<Result<(), GroupError>>>,
     /// What is to be written after `writing`.
-    writes: VecDeque<(Then, Command)>,
+    writes: VecDeque<(AfterGroupWrite, Command)>,
     /// At most one write, since concurrent ones could be reordered.
     writing: FuturesUnordered<Writing>,
 }
@@ -274,7 +274,7 @@ impl GroupTask {
             Ok(()) => {
                 self.sharing = None;
                 self.reset_to_classic(GroupMetadata::default());
-                self.write(Then::Deleted(answer), Command::DeleteGroup(self.name.clone()));
+                self.write(AfterGroupWrite::Deleted(answer), Command::DeleteGroup(self.name.clone()));
             }
             // The client may have gone.
             Err(error) => drop(answer.send(Ok(Err(error)))),
@@ -289,7 +289,7 @@ impl GroupTask {
             Fate::Begins if is_quiet => {
                 let saved = organisation.group(&self.name).and_then(|saved| GroupMetadata::decode(&saved).ok());
                 let dated = GroupMetadata { saved_ms: Some(self.clock.now_ms()), ..saved.unwrap_or_default() };
-                self.save(Then::Nothing, dated.encode());
+                self.save(AfterGroupWrite::Nothing, dated.encode());
             }
             _ => {}
         }
@@ -319,15 +319,15 @@ impl GroupTask {
     fn persist(&mut self, ticket: Ticket, mut metadata: GroupMetadata) {
         let is_dated = self.node.global().system().rules().groups_expire();
         metadata.saved_ms = is_dated.then(|| self.clock.now_ms());
-        self.save(Then::Persisted { incarnation: self.incarnation, ticket }, metadata.encode());
+        self.save(AfterGroupWrite::Persisted { incarnation: self.incarnation, ticket }, metadata.encode());
         self.completed = metadata;
     }
 
-    fn save(&mut self, then: Then, metadata: Bytes) {
+    fn save(&mut self, then: AfterGroupWrite, metadata: Bytes) {
         self.write(then, Command::SaveGroup(SaveGroup { group: self.name.clone(), metadata }));
     }
 
-    fn write(&mut self, then: Then, command: Command) {
+    fn write(&mut self, then: AfterGroupWrite, command: Command) {
         self.writes.push_back((then, command));
         self.write_next();
     }
@@ -348,19 +348,19 @@ impl GroupTask {
         replies.into_iter().for_each(|reply| reply(is_saved));
     }
 
-    fn on_written(&mut self, then: Then, answer: Option<Answer>) {
+    fn on_written(&mut self, then: AfterGroupWrite, answer: Option<Answer>) {
         self.write_next();
         match then {
-            Then::Persisted { incarnation, ticket } if incarnation == self.incarnation => {
+            AfterGroupWrite::Persisted { incarnation, ticket } if incarnation == self.incarnation => {
                 self.handle(Input::Persisted { ticket, stored: answer.is_some() });
             }
-            Then::Persisted { .. } | Then::Nothing => {}
-            Then::Replies(replies) => self.send(replies, answer.is_some()),
-            Then::Shares { replies, starts } => {
+            AfterGroupWrite::Persisted { .. } | AfterGroupWrite::Nothing => {}
+            AfterGroupWrite::Replies(replies) => self.send(replies, answer.is_some()),
+            AfterGroupWrite::Shares { replies, starts } => {
                 self.on_shares_saved(&starts, answer.is_some());
                 self.send(replies, answer.is_some());
             }
-            Then::Deleted(waiting) => {
+            AfterGroupWrite::Deleted(waiting) => {
                 let deleted = match answer {
                     Some(Answer::GroupDeleted(existed)) => Ok(Ok(existed)),
                     _ => Err(Refusal::CoordinatorUnavailable),

@@ -33,7 +33,7 @@ const EXPLAINED_BYTES_MAX: usize = 1 << 20;
 const FAULT_BYTES: usize = 128;
 
 /// A batch that has passed the gateway's checks and is queued, with what is needed to acknowledge it.
-pub(super) struct Taken {
+pub(super) struct QueuedBatch {
     pub publication: Publication,
     pub partition: Partition,
     /// The height that our replica had executed when the batch was queued. The batch is sequenced in a later block, so
@@ -43,7 +43,7 @@ pub(super) struct Taken {
 
 /// What is needed to wait for the batches of one request: the check that a partition still has a quorum, the time when
 /// the batches were queued, and the deadline for the response.
-pub(super) struct Waiting {
+pub(super) struct ProduceWait {
     pub quorums: Arc<Quorums>,
     pub taken_at: Instant,
     pub deadline: Instant,
@@ -97,7 +97,7 @@ impl Refused {
     }
 }
 
-pub(super) type Answers = Vec<(TopicProduceResponse, Vec<(i32, Result<Box<Taken>, Refused>)>)>;
+pub(super) type Answers = Vec<(TopicProduceResponse, Vec<(i32, Result<Box<QueuedBatch>, Refused>)>)>;
 
 /// Waits for every batch's outcome and builds the response.
 ///
@@ -107,14 +107,14 @@ pub(super) async fn finish(
     context: Context,
     acks: i16,
     answers: Answers,
-    waiting: Waiting,
+    wait: ProduceWait,
 ) -> Result<Option<Response>, ConnectionError> {
     let mut body = ProduceResponse::default().with_throttle_time_ms(throttle_time_ms(context.throttle_time));
     let mut failed = None;
     let mut explained_bytes = 0;
     for (mut answered, partitions) in answers {
         for (index, taken) in partitions {
-            let mut response = match outcome(taken, &waiting).await {
+            let mut response = match outcome(taken, &wait).await {
                 Ok(appended) => appended.with_index(index),
                 Err(reason) => refused(context.version, index, reason),
             };
@@ -144,13 +144,13 @@ pub(super) async fn finish(
 
 /// Waits for one batch's outcome, and counts a refusal in the metrics. The caller must fill in the partition's index.
 pub(super) async fn outcome(
-    taken: Result<Box<Taken>, Refused>,
-    waiting: &Waiting,
+    taken: Result<Box<QueuedBatch>, Refused>,
+    wait: &ProduceWait,
 ) -> Result<PartitionProduceResponse, Refused> {
     let outcome = match taken {
         Ok(taken) => {
             let span = taken.partition.replica.span();
-            acknowledged(*taken, waiting).instrument(span).await
+            acknowledged(*taken, wait).instrument(span).await
         }
         Err(refused) => Err(refused),
     };
@@ -159,18 +159,18 @@ pub(super) async fn outcome(
     })
 }
 
-async fn acknowledged(taken: Taken, waiting: &Waiting) -> Result<PartitionProduceResponse, Refused> {
-    let Taken { publication, partition, after } = taken;
-    let node = waiting.quorums.node();
+async fn acknowledged(taken: QueuedBatch, wait: &ProduceWait) -> Result<PartitionProduceResponse, Refused> {
+    let QueuedBatch { publication, partition, after } = taken;
+    let node = wait.quorums.node();
     let ledger = partition.replica.ledger;
-    let executed = waiting.quorums.wait(&partition, (waiting.taken_at, waiting.deadline), publication.executed()).await;
-    node.load().note_use(ledger, Some(waiting.taken_at.into_std()));
+    let executed = wait.quorums.wait(&partition, (wait.taken_at, wait.deadline), publication.executed()).await;
+    node.load().note_use(ledger, Some(wait.taken_at.into_std()));
     let (executed, commitment) =
         executed.map_err(|error| Refused::because(Refusal::RequestTimedOut, error.to_string()))??;
     // The topic's ordering may have changed since the batch was queued. Do not acknowledge the batch until the
     // partition's replicas are as strong as that ordering demands.
     if !ordering::is_in_force(node, &partition.replica)
-        && let Err(reason) = Box::pin(ordering::await_in_force(node, &partition.replica, waiting.deadline)).await
+        && let Err(reason) = Box::pin(ordering::await_in_force(node, &partition.replica, wait.deadline)).await
     {
         return Err(Refused::because(Refusal::RequestTimedOut, reason));
     }

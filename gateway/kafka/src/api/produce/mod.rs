@@ -18,7 +18,7 @@
 mod answer;
 mod records;
 
-use answer::{Answers, Refused, Taken, Waiting, finish, outcome};
+use answer::{Answers, ProduceWait, QueuedBatch, Refused, finish, outcome};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::TopicProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, TransactionalId};
@@ -87,9 +87,9 @@ pub async fn begin(
     request: ProduceRequest,
 ) -> Answer {
     let acks = request.acks;
-    let (answers, waiting) = queue(&session, topics, paths, txns, request).await;
+    let (answers, wait) = queue(&session, topics, paths, txns, request).await;
     let context = Context { client_id: detached(&session.context.client_id), ..session.context };
-    Box::pin(finish(context, acks, answers, waiting))
+    Box::pin(finish(context, acks, answers, wait))
 }
 
 /// Runs both phases of a request for a caller that does not speak Kafka's protocol. Returns each batch's base offset or
@@ -101,10 +101,10 @@ pub(super) async fn offsets(
     txns: &Arc<TxnCoordinator>,
     request: ProduceRequest,
 ) -> Vec<Result<Offset, Failure>> {
-    let (answers, waiting) = queue(session, topics, paths, txns, request).await;
+    let (answers, wait) = queue(session, topics, paths, txns, request).await;
     let mut offsets = Vec::new();
     for (_, taken) in answers.into_iter().flat_map(|(_, partitions)| partitions) {
-        offsets.push(outcome(taken, &waiting).await.map(|appended| appended.base_offset).map_err(Failure::from));
+        offsets.push(outcome(taken, &wait).await.map(|appended| appended.base_offset).map_err(Failure::from));
     }
     offsets
 }
@@ -115,7 +115,7 @@ async fn queue(
     (exchange, schemas): (&Exchange, &Schemas),
     txns: &Arc<TxnCoordinator>,
     request: ProduceRequest,
-) -> (Answers, Waiting) {
+) -> (Answers, ProduceWait) {
     let refused = refusal_of_all(&session.context, &request);
     let arrived_at = Instant::now();
     let deadline = arrived_at + answer_within(request.timeout_ms);
@@ -176,7 +176,7 @@ async fn queue(
             partitions,
         ));
     }
-    (answers, Waiting { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline })
+    (answers, ProduceWait { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline })
 }
 
 /// Copies a string out of the request's frame. A slice would keep the whole frame, with all its records, in memory
@@ -201,8 +201,8 @@ pub fn refuse_oversized(
         let partitions = topic.partition_data.iter().map(|data| (data.index, Err(refused.clone())));
         (TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id), partitions.collect())
     });
-    let waiting = Waiting { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline: Instant::now() };
-    Box::pin(finish(context, request.acks, topics.collect::<Answers>(), waiting))
+    let wait = ProduceWait { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline: Instant::now() };
+    Box::pin(finish(context, request.acks, topics.collect::<Answers>(), wait))
 }
 
 /// Returns the time within which the request must be answered, which is a little less than the client's time-out. The
@@ -284,7 +284,7 @@ async fn take(
     acks: i16,
     data: PartitionProduceData,
     (start, arrived_at): (&mut Start, Instant),
-) -> Result<Box<Taken>, Refused> {
+) -> Result<Box<QueuedBatch>, Refused> {
     let context = &session.context;
     let org = &exchange.ledgers.org;
     let config = partition.config()?;
@@ -362,7 +362,7 @@ async fn take(
     if let Start::First(fate) = std::mem::replace(start, Start::Free) {
         publication = publication.telling(fate, &exchange.tasks);
     }
-    Ok(Box::new(Taken { publication, partition, after }))
+    Ok(Box::new(QueuedBatch { publication, partition, after }))
 }
 
 /// Waits until the ledger knows a producer: see [`starts`](waybill_broker::exchange::starts).

@@ -4,7 +4,7 @@
 //! old enough and no longer needed. Removing it too early would make the deleted value the key's latest again.
 
 use super::batches::{KEYS_MAX, KeyId, Opened, has_records};
-use super::schedule::{Done, Pass, cleanable_end};
+use super::schedule::{Pass, PassOutcome, cleanable_end};
 use super::{CleanError, Log};
 use std::collections::HashMap;
 use waybill_ledger::partition::BatchEntry;
@@ -19,7 +19,7 @@ type Offsets = HashMap<KeyId, Offset>;
 struct Latest {
     offsets: Offsets,
     erasures: Erasures,
-    done: Done,
+    done: PassOutcome,
 }
 
 impl Latest {
@@ -28,7 +28,7 @@ impl Latest {
         let entry = &opened.entry;
         if self.offsets.len() >= KEYS_MAX {
             // Resume here. If every pass went back to an unreadable batch, none would get past this point.
-            self.done = Done { end: entry.base_offset, redo_from: Some(entry.base_offset) };
+            self.done = PassOutcome { end: entry.base_offset, redo_from: Some(entry.base_offset) };
             return false;
         }
         if opened.batch.is_none() {
@@ -42,9 +42,9 @@ impl Latest {
 impl Log<'_> {
     /// Runs one pass: indexes the keys of the dirty range, removes superseded records, then removes unneeded
     /// tombstones.
-    pub(super) async fn compact(self, pass: Pass) -> Result<Done, CleanError> {
+    pub(super) async fn compact(self, pass: Pass) -> Result<PassOutcome, CleanError> {
         let is_ours = |entry: &BatchEntry| self.connector.holds(entry) && has_records(entry);
-        let done = Done { end: pass.end, redo_from: None };
+        let done = PassOutcome { end: pass.end, redo_from: None };
         if self.batches(0..pass.end, is_ours).next().await?.is_none() {
             return Ok(done);
         }

@@ -19,7 +19,7 @@ const LOOK_BACK_ENTRIES: usize = 64;
 pub(super) struct Compacted {
     /// The first dirty offset.
     end: Offset,
-    /// See [`Done::redo_from`].
+    /// See [`PassOutcome::redo_from`].
     redo_from: Option<Offset>,
     /// The ends of earlier passes with their times in milliseconds since 1970, ascending.
     passes: Vec<(Offset, u64)>,
@@ -40,7 +40,7 @@ pub(super) struct Pass {
 
 /// What a pass has achieved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Done {
+pub(super) struct PassOutcome {
     /// The offset that the pass reached. It is less than the planned end if there were too many keys.
     pub end: Offset,
     /// Where a later pass has to begin, if batches could not be read or tombstones had to stay.
@@ -80,7 +80,7 @@ impl Compacted {
     }
 
     /// Records a finished pass.
-    pub fn note(&mut self, pass: Pass, done: Done, delete_retention_ms: u64, now_ms: u64) {
+    pub fn note(&mut self, pass: Pass, done: PassOutcome, delete_retention_ms: u64, now_ms: u64) {
         self.end = done.end;
         self.redo_from = done.redo_from;
         self.tombstones_before = pass.tombstones_before;
@@ -142,7 +142,12 @@ mod tests {
             let tombstones_before = compacted.compacted_by(now_ms.saturating_sub(KEPT_MS));
             let exact = (second - 80).max(0) * 10;
             assert!((exact - 100..=exact).contains(&tombstones_before), "{tombstones_before} for {exact}");
-            compacted.note(Pass { from: 0, end, tombstones_before }, Done { end, redo_from: None }, KEPT_MS, now_ms);
+            compacted.note(
+                Pass { from: 0, end, tombstones_before },
+                PassOutcome { end, redo_from: None },
+                KEPT_MS,
+                now_ms,
+            );
             assert!(compacted.passes.len() <= PASSES_REMEMBERED as usize + 2, "{}", compacted.passes.len());
         }
         assert_eq!(compacted.compacted_by(u64::MAX), 10_030, "the last pass before a topic falls idle counts, too");

@@ -50,9 +50,10 @@ pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Arc<BatchEntry>, error
     };
     // A time-out does not count, since it may only mean that our inbox is slow. Nor does a batch that we have lost: it
     // may be in a backup, so consumers wait for the operator.
-    let is_orphaned = matches!(error, DeliverError::Pull(PullError::NoConnector { .. } | PullError::PeerLost { .. }))
-        && has_left(&system, &entry.sender)
-        && (is_unserved() || is_no_loss());
+    let has_left_unserved =
+        matches!(error, DeliverError::Pull(PullError::NoConnector { .. } | PullError::PeerLost { .. }))
+            && has_left(&system, &entry.sender)
+            && (is_unserved() || is_no_loss());
     let is_lost = super::is_senders_fault(error)
         && received::given_up(node, entry.ledger).iter().any(|range| range.contains(&entry.base_offset));
     let is_given_up = || {
@@ -61,7 +62,7 @@ pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Arc<BatchEntry>, error
             && reader.claims(offset).or_log(NOT_SKIPPED).is_some_and(|orgs| orgs.contains_key(org))
             && is_unserved()
     };
-    let reason = match (is_lost, is_orphaned) {
+    let reason = match (is_lost, has_left_unserved) {
         (true, _) => "lost",
         (false, true) => "left",
         (false, false) if is_given_up() => "not-served",

@@ -142,7 +142,7 @@ impl Pool {
         if let Ok(room) = self.room.clone().try_acquire_many_owned(bytes) {
             return Some(room);
         }
-        let _waiting = Waiting::new(&self.waiting);
+        let _waiting = WaitingFrameGuard::new(&self.waiting);
         self.room.clone().acquire_many_owned(bytes).await.ok()
     }
 
@@ -153,16 +153,16 @@ impl Pool {
 }
 
 /// Counts a frame as waiting, until it gets its reservation or its client disconnects.
-struct Waiting<'a>(&'a watch::Sender<usize>);
+struct WaitingFrameGuard<'a>(&'a watch::Sender<usize>);
 
-impl<'a> Waiting<'a> {
+impl<'a> WaitingFrameGuard<'a> {
     fn new(waiting: &'a watch::Sender<usize>) -> Self {
         waiting.send_modify(|waiting| *waiting += 1);
-        Waiting(waiting)
+        WaitingFrameGuard(waiting)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitingFrameGuard<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|waiting| *waiting -= 1);
     }

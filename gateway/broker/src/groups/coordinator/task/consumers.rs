@@ -4,7 +4,7 @@
 //! The group is saved as a whole. Replies accumulate during a write, so many members that join at once share a few
 //! writes.
 
-use super::{GroupTask, Request, Then, reply};
+use super::{AfterGroupWrite, GroupTask, Request, reply};
 use std::collections::HashSet;
 use tokio::sync::oneshot;
 use waybill_groups::consumer::{ConsumerGroup, ConsumerHeartbeat, HeartbeatReply, JOINING};
@@ -50,7 +50,7 @@ impl GroupTask {
         let replies = std::mem::take(&mut self.replies);
         let again = self.has_failed_to_save && !replies.is_empty();
         match self.consumers.as_mut().and_then(|group| group.take_unsaved(self.clock.now_ms(), again)) {
-            Some(saved) => self.save(Then::Replies(replies), saved),
+            Some(saved) => self.save(AfterGroupWrite::Replies(replies), saved),
             None => replies.into_iter().for_each(|reply| reply(true)),
         }
     }
@@ -99,7 +99,7 @@ impl GroupTask {
         if let Some(group) = self.consumers.take_if(|group| group.can_downgrade()) {
             let classic = group.state().as_classic();
             let replies = std::mem::take(&mut self.replies);
-            self.save(Then::Replies(replies), classic.encode());
+            self.save(AfterGroupWrite::Replies(replies), classic.encode());
             self.reset_to_classic(classic);
         }
     }

@@ -3,7 +3,7 @@
 //! A change takes effect at once, but its reply waits for the next write. So acknowledgements that arrive together
 //! share one write.
 
-use super::{GroupTask, Reply, Request, Then, reply};
+use super::{AfterGroupWrite, GroupTask, Reply, Request, reply};
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 use waybill_groups::group::{Description, JoinRefusal};
@@ -129,7 +129,7 @@ impl GroupTask {
             replies.push(Box::new(move |_| dead_letters.notify_one()));
         }
         let starts = save.positions.iter().map(|(ledger, position)| (*ledger, position.start())).collect();
-        self.write(Then::Shares { replies, starts }, Command::SaveShareGroup(save));
+        self.write(AfterGroupWrite::Shares { replies, starts }, Command::SaveShareGroup(save));
     }
 
     pub(super) fn on_shares_saved(&mut self, starts: &[(LedgerId, Offset)], is_stored: bool) {
