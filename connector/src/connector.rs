@@ -122,8 +122,8 @@ impl Connector {
                 }
             }
         };
-        reporting.graceful("evidence", reporter.drive(events, closing()));
-        reporting.graceful("evidence", signer.drive(receipts, closing()));
+        reporting.graceful("evidence", reporter.run(events, closing()));
+        reporting.graceful("evidence", signer.run(receipts, closing()));
         Arc::new(Connector {
             rewrites: Rewrites::new(delivery.clone(), intake.clone()),
             intake,

@@ -148,7 +148,7 @@ pub(crate) struct Reporter {
 
 impl Reporter {
     /// Runs until `closing` resolves, then reports the events that are already queued.
-    pub async fn drive(self, mut events: mpsc::Receiver<Event>, closing: impl Future<Output = ()>) {
+    pub async fn run(self, mut events: mpsc::Receiver<Event>, closing: impl Future<Output = ()>) {
         let mut closing = pin!(closing);
         // Partners cause these events, so a panic must not end the process. It only loses the events that were
         // gathered.

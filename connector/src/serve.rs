@@ -87,7 +87,7 @@ impl Port {
     pub fn serve(&self, entrances: Entrances, permissions: Arc<dyn Permissions>) {
         let (sender, dial_backs) = mpsc::channel(DIAL_BACKS_QUEUED);
         *self.dial_backs.lock() = Some(sender);
-        self.tasks().graceful("connector-listener", self.server(permissions).drive(entrances, dial_backs));
+        self.tasks().graceful("connector-listener", self.server(permissions).run(entrances, dial_backs));
     }
 
     pub fn dial_back(&self, peer: Peer) -> bool {
@@ -132,7 +132,7 @@ struct Server {
 
 impl Server {
     /// Accepts connections until the stop, then drains the open ones.
-    async fn drive(self: Arc<Self>, mut entrances: Entrances, mut dial_backs: mpsc::Receiver<Peer>) {
+    async fn run(self: Arc<Self>, mut entrances: Entrances, mut dial_backs: mpsc::Receiver<Peer>) {
         let mut connections = FuturesUnordered::new();
         let open = gauge!("waybill_connector_connections");
         loop {
@@ -169,7 +169,7 @@ impl Server {
             refused(&opening.to_string(), &"too many concurrent handshakes");
             return None;
         }
-        Some(self.tasks.graceful_job("connector-connection", self.clone().drive_connection(opening, place)))
+        Some(self.tasks.graceful_job("connector-connection", self.clone().run_connection(opening, place)))
     }
 
     /// Spawns the task that feeds a response's body. The task outlives its connection, so that it can note what was
@@ -188,7 +188,7 @@ impl Server {
         });
     }
 
-    async fn drive_connection(self: Arc<Self>, opening: Opening, place: Option<OwnedSemaphorePermit>) {
+    async fn run_connection(self: Arc<Self>, opening: Opening, place: Option<OwnedSemaphorePermit>) {
         let gate = Arc::<Gate>::default();
         let address = &opening.to_string();
         let dials_back = matches!(opening, Opening::DialBack(_));

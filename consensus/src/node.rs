@@ -201,7 +201,7 @@ impl Node {
             load: load.clone(),
             tasks: work.clone(),
         };
-        work.restarting("load-probes", probes, Probes::drive);
+        work.restarting("load-probes", probes, Probes::run);
     }
 
     /// What this node has measured.

@@ -2,7 +2,8 @@
 //! `waybill dev` and the simulator from ready-made parts.
 //!
 //! ```text
-//! sockets bound -> consensus and connector start -> HTTP answers -> the node can serve reads -> Kafka clients are let in
+//! sockets bound -> consensus and connector start -> HTTP answers -> the node can serve reads -> Kafka clients are let
+//! in
 //! ```
 //!
 //! A separate connector process is a node that serves no Kafka clients, and stores payloads for gateways that have no
@@ -226,7 +227,7 @@ impl Node {
         }
         let folders = Folders::start(broker, &config.folders, serving);
         waybill_setup::joining::start(config, &agreement, (broker.clone(), identity), serving);
-        serving.restarting("certificates", certificates.clone(), Certificates::watch);
+        serving.restarting("certificates", certificates.clone(), Certificates::run);
         let configured = Configured {
             file: config.file.clone(),
             is_connector,
@@ -236,7 +237,7 @@ impl Node {
             folders,
         };
         let node = Node { configured: Some(configured), ..node };
-        node.serving.restarting("certificate-files", node.renewal(), Renewal::follow_files);
+        node.serving.restarting("certificate-files", node.renewal(), Renewal::run_reloads);
         Ok(node)
     }
 

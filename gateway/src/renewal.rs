@@ -56,7 +56,7 @@ impl Renewal {
     }
 
     /// Reloads certificates, the trust store and revocation lists whenever their files have changed.
-    pub(crate) async fn follow_files(self) {
+    pub(crate) async fn run_reloads(self) {
         let mut followed = <[Followed; 3]>::default();
         loop {
             let this = self.clone();

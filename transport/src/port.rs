@@ -86,7 +86,7 @@ impl Port {
     /// Accepts connections until `tasks` stop, which closes the listener. Only the first call counts.
     pub fn start(&self, tasks: &Tasks) {
         if let Some(listener) = self.0.listener.lock().take() {
-            tasks.essential("peer-port", self.clone().drive(listener, tasks.clone()));
+            tasks.essential("peer-port", self.clone().run(listener, tasks.clone()));
         }
     }
 
@@ -131,7 +131,7 @@ impl Port {
         });
     }
 
-    async fn drive(self, listener: TcpListener, tasks: Tasks) {
+    async fn run(self, listener: TcpListener, tasks: Tasks) {
         let mut places = VecDeque::new();
         loop {
             let Ok((socket, address)) = listener.accept().await else {

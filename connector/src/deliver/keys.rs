@@ -159,12 +159,12 @@ struct Fetcher {
 impl Fetcher {
     /// Works off the queue. After a panic the queue is removed, so that the next request for a key starts a new task.
     async fn run(mut self) {
-        if contain(TASK, self.drive()).await.is_err() {
+        if contain(TASK, self.run_queue()).await.is_err() {
             self.delivery.key_queues.queues.lock().remove(&(self.node, self.ledger));
         }
     }
 
-    async fn drive(&mut self) {
+    async fn run_queue(&mut self) {
         let mut backoff = Backoff::new(POLL, PAUSE_MAX);
         let mut receipts_at = Instant::now();
         while let Some(new) = self.take_new() {

@@ -123,10 +123,10 @@ struct Signing<'a> {
 impl Signer {
     /// Runs until `closing` resolves. It then makes a last attempt to submit the owed receipts, and notes on disk those
     /// that remain.
-    pub async fn drive(self, mut queue: mpsc::Receiver<ToSigner>, closing: impl Future<Output = ()>) {
+    pub async fn run(self, mut queue: mpsc::Receiver<ToSigner>, closing: impl Future<Output = ()>) {
         let mut closing = pin!(closing);
         // Partners cause this work, so a panic must not end the process. The signer restarts from its notes on disk.
-        while contain("evidence", Signing::new(&self).run(&mut queue, closing.as_mut())).await.is_err() {}
+        while contain("evidence", Signing::new(&self).run_queue(&mut queue, closing.as_mut())).await.is_err() {}
     }
 }
 
@@ -157,7 +157,11 @@ impl<'a> Signing<'a> {
         }
     }
 
-    async fn run(mut self, queue: &mut mpsc::Receiver<ToSigner>, mut closing: Pin<&mut impl Future<Output = ()>>) {
+    async fn run_queue(
+        mut self,
+        queue: &mut mpsc::Receiver<ToSigner>,
+        mut closing: Pin<&mut impl Future<Output = ()>>,
+    ) {
         self.owed.ledgers().into_iter().for_each(|ledger| self.submit(ledger, None));
         let mut arrived = Vec::new();
         loop {

@@ -74,7 +74,7 @@ async fn report(events: Vec<Event>) -> (Vec<(LedgerId, LedgerEntry)>, Arc<Memory
         linger: Duration::ZERO,
         batch_limit: 100,
     };
-    reporter.drive(queue, async {}).await;
+    reporter.run(queue, async {}).await;
     let entries = std::mem::take(&mut *sink.entries.lock());
     (entries, requests)
 }
@@ -89,7 +89,7 @@ async fn sign(notes: &Notes, receipts: Vec<Receipt>, is_stuck: bool) -> Vec<(Led
     let linger = Duration::from_secs(3600);
     let signer =
         Signer { receiver: org("globex"), ledgers: ledgers.clone(), notes: notes.clone(), linger, batch_limit: 100 };
-    signer.drive(queue, async {}).await;
+    signer.run(queue, async {}).await;
     let mut entries = std::mem::take(&mut *ledgers.entries.lock());
     entries.sort_by_key(|(ledger, _)| *ledger);
     entries

@@ -95,7 +95,7 @@ impl Puller {
             let open = Arc::new(OpenPulls { node, state, room: ByteBudget::new(ASIDE_BYTES), look, changed });
             let parts = (open.clone(), self.clone(), ledgers.clone());
             self.context.tasks.restarting_job("open-pulls", parts, |(open, puller, ledgers)| async move {
-                open.drive(&puller, &*ledgers).await;
+                open.run(&puller, &*ledgers).await;
             });
             open
         };
@@ -143,7 +143,7 @@ impl OpenPulls {
     }
 
     /// Keeps a connection open for as long as any pull is wanted, and reconnects after a failure.
-    async fn drive(&self, puller: &Puller, ledgers: &dyn NodeLedgers) {
+    async fn run(&self, puller: &Puller, ledgers: &dyn NodeLedgers) {
         let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
         loop {
             self.close_all();

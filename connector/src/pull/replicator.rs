@@ -66,7 +66,7 @@ impl Replicator {
     pub fn start(puller: Arc<Puller>, node: NodeId, route: impl Fn() -> Route + Send + 'static) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         let latency = Arc::default();
-        puller.context.tasks.clone().job("handover-queue", drive(puller, node, route, waiting, Arc::clone(&latency)));
+        puller.context.tasks.clone().job("handover-queue", run(puller, node, route, waiting, Arc::clone(&latency)));
         Replicator { queue, room: ByteBudget::new(QUEUE_BYTES), latency }
     }
 
@@ -93,7 +93,7 @@ impl Replicator {
     }
 }
 
-async fn drive(
+async fn run(
     puller: Arc<Puller>,
     node: NodeId,
     route: impl Fn() -> Route,

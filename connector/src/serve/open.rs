@@ -42,7 +42,7 @@ pub(super) fn answer(server: Arc<Server>, caller: Caller, orders: Incoming) -> R
     let outgoing = Outgoing::new(chunks, server.options.chunk_bytes, None);
     let pulls =
         OpenPulls { server: server.clone(), caller, outgoing, open: HashMap::new(), waits: FuturesUnordered::new() };
-    server.respond(pulls.drive(orders));
+    server.respond(pulls.run(orders));
     payload_answer(StatusCode::OK, body)
 }
 
@@ -57,7 +57,7 @@ struct OpenPulls {
 }
 
 impl OpenPulls {
-    async fn drive(mut self, mut orders: Incoming) {
+    async fn run(mut self, mut orders: Incoming) {
         let server = self.server.clone();
         let known_as_of = server.directory.version();
         let mut buffer = BytesMut::new();

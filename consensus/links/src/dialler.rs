@@ -67,8 +67,8 @@ enum Failure {
 }
 
 impl Dialler {
-    /// Keeps the link up until the sender of `course` is dropped.
-    pub(super) async fn drive(self, queue: &mut Queue, mut settings: watch::Receiver<LinkSettings>) {
+    /// Keeps the link up until the sender of `settings` is dropped.
+    pub(super) async fn run(self, queue: &mut Queue, mut settings: watch::Receiver<LinkSettings>) {
         loop {
             let now = settings.borrow_and_update().clone();
             queue.note_down(now.before_the_link().into(), false);
@@ -76,13 +76,13 @@ impl Dialler {
             queue.disconnect();
             tokio::select! {
                 changed = settings.changed() => if changed.is_err() { return },
-                () = self.keep_up(&now, queue) => {}
+                () = self.run_link(&now, queue) => {}
             }
             tracing::info!(peer = %self.node, "the network lists a new key or address: resetting the peer's link");
         }
     }
 
-    async fn keep_up(&self, settings: &LinkSettings, queue: &mut Queue) {
+    async fn run_link(&self, settings: &LinkSettings, queue: &mut Queue) {
         let mut backoff = Backoff::new(REDIAL_FIRST, REDIAL_MAX);
         loop {
             // Accept the peer's two-way link even if we could dial: the peer may know sooner than we do that it has
@@ -94,7 +94,7 @@ impl Dialler {
             if let Some(link) = link {
                 tracing::info!(peer = %self.node, address = settings.address.as_deref(), "link is up");
                 let since = Instant::now();
-                let ended = self.run(link, queue).await;
+                let ended = self.carry_frames(link, queue).await;
                 let hint =
                     if settings.address.is_none() { ". It has no address, so it must connect again" } else { "" };
                 queue.note_down(format!("the link broke: {ended}{hint}"), false);
@@ -111,7 +111,7 @@ impl Dialler {
     }
 
     /// Carries frames until the link breaks, and returns the reason.
-    async fn run(&self, Link { stream, writer: peer }: Link, queue: &mut Queue) -> String {
+    async fn carry_frames(&self, Link { stream, writer: peer }: Link, queue: &mut Queue) -> String {
         let (socket, session) = stream.get_ref();
         if let Err(error) = socket.set_user_timeout(UNACKNOWLEDGED_MAX) {
             return error.to_string();

@@ -26,7 +26,7 @@ impl Follower {
     }
 
     /// Updates the links at each change of the directory. The sender of `changed` lives as long as the directory.
-    pub(super) async fn drive(mut self, mut changed: watch::Receiver<()>) {
+    pub(super) async fn run(mut self, mut changed: watch::Receiver<()>) {
         while changed.changed().await.is_ok() {
             self.follow();
         }
@@ -81,7 +81,7 @@ impl Follower {
         let queue = Arc::new(Mutex::new(queue));
         let tasks = self.links.shared.tasks.group();
         tasks.restarting("link-dialler", (dialler, queue, settings), |(dialler, queue, settings)| async move {
-            dialler.drive(&mut *queue.lock().await, settings).await
+            dialler.run(&mut *queue.lock().await, settings).await
         });
         self.courses.insert(node, (LinkTasks(tasks), sender));
     }

@@ -89,7 +89,7 @@ pub(super) async fn greet(stream: &mut (impl AsyncWrite + Unpin), greeting: u8) 
 
 impl Acceptor {
     /// Accepts connections for ever. Each connection is a job, so a panic closes only that connection.
-    pub(super) async fn drive(self: Arc<Self>, mut arrivals: Arrivals) {
+    pub(super) async fn run(self: Arc<Self>, mut arrivals: Arrivals) {
         let mut links = FuturesUnordered::new();
         let mut reports = Reports::default();
         loop {

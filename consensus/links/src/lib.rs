@@ -159,8 +159,8 @@ impl Peers {
         let port = port.into();
         let mut follower = Follower::new(acceptor.clone(), port.clone());
         follower.follow();
-        shared.tasks.essential("link-directory", follower.drive(acceptor.changed.clone()));
-        shared.tasks.essential("link-acceptor", acceptor.drive(port.arrivals(&[AlpnMatch::Otherwise])));
+        shared.tasks.essential("link-directory", follower.run(acceptor.changed.clone()));
+        shared.tasks.essential("link-acceptor", acceptor.run(port.arrivals(&[AlpnMatch::Otherwise])));
         port.start(&shared.tasks);
         Ok(Peers { shared })
     }

@@ -42,7 +42,7 @@ struct Step {
 
 impl Changes {
     /// Runs until the group stops.
-    pub async fn drive(self) {
+    pub async fn run(self) {
         let mut metrics = self.raft.metrics();
         // Since when this member has led with the current membership.
         let mut in_force = (None, Instant::now());

@@ -80,7 +80,7 @@ pub(super) struct Election {
 
 impl Election {
     /// Runs until the group stops.
-    pub async fn drive(self) {
+    pub async fn run(self) {
         let mut metrics = self.raft.metrics();
         // No delay the first time: a sole member has nobody to wait for, and otherwise the pre-vote prevents
         // disruption.
@@ -209,7 +209,7 @@ impl View {
 }
 
 /// Sends heartbeats whenever this member leads others, until the group stops.
-pub(super) async fn send_heartbeats(raft: Raft, heartbeat: Duration) {
+pub(super) async fn run_heartbeats(raft: Raft, heartbeat: Duration) {
     let mut servers = raft.server_metrics();
     loop {
         let has_followers = |it: &openraft::metrics::RaftServerMetrics<_, _>| {

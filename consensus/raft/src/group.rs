@@ -15,7 +15,7 @@ use waybill_tasks::{Tasks, spawn_blocking};
 
 use super::changes::Changes;
 use super::election::{
-    Contact, Election, View, changed_within, has_majority_soon, leader_of, send_heartbeats, stopped, would_vote,
+    Contact, Election, View, changed_within, has_majority_soon, leader_of, run_heartbeats, stopped, would_vote,
 };
 use super::guard::Guard;
 use super::housekeeping::Housekeeping;
@@ -275,13 +275,13 @@ impl Group {
             contact: Arc::clone(&contact),
             options: options.clone(),
         };
-        tasks.restarting("raft-outliving", outliving, |outliving| then_idle(outliving.drive()));
-        tasks.essential("raft-proposer", then_idle(proposer.drive(waiting, tasks.clone())));
-        tasks.restarting("raft-election", election, |election| then_idle(election.drive()));
+        tasks.restarting("raft-outliving", outliving, |outliving| then_idle(outliving.run()));
+        tasks.essential("raft-proposer", then_idle(proposer.run(waiting, tasks.clone())));
+        tasks.restarting("raft-election", election, |election| then_idle(election.run()));
         let beating = (raft.clone(), options.heartbeat);
-        tasks.restarting("raft-heartbeats", beating, |(raft, heartbeat)| then_idle(send_heartbeats(raft, heartbeat)));
-        tasks.restarting("raft-housekeeping", housekeeping, |housekeeping| then_idle(housekeeping.drive()));
-        tasks.restarting("raft-membership", changes, |changes| then_idle(changes.drive()));
+        tasks.restarting("raft-heartbeats", beating, |(raft, heartbeat)| then_idle(run_heartbeats(raft, heartbeat)));
+        tasks.restarting("raft-housekeeping", housekeeping, |housekeeping| then_idle(housekeeping.run()));
+        tasks.restarting("raft-membership", changes, |changes| then_idle(changes.run()));
         tasks.graceful_job("raft-shutdown", stop_core(raft.clone(), tasks.clone(), options.name.clone()));
         let guard = Guard {
             raft: raft.clone(),

@@ -29,7 +29,7 @@ pub(super) struct Housekeeping {
 
 impl Housekeeping {
     /// Runs until the group stops.
-    pub async fn drive(self) {
+    pub async fn run(self) {
         let gauges = Gauges::new(&self.options.name);
         let mut metrics = self.raft.metrics();
         // The newest snapshot at the time of our last request. We make no further request until it has been replaced.

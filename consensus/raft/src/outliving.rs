@@ -39,7 +39,7 @@ pub(super) struct Outliving {
 
 impl Outliving {
     /// Runs for as long as there can be new generations.
-    pub async fn drive(mut self) {
+    pub async fn run(mut self) {
         let patience = self.options.election_max * ELECTIONS_WAITED;
         loop {
             self.generations.mark_unchanged();

@@ -62,7 +62,7 @@ impl Proposer {
     }
 
     /// Runs until all senders of `waiting` are gone. Deliveries are jobs of `tasks`.
-    pub async fn drive(self, mut waiting: mpsc::Receiver<QueuedCommand>, tasks: Tasks) {
+    pub async fn run(self, mut waiting: mpsc::Receiver<QueuedCommand>, tasks: Tasks) {
         let this = Arc::new(self);
         let slots = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
         while let Some(first) = waiting.recv().await {

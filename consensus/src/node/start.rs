@@ -270,7 +270,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     let (stable, stable_out) = mpsc::unbounded_channel();
     let outdated_until_ms = if is_new { 0 } else { liveness.clock().now_ms() + timing.recall_wait_ms };
     let pacer = Pacer::new(liveness.clock());
-    work.restarting("pacer", pacer.clone(), Pacer::drive);
+    work.restarting("pacer", pacer.clone(), Pacer::run);
     let starter = Starter {
         pacer,
         network: network.clone(),
@@ -308,7 +308,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     super::ledgers::late_receipts::register(&services, &network, &replicas, &peers);
     let late_receipts = super::ledgers::late_receipts::Sender::new(identity.clone());
     // Graceful, so that no replica starts after the journal has closed.
-    work.graceful("placement", placer.clone().drive(groups.organisation.watch()));
+    work.graceful("placement", placer.clone().run(groups.organisation.watch()));
     let context = oversight::Context {
         network: network.clone(),
         replicas: replicas.clone(),
@@ -328,15 +328,15 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     };
     let submitter = extract::Submitter::new(network.clone(), identity.clone(), peers.clone());
     let oversight = Oversight::start(context, identity, &dir, &services, &work);
-    work.restarting("roster", network.clone(), Network::follow);
-    work.restarting("presence", (presence.clone(), peers.clone()), |(presence, peers)| presence.poll(peers));
+    work.restarting("roster", network.clone(), Network::run);
+    work.restarting("presence", (presence.clone(), peers.clone()), |(presence, peers)| presence.run(peers));
     let succession = Succession::new(network.clone(), replicas.clone(), upgrades.clone(), peers.clone());
     if mode == Mode::Linked {
-        work.restarting("extract", extract_follower, extract::Follower::drive);
-        work.restarting("system-changes", submitter.clone(), extract::Submitter::drive);
-        work.restarting("succession", succession, Succession::drive);
-        work.restarting("history", (announcer.clone(), peers.clone()), |(announcer, peers)| announcer.drive(peers));
-        work.restarting("history-of-peers", peer_statements.clone(), PeerStatements::drive);
+        work.restarting("extract", extract_follower, extract::Follower::run);
+        work.restarting("system-changes", submitter.clone(), extract::Submitter::run);
+        work.restarting("succession", succession, Succession::run);
+        work.restarting("history", (announcer.clone(), peers.clone()), |(announcer, peers)| announcer.run(peers));
+        work.restarting("history-of-peers", peer_statements.clone(), PeerStatements::run);
         let watch = time::Watch {
             time: time.clone(),
             network: network.clone(),
@@ -345,7 +345,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
             history: history.clone(),
             stop_signal: stop_signal.clone(),
         };
-        work.restarting("time", watch, time::Watch::drive);
+        work.restarting("time", watch, time::Watch::run);
         let repairer = Repairer {
             archive: storage.archive.clone(),
             was_salvaged: storage.was_salvaged,
@@ -354,13 +354,13 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
             findings: findings.clone(),
             stop_signal: stop_signal.clone(),
         };
-        work.restarting("archive-scrub", repairer.clone(), Repairer::scrub);
-        work.restarting("lost-blocks", repairer, Repairer::fetch_lost_blocks);
-        work.restarting("stranded-ledgers", stranded, StrandedLedgerFetcher::drive);
+        work.restarting("archive-scrub", repairer.clone(), Repairer::run_scrubs);
+        work.restarting("lost-blocks", repairer, Repairer::run_lost_block_fetches);
+        work.restarting("stranded-ledgers", stranded, StrandedLedgerFetcher::run);
     }
     let reclaimer =
         Reclaimer { replicas: replicas.clone(), peers: peers.clone(), load: load.clone(), tasks: work.clone() };
-    work.restarting("reclaim", reclaimer, Reclaimer::drive);
+    work.restarting("reclaim", reclaimer, Reclaimer::run);
     let trimmer = JournalTrimmer {
         notes: Notes::of(&dir.join("journal")),
         segment_bytes,
@@ -369,12 +369,12 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         replicas: replicas.clone(),
         groups: groups.clone(),
     };
-    work.graceful("journal-notes", trimmer.drive(work.clone()));
+    work.graceful("journal-notes", trimmer.run(work.clone()));
     let (fed, fed_out) = mpsc::unbounded_channel();
-    work.restarting("feed", Feed::new(network.clone(), replicas.clone(), stable_out, fed), Feed::drive);
+    work.restarting("feed", Feed::new(network.clone(), replicas.clone(), stable_out, fed), Feed::run);
     let sharing = Sharing::new(network.clone(), groups.global.clone(), peers.clone(), &services);
     let anchoring = Anchoring::new(network.clone(), sharing, replicas.clone(), fed_out);
-    work.restarting("anchor", anchoring, Anchoring::drive);
+    work.restarting("anchor", anchoring, Anchoring::run);
     work.essential("global-raft", watch_group(groups.global.clone(), upgrades.clone()));
     work.essential("organisation-raft", watch_group(groups.organisation.clone(), upgrades.clone()));
     Ok(Node(Arc::new(Parts {

@@ -93,7 +93,7 @@ impl Pacer {
     }
 
     /// Tells each waiting replica when its upkeep is due. Never returns.
-    pub(crate) async fn drive(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         loop {
             let now_ms = self.clock.now_ms();
             match self.tell_due(now_ms) {

@@ -102,7 +102,7 @@ pub enum StartError {
 pub(crate) fn start(parts: ReplicaParts) -> Result<ReplicaHandle, StartError> {
     let (task, channels, handle) = prepare(parts)?;
     // Graceful, because its last records tell the next start that no vote was lost.
-    channels.tasks.clone().graceful_job("partition", Box::new(task).drive(channels));
+    channels.tasks.clone().graceful_job("partition", Box::new(task).run(channels));
     Ok(handle)
 }
 

@@ -93,8 +93,8 @@ impl Task {
     /// callers, and releases the turn and the peers' budgets.
     ///
     /// The task is boxed, since a future stores its arguments twice.
-    pub(super) async fn drive(mut self: Box<Self>, mut channels: Channels) {
-        if contain("replica", self.run(&mut channels)).await.is_err() {
+    pub(super) async fn run(mut self: Box<Self>, mut channels: Channels) {
+        if contain("replica", self.run_events(&mut channels)).await.is_err() {
             // The roles may be in an inconsistent state, so none of their state is published or written to the journal
             // any more.
             self.report_halt("its task has panicked");
@@ -103,7 +103,7 @@ impl Task {
         channels.tasks.stop();
     }
 
-    async fn run(&mut self, channels: &mut Channels) {
+    async fn run_events(&mut self, channels: &mut Channels) {
         self.begin();
         let mut stopped = pin!(channels.tasks.stopping());
         let mut alarm = pin!(tokio::time::sleep(Duration::ZERO));

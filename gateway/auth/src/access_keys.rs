@@ -113,7 +113,7 @@ impl AccessKeys {
     }
 
     /// Enrols this node to receive the secrets, and passes the secrets on to the organisation's other nodes.
-    pub async fn follow(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>) {
         let mut changes = Changes::of(&self.ledgers);
         let mut done = (Arc::default(), Vec::new());
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));

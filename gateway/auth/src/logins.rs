@@ -88,9 +88,9 @@ impl Logins {
     }
 
     /// Keeps the provider's keys current. It ends at once if there is no provider.
-    pub async fn follow(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>) {
         if let Some(provider) = &self.provider {
-            provider.keys.follow().await;
+            provider.keys.run().await;
         }
     }
 

@@ -28,7 +28,7 @@ impl Folders {
             sinks: Vec::new(),
             receipt_archive: None,
         };
-        tasks.essential("folders", running.follow(folders.clone()));
+        tasks.essential("folders", running.run(folders.clone()));
         folders
     }
 
@@ -49,7 +49,7 @@ struct FolderTasks {
 }
 
 impl FolderTasks {
-    async fn follow(mut self, folders: Folders) {
+    async fn run(mut self, folders: Folders) {
         let mut changes = folders.0.subscribe();
         loop {
             let settings = changes.borrow_and_update().clone();
@@ -75,7 +75,7 @@ impl FolderTasks {
         for origin in origins {
             let tasks = self.tasks.group();
             let state = (self.broker.clone(), origin.clone(), tasks.clone());
-            tasks.restarting("source", state, |(broker, origin, tasks)| source::drive(broker, origin, tasks));
+            tasks.restarting("source", state, |(broker, origin, tasks)| source::run(broker, origin, tasks));
             self.sources.push((origin, tasks));
         }
     }
@@ -87,9 +87,7 @@ impl FolderTasks {
         for sink in &settings.sinks {
             if !self.sinks.iter().any(|(running, _)| running == sink) {
                 let tasks = self.tasks.group();
-                tasks.restarting("sink", (self.broker.clone(), sink.clone()), |(broker, sink)| {
-                    sink::drive(broker, sink)
-                });
+                tasks.restarting("sink", (self.broker.clone(), sink.clone()), |(broker, sink)| sink::run(broker, sink));
                 self.sinks.push((sink.clone(), tasks));
             }
         }
@@ -102,7 +100,7 @@ impl FolderTasks {
         if let Some(settings) = settings.filter(|_| self.receipt_archive.is_none()) {
             let tasks = self.tasks.group();
             let state = (self.broker.clone(), settings.clone());
-            tasks.restarting("receipt-archive", state, |(broker, settings)| receipts::drive(broker, settings));
+            tasks.restarting("receipt-archive", state, |(broker, settings)| receipts::run(broker, settings));
             self.receipt_archive = Some((settings, tasks));
         }
     }

@@ -122,10 +122,10 @@ impl Server {
     /// connections are closed at once.
     pub fn start<B: ResponseBody>(self, sockets: Vec<TcpListener>, handler: Handler<B>, tasks: &Tasks) {
         debug_assert!(!sockets.is_empty(), "{} has no socket", self.name);
-        tasks.essential(self.name, Arc::new(self).accept(sockets, handler, tasks.clone()));
+        tasks.essential(self.name, Arc::new(self).run(sockets, handler, tasks.clone()));
     }
 
-    async fn accept<B: ResponseBody>(self: Arc<Self>, sockets: Vec<TcpListener>, handler: Handler<B>, tasks: Tasks) {
+    async fn run<B: ResponseBody>(self: Arc<Self>, sockets: Vec<TcpListener>, handler: Handler<B>, tasks: Tasks) {
         let mut open = Vec::<(IpAddr, Job<()>)>::new();
         loop {
             let accepting: Vec<_> = sockets.iter().map(|socket| socket.accept().boxed()).collect();
@@ -147,7 +147,7 @@ impl Server {
                 let _place = place;
                 let connection = Connection::new(address);
                 tokio::select! {
-                    ended = server.drive(stream, connection.clone(), handler) => if let Err(error) = ended {
+                    ended = server.run_connection(stream, connection.clone(), handler) => if let Err(error) = ended {
                         tracing::debug!(listener = server.name, %address, %error, "an HTTP connection broke");
                     },
                     () = connection.closing.notified() => {}
@@ -157,7 +157,7 @@ impl Server {
         }
     }
 
-    async fn drive<B: ResponseBody>(
+    async fn run_connection<B: ResponseBody>(
         &self,
         mut stream: TcpStream,
         connection: Connection,

@@ -39,7 +39,7 @@ impl Absences {
     }
 
     /// Reads the clock every second, so that a longer gap reveals a hang. Never returns.
-    pub async fn watch(&self) {
+    pub async fn run(&self) {
         loop {
             tick(LOOK_EVERY).await;
             self.returned_ms();

@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const USE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Accepts partners as reasons to do so arise. `inviter` is the organisation that invited ours, if it is known.
-pub async fn follow(naming: &Naming, invitations: &Invitations, inviter: Option<&OrgId>) {
+pub async fn run(naming: &Naming, invitations: &Invitations, inviter: Option<&OrgId>) {
     let mut changes = naming.ledgers.consensus.system_changed();
     // The last roster for which we have accepted every organisation that we invited. A new one changes the roster when
     // it joins.

@@ -84,7 +84,7 @@ impl Uses {
     }
 
     /// Records the used topics on the organisation ledger, until the node stops.
-    pub async fn follow(self: Arc<Self>, node: Node) {
+    pub async fn run(self: Arc<Self>, node: Node) {
         loop {
             let topics = self.unrecorded.lock().clone();
             if topics.is_empty() {
@@ -100,7 +100,7 @@ impl Uses {
 }
 
 /// Raises an alert about each partner's first topic that does not fit into its budget of partitions.
-pub async fn follow(ledgers: Ledgers) {
+pub async fn run(ledgers: Ledgers) {
     let node = &ledgers.consensus;
     let mut organisation = Changes::of(&ledgers);
     let mut system = node.system_changed();

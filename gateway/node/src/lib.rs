@@ -6,7 +6,8 @@
 //! - A *payload* is the bytes of a record batch. The ledger holds only a salted hash of them, the *commitment*.
 //! - A *partner* is any other organisation of the network. A *witness* keeps ledgers but no payloads.
 //!
-//! A function named `follow` runs until it is cancelled, and may be called again after a panic.
+//! A background loop is named `run`, or `run_` and a noun where there are several. It runs until it is cancelled, and
+//! may be called again after a panic.
 //!
 //! # Layout
 //! | module | holds |

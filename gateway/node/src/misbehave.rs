@@ -144,7 +144,7 @@ pub fn handle_request(correlation_id: i32) {
 }
 
 /// Does what the file says, until the node stops.
-pub async fn follow(node: Node, connector: Option<Arc<Connector>>) {
+pub async fn run(node: Node, connector: Option<Arc<Connector>>) {
     tracing::warn!("this build is for tests: it lies and cheats when {VARIABLE} tells it to");
     let Some(file) = instructions_file() else { return };
     obey(&node, connector, &file).await;

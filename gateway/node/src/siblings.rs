@@ -70,7 +70,7 @@ impl CopyRule {
     }
 
     /// Writes the file as soon as all nodes are upgraded, even if nobody produces. Never returns.
-    pub async fn follow(self) {
+    pub async fn run(self) {
         let mut releases = self.node.links().about_changed();
         loop {
             self.is_in_force();

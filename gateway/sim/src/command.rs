@@ -61,7 +61,7 @@ pub fn spawn(machine: &Machine, line: &str, echo: Echo) -> JoinHandle<Finished> 
                 .for_each(|line| trace::note(format_args!("> {line}")));
             drop(done.send(Finished { is_success: code == ExitCode::SUCCESS, code, stdout, stderr }));
         });
-        command.drive().await;
+        command.run().await;
         finished.await.expect("a command that has ended has reported")
     })
 }

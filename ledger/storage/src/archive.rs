@@ -89,7 +89,7 @@ impl Archive {
         let flushing = Arc::new(Flushing::default());
         let flushed = table.clone();
         let shared = flushing.clone();
-        let flusher = Thread::spawn("archive".into(), move || shared.drive(&flushed, gather));
+        let flusher = Thread::spawn("archive".into(), move || shared.run(&flushed, gather));
         let flusher = flusher.map_err(|source| TableError::Io { dir: dir.to_owned(), source })?;
         Ok(Archive(
             Arc::new(Shared {
@@ -217,7 +217,7 @@ fn wait<T>(blocking: Blocking, mut read: impl FnMut() -> T) -> T {
 
 impl Flushing {
     /// Flushes rows to disk until the archive is closed.
-    fn drive(&self, table: &Table, gather: Duration) {
+    fn run(&self, table: &Table, gather: Duration) {
         let mut state = self.state.lock();
         while !state.stopped {
             let Some(since) = state.waiting else {

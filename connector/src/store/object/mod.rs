@@ -177,7 +177,7 @@ impl ObjectStore {
             store.moving.compare(Some(contents)).await.map_err(unusable)?;
         }
         inherited::import(&store.moving, dir, resources, disk).await?;
-        store.tasks.restarting("segment-mover", store.moving.clone(), SegmentMover::drive);
+        store.tasks.restarting("segment-mover", store.moving.clone(), SegmentMover::run);
         Ok(store)
     }
 

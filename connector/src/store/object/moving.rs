@@ -185,7 +185,7 @@ impl SegmentMover {
     }
 
     /// Moves segments for ever. Safe to cancel: a partly uploaded object never becomes visible.
-    pub async fn drive(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>) {
         let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let mut is_failing = false;
         loop {

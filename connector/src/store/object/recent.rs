@@ -95,7 +95,7 @@ impl Recent {
         let prefix = format!("{journal}-{started_us:016x}");
         let written = Arc::<Mutex<Vec<_>>>::default();
         let (queue, waiting) = mpsc::channel(QUEUE_LIMIT);
-        tasks.essential("bucket-copies", drive(bucket, prefix.clone(), waiting, written.clone()));
+        tasks.essential("bucket-copies", run(bucket, prefix.clone(), waiting, written.clone()));
         let room_bytes = room_bytes.clamp(1, u32::MAX as usize);
         let room = Arc::new(Semaphore::new(room_bytes));
         Recent { prefix, first_segment, again: AtomicU64::new(0), queue, room, room_bytes, written }
@@ -176,7 +176,7 @@ async fn write(bucket: &Bucket, name: String, parts: Vec<Bytes>, segment: u64) -
     (written, Copy::new(name, segment, in_doubt_until))
 }
 
-async fn drive(
+async fn run(
     bucket: Arc<Bucket>,
     prefix: String,
     mut waiting: mpsc::Receiver<QueuedBucketCopy>,

@@ -130,7 +130,7 @@ impl PostgresStore {
         }
         connections.job("database-size", shared.clone().measure());
         let (queue, waiting) = mpsc::unbounded_channel();
-        committer.graceful("database-commits", commit_all(shared.clone(), waiting, committer.clone()));
+        committer.graceful("database-commits", run_commits(shared.clone(), waiting, committer.clone()));
         let room = Arc::new(Semaphore::new(QUEUE_BYTES));
         let writes = Writes::default();
         Ok(PostgresStore { shared, queue, room, writes, committer, connections })
@@ -158,7 +158,7 @@ impl Drop for PostgresStore {
 }
 
 /// Commits queued payloads, group by group, until `tasks` stop and the queue is empty.
-async fn commit_all(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<QueuedRow>, tasks: Tasks) {
+async fn run_commits(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<QueuedRow>, tasks: Tasks) {
     loop {
         let first = tokio::select! {
             biased;

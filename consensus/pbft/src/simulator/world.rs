@@ -146,7 +146,7 @@ impl World {
 
     /// Runs to the end.
     pub fn run(mut self) -> Result<Report, Failure> {
-        match self.drive() {
+        match self.simulate() {
             Ok(healing_ms) => Ok(Report {
                 height: self.oracle.height(),
                 view: self.nodes.iter().filter_map(|node| Some(node.replica.as_ref()?.view())).max().unwrap_or(0),
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    fn drive(&mut self) -> Result<u64, String> {
+    fn simulate(&mut self) -> Result<u64, String> {
         self.schedule_faults();
         for node in 0..self.nodes.len() {
             self.restart(node)?;

@@ -33,7 +33,7 @@ pub(crate) struct Repairer {
 }
 
 impl Repairer {
-    pub async fn scrub(self) {
+    pub async fn run_scrubs(self) {
         if self.was_salvaged {
             self.report("rebuilt from what could be read");
         }
@@ -88,7 +88,7 @@ impl Repairer {
 
     /// Points each replica that has lost blocks at the other nodes that keep its ledger, one after the other. Left
     /// alone, a replica asks only other replicas, although nodes that merely follow the ledger have its blocks too.
-    pub async fn fetch_lost_blocks(self) {
+    pub async fn run_lost_block_fetches(self) {
         for turn in 0.. {
             let mut lacking = Vec::new();
             self.replicas.for_each(|replica| lacking.extend(replica.lost_blocks().map(|_| replica.clone())));

@@ -43,7 +43,7 @@ impl StrandedLedgerFetcher {
         });
     }
 
-    pub async fn drive(self) {
+    pub async fn run(self) {
         for turn in 0.. {
             waybill_tasks::tick(LOOK_EVERY).await;
             let roster = self.network.roster();

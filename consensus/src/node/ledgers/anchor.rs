@@ -81,7 +81,7 @@ impl Anchoring {
         Arc::new(Anchoring { global: network.global().clone(), network, sharing, replicas, fed: Mutex::new(fed) })
     }
 
-    pub(crate) async fn drive(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut fed = self.fed.lock().await;
         let mut changes = self.network.changes();
         let mut lagging: BTreeMap<LedgerId, Lagging> = BTreeMap::new();

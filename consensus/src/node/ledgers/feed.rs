@@ -55,7 +55,7 @@ impl Feed {
         Arc::new(Feed { network, replicas, stable: Mutex::new(stable), fed })
     }
 
-    pub(crate) async fn drive(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut stable = self.stable.lock().await;
         // Start with all ledgers, because a restart after a panic has lost the record of which ones were due.
         let mut due: Due = self.replicas.all().into_iter().map(|it| (it.ledger, (Instant::now(), it))).collect();

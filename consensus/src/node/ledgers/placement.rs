@@ -124,7 +124,7 @@ impl Placer {
     }
 
     /// Starts and stops replicas as topics come and go, until the node stops.
-    pub(crate) async fn drive(self: Arc<Self>, mut organisation: StatusWatch) {
+    pub(crate) async fn run(self: Arc<Self>, mut organisation: StatusWatch) {
         let mut changed = self.network.changes();
         let mut events = self.network.events();
         let mut ending = HashMap::new();

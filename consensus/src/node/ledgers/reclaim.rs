@@ -46,7 +46,7 @@ struct Due {
 }
 
 impl Reclaimer {
-    pub(crate) async fn drive(self) {
+    pub(crate) async fn run(self) {
         let mut due = HashMap::new();
         let mut movements = Movements::of(&self.replicas);
         let mut led_by_others = Vec::<(ReplicaHandle, View)>::new();

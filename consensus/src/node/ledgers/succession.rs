@@ -74,7 +74,7 @@ impl Succession {
         })
     }
 
-    pub(crate) async fn drive(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut events = self.network.events();
         let mut releases = self.peers.about_changed();
         let mut told = (self.network.system().rules(), Vec::new());

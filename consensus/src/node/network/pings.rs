@@ -84,9 +84,9 @@ impl Liveness {
         load: &Arc<Load>,
     ) {
         let state = (self.clone(), network.clone(), replicas.clone(), peers.clone());
-        tasks.restarting("pings", state, |(this, network, replicas, peers)| this.ping(network, replicas, peers));
+        tasks.restarting("pings", state, |(this, network, replicas, peers)| this.run_pings(network, replicas, peers));
         let state = (self.clone(), journal.clone(), load.clone());
-        tasks.restarting("delay-probe", state, |(this, journal, load)| this.probe(journal, load));
+        tasks.restarting("delay-probe", state, |(this, journal, load)| this.run_probes(journal, load));
     }
 
     pub(crate) fn on_connected(&self, peer: NodeId) {
@@ -114,7 +114,7 @@ impl Liveness {
         failure_detector.on_heard(peer, now);
     }
 
-    async fn ping(self: Arc<Self>, network: Arc<Network>, replicas: Arc<Replicas>, peers: Peers) {
+    async fn run_pings(self: Arc<Self>, network: Arc<Network>, replicas: Arc<Replicas>, peers: Peers) {
         let mut were_silent = BTreeSet::new();
         let mut interval = INTERVAL;
         // For each link that is not watched: how many pings it has had, and when the next is due.
@@ -170,7 +170,7 @@ impl Liveness {
 
     /// Measures this node's own delay. A probe takes the same path as a vote: through the journal's sync, and back into
     /// the task queue.
-    async fn probe(self: Arc<Self>, journal: Arc<Journal>, load: Arc<Load>) {
+    async fn run_probes(self: Arc<Self>, journal: Arc<Journal>, load: Arc<Load>) {
         loop {
             let now = Instant::now();
             let now_ms = self.clock.now_ms();

@@ -94,7 +94,7 @@ impl Presence {
 
     /// Polls our organisation's nodes to find out which are running and which serve clients. An open link alone shows
     /// neither.
-    pub(crate) async fn poll(self: Arc<Self>, peers: Peers) {
+    pub(crate) async fn run(self: Arc<Self>, peers: Peers) {
         let me = self.network.me();
         let mut last = BTreeMap::new();
         let mut heard_at = BTreeMap::new();

@@ -47,7 +47,7 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    pub(crate) async fn drive(self) {
+    pub(crate) async fn run(self) {
         let mut changed = self.network.changes();
         loop {
             self.load.set_measuring(self.has_choices());

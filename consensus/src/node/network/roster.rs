@@ -277,7 +277,7 @@ impl Network {
     }
 
     /// Applies roster changes to links and groups.
-    pub(crate) async fn follow(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut changed = self.changes();
         let mut events = self.events();
         let mut is_passing = false;

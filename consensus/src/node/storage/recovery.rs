@@ -275,7 +275,7 @@ pub(crate) struct JournalTrimmer {
 
 impl JournalTrimmer {
     /// Runs until `tasks` stop. A note that is being written at that moment is finished first.
-    pub(crate) async fn drive(self, tasks: Tasks) {
+    pub(crate) async fn run(self, tasks: Tasks) {
         let mut noted = 0;
         while tokio::time::timeout_at(waybill_tasks::next_tick(LOOK_EVERY), tasks.stopping()).await.is_err() {
             let newest = *self.storage.journal.segment_numbers().end();

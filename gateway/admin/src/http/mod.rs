@@ -62,7 +62,7 @@ pub fn serve(
     access: Access,
     tasks: &Tasks,
 ) {
-    tasks.essential("metrics-upkeep", metrics::aggregate(metrics.clone()));
+    tasks.essential("metrics-upkeep", metrics::run_upkeep(metrics.clone()));
     let server = Server {
         name: "http",
         connection_name: "http-connection",

@@ -33,7 +33,7 @@ pub(super) async fn tell(call: Call) -> Reply {
     text(spawn_blocking("http-request", move || page(&broker, &recorded)).await.unwrap_or_default())
 }
 
-pub(crate) async fn aggregate(recorded: PrometheusHandle) {
+pub(crate) async fn run_upkeep(recorded: PrometheusHandle) {
     loop {
         waybill_tasks::tick(AGGREGATE_EVERY).await;
         let recorded = recorded.clone();

@@ -112,7 +112,7 @@ impl Keys {
     }
 
     /// Fetches, until the node stops.
-    pub async fn follow(&self) {
+    pub async fn run(&self) {
         let KeySettings { refresh, retry_backoff: (first, longest), .. } = self.settings;
         let mut backoff = Backoff::new(first, longest);
         let mut last = None;
@@ -223,7 +223,7 @@ mod tests {
             assert_eq!(verified(&keys, &new).await, Ok(()));
         };
         tokio::select! {
-            () = keys.follow() => {}
+            () = keys.run() => {}
             ended = timeout(Duration::from_secs(30), story) => ended.unwrap(),
         }
     }

@@ -185,7 +185,7 @@ impl Audit {
     }
 
     /// Syncs the files, and writes the counts of repeats.
-    pub(crate) async fn follow(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut counted_at = Instant::now();
         loop {
             tick(SYNC_EVERY).await;

@@ -25,71 +25,69 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     let Broker { tasks, ledgers, settings, .. } = &**broker;
     let node = || ledgers.consensus.clone();
     #[cfg(feature = "misbehave")]
-    tasks.job("misbehave", waybill_node::misbehave::follow(node(), connector.clone()));
+    tasks.job("misbehave", waybill_node::misbehave::run(node(), connector.clone()));
     Reconciler::start(broker.reconciler.as_ref(), &ledgers.consensus, tasks);
     let beside_connector = connector.clone().zip(broker.reconciler.clone());
     let payload_work = beside_connector.map(|(connector, reconciler)| PayloadWork { connector, reconciler, checker });
     if let Some(PayloadWork { connector, reconciler, .. }) = &payload_work {
         let pause = settings.cleaner_backoff;
         let state = (node(), connector.clone(), reconciler.outdated());
-        tasks.restarting("cleaner", state, move |(node, ours, outdated)| cleaner::follow(node, ours, pause, outdated));
+        tasks.restarting("cleaner", state, move |(node, ours, outdated)| cleaner::run(node, ours, pause, outdated));
     }
     controller::start(&ledgers.consensus, payload_work, tasks);
     if let Some(kept) = cutting::Retention::of(settings.ledger_retention, settings.evidence_retention) {
         let limit = settings.events.enabled.then_some(events::cut_limit_ms as cutting::CutLimit);
-        tasks.restarting("cutting", node(), move |node| cutting::follow(node, connector.clone(), kept, limit));
+        tasks.restarting("cutting", node(), move |node| cutting::run(node, connector.clone(), kept, limit));
     }
     let check_every = settings.retention_check_interval;
     let policy = settings.load_policy;
-    tasks.restarting("configuring", node(), configuring::follow);
-    tasks.restarting("ordering", ledgers.clone(), waybill_node::policy::ordering::follow);
-    tasks.restarting("schema-topics", ledgers.clone(), waybill_node::policy::schema_topics::follow);
-    tasks.restarting("forwarding", ledgers.clone(), waybill_node::registry::forwarding::follow);
+    tasks.restarting("configuring", node(), configuring::run);
+    tasks.restarting("ordering", ledgers.clone(), waybill_node::policy::ordering::run);
+    tasks.restarting("schema-topics", ledgers.clone(), waybill_node::policy::schema_topics::run);
+    tasks.restarting("forwarding", ledgers.clone(), waybill_node::registry::forwarding::run);
     if settings.hides_members {
-        tasks.restarting_job("hiding", ledgers.clone(), waybill_node::registry::hiding::follow);
+        tasks.restarting_job("hiding", ledgers.clone(), waybill_node::registry::hiding::run);
     }
     tasks.restarting("names", broker.clone(), |it| async move {
         it.health.serves_reads().await;
-        waybill_node::names::upkeep::follow(it.naming.clone()).await
+        waybill_node::names::upkeep::run(it.naming.clone()).await
     });
     tasks.restarting("acceptance", broker.clone(), |it| async move {
         it.health.serves_reads().await;
-        waybill_node::acceptance::follow(&it.naming, &it.invitations, it.settings.inviter.as_ref()).await
+        waybill_node::acceptance::run(&it.naming, &it.invitations, it.settings.inviter.as_ref()).await
     });
-    tasks.restarting("access-keys", broker.access_keys.clone(), |keys| keys.follow());
-    tasks.restarting("audit-log", broker.audit.clone(), |audit| audit.follow());
-    tasks.restarting_job("provider-keys", broker.logins.clone(), |logins| logins.follow());
-    tasks.restarting("proposals", broker.proposals.clone(), waybill_node::joining::follow);
-    tasks.restarting("retention", node(), move |node| retention::follow(node, check_every));
-    tasks.restarting("deleted-topics", node(), coordinator::forget_deleted_topics);
-    tasks.restarting("publishers", broker.clone(), |it| async move { it.exchange.forget_deleted_topics().await });
+    tasks.restarting("access-keys", broker.access_keys.clone(), |keys| keys.run());
+    tasks.restarting("audit-log", broker.audit.clone(), |audit| audit.run());
+    tasks.restarting_job("provider-keys", broker.logins.clone(), |logins| logins.run());
+    tasks.restarting("proposals", broker.proposals.clone(), waybill_node::joining::run);
+    tasks.restarting("retention", node(), move |node| retention::run(node, check_every));
+    tasks.restarting("deleted-topics", node(), coordinator::run_topic_cleanup);
+    tasks.restarting("publishers", broker.clone(), |it| async move { it.exchange.run_topic_cleanup().await });
     broker.files.answer_siblings();
-    tasks.restarting("files", broker.files.clone(), |files| files.follow());
-    tasks.restarting("group-expiry", broker.groups.clone(), |groups| groups.expire());
+    tasks.restarting("files", broker.files.clone(), |files| files.run());
+    tasks.restarting("group-expiry", broker.groups.clone(), |groups| groups.run_expiry());
     tasks.restarting("dead-letters", broker.clone(), |it| async move {
-        dead_letters::follow(&it.groups, &it.exchange, &it.naming).await
+        dead_letters::run(&it.groups, &it.exchange, &it.naming).await
     });
     tasks.restarting("txn-upkeep", broker.txns.clone(), |txns| txns.run_upkeep());
-    tasks.restarting("leaders", broker.clone(), move |it| {
-        leaders::follow(it.ledgers.clone(), policy, it.groups.state())
-    });
+    tasks.restarting("leaders", broker.clone(), move |it| leaders::run(it.ledgers.clone(), policy, it.groups.state()));
     tasks.restarting("events", broker.clone(), |it| async move {
-        events::follow(it.events.clone(), &it.exchange.denials, it.groups.state()).await
+        events::run(it.events.clone(), &it.exchange.denials, it.groups.state()).await
     });
     tasks.restarting_job("arrears", (broker.restore_catch_up.clone(), node()), |(restore_catch_up, node)| {
-        restore_catch_up.follow(node)
+        restore_catch_up.run(node)
     });
-    tasks.restarting("holds", ledgers.clone(), holds::follow);
-    tasks.restarting("feeds", broker.clone(), |it| waybill_node::feeds::follow(it.ledgers.clone(), it.health.clone()));
-    tasks.restarting("last-seen", (broker.last_seen.clone(), node()), |(seen, node)| seen.follow(node));
-    tasks.restarting("budgets", ledgers.clone(), budgets::follow);
-    tasks.restarting("used-topics", (broker.exchange.uses.clone(), node()), |(uses, node)| uses.follow(node));
-    tasks.restarting("lag", (broker.lag.clone(), broker.naming.clone()), |(lag, naming)| lag.follow(naming));
-    tasks.restarting("health", broker.health.clone(), |health| health.follow());
+    tasks.restarting("holds", ledgers.clone(), holds::run);
+    tasks.restarting("feeds", broker.clone(), |it| waybill_node::feeds::run(it.ledgers.clone(), it.health.clone()));
+    tasks.restarting("last-seen", (broker.last_seen.clone(), node()), |(seen, node)| seen.run(node));
+    tasks.restarting("budgets", ledgers.clone(), budgets::run);
+    tasks.restarting("used-topics", (broker.exchange.uses.clone(), node()), |(uses, node)| uses.run(node));
+    tasks.restarting("lag", (broker.lag.clone(), broker.naming.clone()), |(lag, naming)| lag.run(naming));
+    tasks.restarting("health", broker.health.clone(), |health| health.run());
     tasks.restarting("member-limits", broker.clone(), |it| {
-        waybill_node::registry::member_limits::follow(it.ledgers.clone(), it.dir.clone())
+        waybill_node::registry::member_limits::run(it.ledgers.clone(), it.dir.clone())
     });
-    tasks.restarting("disk", broker.dir.clone(), disk::watch);
+    tasks.restarting("disk", broker.dir.clone(), disk::run);
     detector::start(broker.detection.clone(), tasks);
     alerts::start(broker.naming.clone(), tasks);
     tasks.graceful("commits", introduce_and_commit(broker.clone(), secret));
@@ -103,5 +101,5 @@ async fn introduce_and_commit(broker: Arc<Broker>, secret: Bytes) {
         () = introduction::introduce(&ledgers.consensus, ledgers.node, &settings.listeners, secret) => {}
         () = tasks.stopping() => return,
     }
-    commits.clone().drive(ledgers.consensus.clone(), groups.state(), tasks.clone()).await;
+    commits.clone().run(ledgers.consensus.clone(), groups.state(), tasks.clone()).await;
 }

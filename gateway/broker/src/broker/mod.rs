@@ -255,7 +255,7 @@ impl Broker {
             tasks: consensus.tasks().clone(),
         };
         let copy_rule = CopyRule::new(consensus.clone(), &dir);
-        tasks.restarting("copy-rule", copy_rule.clone(), CopyRule::follow);
+        tasks.restarting("copy-rule", copy_rule.clone(), CopyRule::run);
         let evidence = Arc::new(EvidenceLedgers(consensus.clone(), copy_rule.clone(), restore_catch_up.clone()));
         let options = settings.payloads.clone();
         let mut embedded = None;

@@ -221,7 +221,7 @@ impl Exchange {
 
     /// Drops the queues of deleted and dropped topics, which would otherwise keep their replicas in memory. It runs
     /// until the node stops.
-    pub async fn forget_deleted_topics(&self) {
+    pub async fn run_topic_cleanup(&self) {
         let mut changes = self.ledgers.consensus.system_changed();
         while changes.changed().await.is_ok() {
             // The scan visits every queue, so let several changes accumulate before each scan.

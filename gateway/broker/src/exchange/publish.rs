@@ -84,7 +84,7 @@ impl Publisher {
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
         let progress = replica.progress();
         let span = replica.span();
-        tasks.job("publisher", drive(payloads, replica, queued, not_stored).instrument(span));
+        tasks.job("publisher", run(payloads, replica, queued, not_stored).instrument(span));
         Publisher { queue, progress }
     }
 
@@ -169,7 +169,7 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
     }
 }
 
-async fn drive(
+async fn run(
     payloads: Arc<dyn Payloads>,
     replica: ReplicaHandle,
     mut queue: mpsc::Receiver<Queued>,

@@ -74,7 +74,7 @@ impl Backlog {
 
     /// Calls `work` with pages of ascending offsets, each page from one sender. `work` returns the offsets that have
     /// failed, which are retried. This function never returns.
-    pub async fn drive<F: Future<Output = Vec<Offset>>>(&self, page_max: usize, work: impl Fn(Vec<Offset>) -> F) {
+    pub async fn run<F: Future<Output = Vec<Offset>>>(&self, page_max: usize, work: impl Fn(Vec<Offset>) -> F) {
         let mut changed = self.changed.subscribe();
         let mut running = FuturesUnordered::new();
         let mut busy = BTreeSet::new();
@@ -140,14 +140,14 @@ mod tests {
             if page == [9] { std::future::pending().await } else { page.into_iter().filter(|it| *it == 2).collect() }
         };
         tokio::select! {
-            () = backlog.drive(2, work) => unreachable!(),
+            () = backlog.run(2, work) => unreachable!(),
             () = backlog.tried(9, &here) => {}
         }
         assert_eq!((backlog.first(), backlog.failed(&here), backlog.failed(&away)), (Some(2), vec![2], vec![]));
 
         backlog.renew();
         tokio::select! {
-            () = backlog.drive(2, |_| std::future::ready(Vec::new())) => unreachable!(),
+            () = backlog.run(2, |_| std::future::ready(Vec::new())) => unreachable!(),
             () = backlog.tried(10, &here) => {}
         }
         assert_eq!(backlog.first(), None);

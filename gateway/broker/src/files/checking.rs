@@ -51,11 +51,10 @@ struct Passed {
     at: Instant,
 }
 
-pub(super) async fn follow(topic: FileTopic) {
+pub(super) async fn run(topic: FileTopic) {
     let checks = &topic.log.checks;
     let topic = &topic;
-    let checking =
-        checks.unchecked.drive(FILES_AT_ONCE, |page| async move { check(topic, &page).await.unwrap_or(page) });
+    let checking = checks.unchecked.run(FILES_AT_ONCE, |page| async move { check(topic, &page).await.unwrap_or(page) });
     let signing = async {
         loop {
             if checks.unsigned.lock().is_empty() {

@@ -35,7 +35,7 @@ struct Position {
 
 /// Keeps the catalogue up to date. It returns when the topic is deleted, or the organisation is no longer a party to
 /// it.
-pub(super) async fn follow(log: &FileTopicState) {
+pub(super) async fn run(log: &FileTopicState) {
     let following = async {
         // When restarting after a panic, resume at the last block seen, because files that are already in the catalogue
         // may have been dropped since.
@@ -57,7 +57,7 @@ pub(super) async fn follow(log: &FileTopicState) {
     };
     tokio::select! {
         () = following => {}
-        () = log.unread.drive(2 * AT_ONCE, |page| read_page(log, page)) => {}
+        () = log.unread.run(2 * AT_ONCE, |page| read_page(log, page)) => {}
     }
 }
 

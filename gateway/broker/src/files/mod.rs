@@ -199,7 +199,7 @@ impl Files {
     }
 
     /// Starts following each topic of files to which the organisation is a party.
-    pub(crate) async fn follow(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let ledgers = &self.exchange.ledgers;
         let mut events = ledgers.consensus.topic_events();
         loop {
@@ -239,10 +239,10 @@ impl Files {
                 let tasks = files.exchange.tasks.group();
                 let _stopping = StopOnDrop(tasks.clone());
                 let check_every = files.topics.settings.retention_check_interval;
-                tasks.restarting("file-checks", FileTopic::new(files.clone(), log.clone(), None, ""), checking::follow);
+                tasks.restarting("file-checks", FileTopic::new(files.clone(), log.clone(), None, ""), checking::run);
                 let state = (log.clone(), files.topics.naming.clone());
-                tasks.restarting("file-upkeep", state, move |(log, naming)| upkeep::follow(log, naming, check_every));
-                follower::follow(&log).await;
+                tasks.restarting("file-upkeep", state, move |(log, naming)| upkeep::run(log, naming, check_every));
+                follower::run(&log).await;
                 files.logs.lock().remove(&id);
             });
             log

@@ -24,7 +24,7 @@ const NAMES_PER_LOOK: usize = 1024;
 /// An upload that began without a note cannot be continued, so it is abandoned after this long.
 const NAMELESS_MS: u64 = 4 * TIMEOUT.as_millis() as u64;
 
-pub(super) async fn follow(log: Arc<FileTopicState>, naming: Naming, check_every: Duration) {
+pub(super) async fn run(log: Arc<FileTopicState>, naming: Naming, check_every: Duration) {
     let node = &log.ledgers().consensus;
     let mut after = None;
     let mut expired_at = Instant::now();

@@ -54,7 +54,7 @@ impl Commits {
 
     /// Submits collected commits until the node stops. Group names go on the ledgers as an HMAC under the
     /// organisation's secret, so that partners cannot read them. The secret must exist.
-    pub async fn drive(
+    pub async fn run(
         self: Arc<Self>,
         node: Node,
         mut coordinator_state: watch::Receiver<CoordinatorState>,

@@ -102,7 +102,7 @@ pub struct SavedMember {
 ///
 /// A topic counts as deleted only if we saw it and it then disappeared, because a node that has just started does not
 /// know all topics.
-pub async fn forget_deleted_topics(node: Node) {
+pub async fn run_topic_cleanup(node: Node) {
     let mut changes = node.system_changed();
     let mut known = node.global().system();
     while changes.changed().await.is_ok() {
@@ -156,7 +156,7 @@ impl Coordinator {
     ) -> Self {
         let (taken, state) = watch::channel(CoordinatorState::Loading);
         let changed_at = Arc::new(Mutex::new(Instant::now()));
-        tasks.essential("appointment", appointment::follow(node.clone(), (me, reached), taken, changed_at.clone()));
+        tasks.essential("appointment", appointment::run(node.clone(), (me, reached), taken, changed_at.clone()));
         Coordinator {
             clock: node.clock(),
             node,
@@ -445,7 +445,7 @@ impl Coordinator {
 
     fn start_group(&self, name: &str, epoch: u64) -> mpsc::Sender<Request> {
         let (task, requests) = mpsc::channel(QUEUE_MAX);
-        self.tasks.job("group", GroupTask::new(self, name, epoch).drive(requests));
+        self.tasks.job("group", GroupTask::new(self, name, epoch).run(requests));
         task
     }
 }

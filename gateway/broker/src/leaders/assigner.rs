@@ -30,7 +30,7 @@ const LOAD_MOVES_MAX: usize = 32;
 
 /// Assigns leaders whenever this node is the coordinator and its organisation has several nodes. It runs until the node
 /// stops.
-pub async fn follow(ledgers: Ledgers, policy: Policy, mut coordinator: watch::Receiver<CoordinatorState>) {
+pub async fn run(ledgers: Ledgers, policy: Policy, mut coordinator: watch::Receiver<CoordinatorState>) {
     let mut system = ledgers.consensus.system_changed();
     loop {
         let now = *coordinator.borrow_and_update();
@@ -42,7 +42,7 @@ pub async fn follow(ledgers: Ledgers, policy: Policy, mut coordinator: watch::Re
                     return std::future::pending().await;
                 }
             }
-            Assigner::new(&ledgers, policy, epoch).drive().await;
+            Assigner::new(&ledgers, policy, epoch).run().await;
         };
         tokio::select! {
             () = assign => {}
@@ -74,7 +74,7 @@ impl<'a> Assigner<'a> {
         Assigner { ledgers, policy, epoch, judge, busy, all_at, registered, serving, reports, led }
     }
 
-    async fn drive(mut self) {
+    async fn run(mut self) {
         while self.ledgers.consensus.organisation_size() > 1 {
             tokio::time::sleep(ROUND).await;
             // A change that fails to be written is decided again in a later round.

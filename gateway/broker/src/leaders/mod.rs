@@ -1,8 +1,10 @@
 //! This module decides which of an organisation's gateways leads each partition for its clients.
 //!
 //! ```text
-//! each node measures and reports -> the groups' coordinator decides -> the organisation's ledger -> Metadata at every gateway
-//!                                                                                                -> the old leader redirects its clients
+//! each node measures and reports -> the groups' coordinator decides -> the organisation's ledger -> Metadata at every
+//! gateway
+//!                                                                                                -> the old leader
+//!                                                                                                redirects its clients
 //! ```
 //!
 //! A leader is only the place to which clients are sent. The partition's ledger sequences the batches, and any gateway
@@ -24,7 +26,7 @@ mod cost;
 mod judge;
 mod redirects;
 
-pub use assigner::follow;
+pub use assigner::run;
 pub use redirects::{Redirects, Traffic, has_just_moved};
 
 use judge::Reason;

@@ -56,7 +56,7 @@ struct Letter {
 }
 
 /// Writes letters whenever this node is the coordinator, until it stops.
-pub async fn follow(groups: &Coordinator, exchange: &Exchange, naming: &Naming) {
+pub async fn run(groups: &Coordinator, exchange: &Exchange, naming: &Naming) {
     let mut state = groups.state();
     let logged = LogLimiter::default();
     loop {

@@ -3,7 +3,8 @@
 //! The archive holds the receipts of everything that the organisation sends or receives. It works in rounds:
 //!
 //! ```text
-//! mark each ledger -> let signatures arrive -> write what is due before the marks -> sync the cursors -> report the marks
+//! mark each ledger -> let signatures arrive -> write what is due before the marks -> sync the cursors -> report the
+//! marks
 //! ```
 //!
 //! Our nodes [keep](waybill_node::unarchived) everything that the last report does not cover. A crash at any point can
@@ -69,7 +70,7 @@ const ALERT_AFTER: Duration = Duration::from_secs(15);
 const MARKS_PER_REPORT: usize = 1024;
 
 /// Runs the receipt archive until it is cancelled, and starts a new session after each failure.
-pub(crate) async fn drive(broker: Arc<Broker>, settings: ReceiptArchiveSettings) {
+pub(crate) async fn run(broker: Arc<Broker>, settings: ReceiptArchiveSettings) {
     let archive = Archive {
         status: Status::new(broker.clone(), Check::ReceiptArchivePaused, "", &settings.medium),
         destination: Destination::new(&settings, &broker),
@@ -82,15 +83,15 @@ pub(crate) async fn drive(broker: Arc<Broker>, settings: ReceiptArchiveSettings)
     let writing = async {
         kept_files::await_reports(&archive.broker.ledgers.consensus).await;
         loop {
-            let Err(error) = archive.follow().await;
+            let Err(error) = archive.run().await;
             archive.status.pause(&error);
             tick(RETRY_PAUSE).await;
         }
     };
     tokio::select! {
         () = writing => {}
-        () = time_stamps::follow(&archive) => {}
-        () = archive.absences.watch() => {}
+        () = time_stamps::run(&archive) => {}
+        () = archive.absences.run() => {}
     }
 }
 
@@ -127,7 +128,7 @@ struct Stall {
 }
 
 impl Archive {
-    async fn follow(&self) -> io::Result<Infallible> {
+    async fn run(&self) -> io::Result<Infallible> {
         // Announce the archive before opening it, so that our nodes keep payloads even while the destination is
         // unavailable.
         self.report(&BTreeMap::new()).await;

@@ -33,7 +33,7 @@ const SIGNED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.1135
 const TST_INFO: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.16.1.4");
 
 /// Gets time stamps for days as they are closed, and retries after failures. Runs until it is cancelled.
-pub(super) async fn follow(archive: &Archive) {
+pub(super) async fn run(archive: &Archive) {
     let Some(authority) = &archive.settings.authority else { return std::future::pending().await };
     let mut alerted_at = None::<Instant>;
     loop {

@@ -92,7 +92,7 @@ struct Pending {
 codec_struct!(Pending { sender, is_written });
 
 /// Runs a sink, and starts a new session after each failure. Never returns.
-pub(crate) async fn drive(broker: Arc<Broker>, settings: SinkSettings) {
+pub(crate) async fn run(broker: Arc<Broker>, settings: SinkSettings) {
     let status = Status::new(broker, Check::SinkPaused, &settings.topic, &settings.medium);
     let configured_ms = status.broker.ledgers.now_ms();
     let target = match &settings.medium {
@@ -105,7 +105,7 @@ pub(crate) async fn drive(broker: Arc<Broker>, settings: SinkSettings) {
     loop {
         system.mark_unchanged();
         let failure = match Sink::open(&status, &settings, target.clone(), configured_ms).await {
-            Ok(sink) => sink.run().await,
+            Ok(sink) => sink.run_session().await,
             Err(failure) => failure,
         };
         let awaits_topic = matches!(failure, Failure::Topic(FileError::NoTopic(_)));
@@ -176,14 +176,14 @@ impl Sink {
         Ok(())
     }
 
-    async fn run(self: Arc<Self>) -> Failure {
+    async fn run_session(self: Arc<Self>) -> Failure {
         self.session.topic.attach_sink(self.clone());
         let Err(failure) = tokio::select! {
-            failed = self.drive_arrivals() => failed,
-            failed = self.drive_pages() => failed,
-            failed = self.drive_checks() => failed,
-            failed = self.drive_tidying() => failed,
-            failed = self.drive_reports() => failed,
+            failed = self.run_arrivals() => failed,
+            failed = self.run_pages() => failed,
+            failed = self.run_checks() => failed,
+            failed = self.run_tidying() => failed,
+            failed = self.run_reports() => failed,
         };
         let oldest = self.unwritten.lock().iter().next().map(|(offset, waiting)| (offset, waiting.sender.clone()));
         if matches!(failure, Failure::Topic(FileError::NoTopic(_) | FileError::Denied(_)))
@@ -194,7 +194,7 @@ impl Sink {
         failure
     }
 
-    async fn drive_arrivals(&self) -> Result<Infallible, Failure> {
+    async fn run_arrivals(&self) -> Result<Infallible, Failure> {
         let state = &self.session.state;
         let mut next = state.read(Row::Next)?.unwrap_or(0);
         loop {
@@ -209,7 +209,7 @@ impl Sink {
         }
     }
 
-    async fn drive_pages(&self) -> Result<Infallible, Failure> {
+    async fn run_pages(&self) -> Result<Infallible, Failure> {
         while let Err(failure) = self.recover().await {
             let Failure::Storage(error) = failure else { return Err(failure) };
             self.session.status.pause(&error);
@@ -233,7 +233,7 @@ impl Sink {
         loop {
             tokio::select! {
                 Some(failure) = failed.recv() => return Err(failure),
-                () = self.backlog.drive(PAGE_MAX, work) => {}
+                () = self.backlog.run(PAGE_MAX, work) => {}
             }
         }
     }

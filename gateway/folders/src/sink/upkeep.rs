@@ -49,13 +49,13 @@ impl Sink {
         }
     }
 
-    pub(super) async fn drive_checks(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn run_checks(&self) -> Result<Infallible, Failure> {
         loop {
-            self.unchecked.drive(PAGE_MAX, |page| async move { self.check(&page).await.unwrap_or(page) }).await;
+            self.unchecked.run(PAGE_MAX, |page| async move { self.check(&page).await.unwrap_or(page) }).await;
         }
     }
 
-    pub(super) async fn drive_tidying(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn run_tidying(&self) -> Result<Infallible, Failure> {
         let state = &self.session.state;
         let mut events_from = 0;
         loop {
@@ -79,7 +79,7 @@ impl Sink {
     }
 
     /// Keeps telling the organisation's nodes which files to keep. A late report is safe, since they only keep more.
-    pub(super) async fn drive_reports(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn run_reports(&self) -> Result<Infallible, Failure> {
         let node = &self.session.status.broker.ledgers.consensus;
         let state = &self.session.state;
         let id = self.settings.id();

@@ -85,7 +85,7 @@ impl Source {
         Ok(())
     }
 
-    pub(super) async fn drive_asides(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn run_asides(&self) -> Result<Infallible, Failure> {
         let Medium::Folder(folder) = &self.origin.settings.medium else { return std::future::pending().await };
         loop {
             let now = Instant::now();

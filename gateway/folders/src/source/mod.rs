@@ -77,17 +77,17 @@ struct Source {
 }
 
 /// Runs a source, and starts a new session after each failure. Never returns.
-pub(crate) async fn drive(broker: Arc<Broker>, origin: Arc<Origin>, tasks: Tasks) {
+pub(crate) async fn run(broker: Arc<Broker>, origin: Arc<Origin>, tasks: Tasks) {
     let status = Status::new(broker, Check::SourcePaused, &origin.settings.topic, &origin.settings.medium);
     loop {
         let jobs = tasks.group();
-        let Err(failure) = run(&status, &origin, &jobs).await;
+        let Err(failure) = run_session(&status, &origin, &jobs).await;
         jobs.shutdown().await;
         status.end(failure).await;
     }
 }
 
-async fn run(status: &Arc<Status>, origin: &Arc<Origin>, jobs: &Tasks) -> Result<Infallible, Failure> {
+async fn run_session(status: &Arc<Status>, origin: &Arc<Origin>, jobs: &Tasks) -> Result<Infallible, Failure> {
     let topic = open(&status.broker, &origin.settings.topic).await?;
     *origin.topic.lock() = Some(topic.ledger().topic);
     let source = Arc::new(Source {
@@ -109,13 +109,13 @@ async fn run(status: &Arc<Status>, origin: &Arc<Origin>, jobs: &Tasks) -> Result
     source.recover().await?;
     source.session.topic.attach_source(source.clone());
     tokio::select! {
-        failed = source.drive_scans() => failed,
-        failed = source.drive_watcher() => failed,
-        failed = source.drive_asides() => failed,
-        failed = source.drive_tasks(jobs) => failed,
-        failed = source.drive_deliveries() => failed,
-        failed = source.drive_declines() => failed,
-        failed = source.drive_syncs() => failed,
+        failed = source.run_scans() => failed,
+        failed = source.run_watcher() => failed,
+        failed = source.run_asides() => failed,
+        failed = source.run_tasks(jobs) => failed,
+        failed = source.run_deliveries() => failed,
+        failed = source.run_declines() => failed,
+        failed = source.run_syncs() => failed,
     }
 }
 
@@ -130,7 +130,7 @@ async fn open(broker: &Broker, name: &str) -> Result<FileTopic, FileError> {
 }
 
 impl Source {
-    async fn drive_tasks(self: &Arc<Self>, jobs: &Tasks) -> Result<Infallible, Failure> {
+    async fn run_tasks(self: &Arc<Self>, jobs: &Tasks) -> Result<Infallible, Failure> {
         let waiting = metrics::gauge!("waybill_source_waiting_files", "topic" => self.origin.settings.topic.clone());
         let mut running = FuturesUnordered::new();
         loop {
@@ -187,7 +187,7 @@ impl Source {
 
     /// Syncs the state periodically. No file waits for a sync, since recovery finds on the ledger whatever the state
     /// has lost.
-    async fn drive_syncs(&self) -> Result<Infallible, Failure> {
+    async fn run_syncs(&self) -> Result<Infallible, Failure> {
         loop {
             let end = self.session.reader()?.log_end_offset();
             let next = self.committing.lock().values().copied().fold(end, Offset::min);

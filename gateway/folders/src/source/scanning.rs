@@ -61,7 +61,7 @@ struct Mount {
 codec_struct!(Mount { path, inode, depth });
 
 impl Source {
-    pub(super) async fn drive_scans(self: &Arc<Self>) -> Result<Infallible, Failure> {
+    pub(super) async fn run_scans(self: &Arc<Self>) -> Result<Infallible, Failure> {
         let settings = &self.origin.settings;
         let status = &self.session.status;
         let mut alert_at = Instant::now();
@@ -97,9 +97,9 @@ impl Source {
         }
     }
 
-    pub(super) async fn drive_watcher(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn run_watcher(&self) -> Result<Infallible, Failure> {
         if let Some(watcher) = &self.watcher {
-            watcher.drive(&self.origin.changed).await;
+            watcher.run(&self.origin.changed).await;
         }
         std::future::pending().await
     }

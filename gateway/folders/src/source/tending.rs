@@ -95,7 +95,7 @@ impl Source {
     }
 
     /// Raises an alert when a reader declines the topic, and at each start while that lasts.
-    pub(super) async fn drive_declines(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn run_declines(&self) -> Result<Infallible, Failure> {
         let mut changes = self.session.status.broker.ledgers.consensus.system_changed();
         let mut known = Vec::new();
         loop {
@@ -113,7 +113,7 @@ impl Source {
 
     /// Keeps checking the files whose originals are moved or deleted after delivery, and queues a task for each
     /// delivered file.
-    pub(super) async fn drive_deliveries(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn run_deliveries(&self) -> Result<Infallible, Failure> {
         let mut from = 0;
         // Keep a trigger's original while an earlier file may have to be sent again.
         let mut is_earlier_owed = false;

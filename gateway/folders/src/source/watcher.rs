@@ -51,7 +51,7 @@ impl Watcher {
     }
 
     /// Tells `changed` whenever a scan is worthwhile. Returns if the notifications fail.
-    pub async fn drive(&self, changed: &Notify) {
+    pub async fn run(&self, changed: &Notify) {
         while self.events.readable().await.is_ok()
             && self.events.try_io(|| self.read(changed)).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
         {

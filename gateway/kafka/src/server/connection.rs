@@ -28,7 +28,7 @@ use waybill_protocol::wire::versions::Api;
 mod admit;
 mod incoming;
 
-pub(crate) use admit::drive;
+pub(crate) use admit::run;
 pub(crate) use incoming::Incoming;
 
 /// The name of the histogram of request latencies, which corresponds to Kafka's `TotalTimeMs`.

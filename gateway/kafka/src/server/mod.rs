@@ -71,11 +71,11 @@ pub fn serve(broker: &Arc<Broker>, listeners: Vec<BoundListener>, commands: &Han
     broker.ledgers.consensus.open();
     for bound in listeners {
         let limits = (slots.clone(), budget.clone());
-        tasks.graceful("kafka", serve_listener(broker.clone(), bound, limits, commands.clone(), tasks.clone()));
+        tasks.graceful("kafka", run_listener(broker.clone(), bound, limits, commands.clone(), tasks.clone()));
     }
 }
 
-async fn serve_listener(
+async fn run_listener(
     broker: Arc<Broker>,
     bound: BoundListener,
     (slots, budget): (Arc<Semaphore>, Arc<Budget>),
@@ -110,7 +110,7 @@ async fn serve_listener(
         let stop = stop.clone();
         let commands = commands.clone();
         connections.job("kafka-connection", async move {
-            connection::drive(broker, acceptor, stream, address, &budget, &commands, stop).await;
+            connection::run(broker, acceptor, stream, address, &budget, &commands, stop).await;
             drop((slot, descriptor));
         });
     }

@@ -184,7 +184,7 @@ impl RestoreCatchUp {
     }
 
     /// Repeats `round` until the node has caught up on every partition and has ended the lost node's transactions.
-    pub async fn follow(self, node: Node) {
+    pub async fn run(self, node: Node) {
         let (Some(shared), mut pauses) = (&self.0, Backoff::new(PAUSE_MIN, PAUSE_MAX)) else { return };
         while !self.round(&node).await || !shared.state.read().behind.is_empty() {
             sleep(pauses.pause()).await;

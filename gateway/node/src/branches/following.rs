@@ -138,7 +138,7 @@ impl Follower {
                     .map(|()| true.to_bytes())
             }
         });
-        tasks.restarting("branches", follower.clone(), Follower::follow);
+        tasks.restarting("branches", follower.clone(), Follower::run);
         follower
     }
 
@@ -152,7 +152,7 @@ impl Follower {
         &self.branches.ledgers.consensus
     }
 
-    async fn follow(self: Arc<Self>) {
+    async fn run(self: Arc<Self>) {
         let failures = LogLimiter::default();
         loop {
             waybill_tasks::tick(LOOK_EVERY).await;

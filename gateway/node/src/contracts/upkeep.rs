@@ -26,7 +26,7 @@ pub(crate) fn needs_tending(replica: &ReplicaHandle) -> bool {
 }
 
 /// Looks after one partition for as long as it [needs that](needs_tending).
-pub(crate) async fn tend(node: Node, replica: ReplicaHandle) {
+pub(crate) async fn run(node: Node, replica: ReplicaHandle) {
     let reader = &replica.reader;
     let mut progress = replica.progress();
     // The time until there is work to do.

@@ -51,21 +51,21 @@ pub fn start(node: &Node, payload_work: Option<PayloadWork>, tasks: &Tasks) {
     if controller.reconciler.is_some() {
         // This task is not essential: it reads what other organisations have put on the global ledger, and that must
         // not end the process.
-        tasks.restarting(reconcile::TASK, controller.clone(), Controller::follow_global_ledger);
+        tasks.restarting(reconcile::TASK, controller.clone(), Controller::run_global_ledger);
     }
     // This task is essential: a new supervisor would not know the running workers, and would start each a second time.
-    tasks.essential("deliveries", controller.follow_replicas(supervisor));
+    tasks.essential("deliveries", controller.run_replicas(supervisor));
 }
 
 fn replica_workers(node: &Node, payload_work: Option<&PayloadWork>) -> Vec<Worker<ReplicaHandle>> {
     let mut workers =
-        vec![Worker::new("contracts", node.clone(), |_, replica| upkeep::needs_tending(replica), upkeep::tend)];
+        vec![Worker::new("contracts", node.clone(), |_, replica| upkeep::needs_tending(replica), upkeep::run)];
     if let Some(PayloadWork { connector, checker, .. }) = payload_work {
         workers.push(Worker::new(
             "claims",
             (node.clone(), connector.clone()),
             |_, replica| is_running(replica),
-            |(node, connector), replica| claims::watch(node, connector, replica),
+            |(node, connector), replica| claims::run(node, connector, replica),
         ));
         workers.push(Worker::new(
             "checking",
@@ -91,7 +91,7 @@ struct Controller {
 
 impl Controller {
     /// Follows the partitions of which this node has a replica.
-    async fn follow_replicas(self, mut supervisor: Supervisor<ReplicaHandle>) {
+    async fn run_replicas(self, mut supervisor: Supervisor<ReplicaHandle>) {
         let mut events = self.node.topic_events();
         loop {
             let replicas = tokio::select! {
@@ -111,7 +111,7 @@ impl Controller {
 
     /// Wakes the reconciler for partitions that grow on the global ledger or are deleted. The stores may hold their
     /// payloads even without a replica.
-    async fn follow_global_ledger(self) {
+    async fn run_global_ledger(self) {
         let global = self.node.global();
         let mut looks = reconcile::looks();
         let mut heights = HashMap::<LedgerId, Height>::new();

@@ -48,12 +48,7 @@ pub type CutLimit = fn(&Node, LedgerId) -> Result<u64, Box<dyn Error + Send + Sy
 ///
 /// `connector` is the embedded connector, if this process has one. `events_limit` protects the blocks whose events are
 /// not collected yet.
-pub async fn follow(
-    node: Node,
-    connector: Option<Arc<Connector>>,
-    retention: Retention,
-    events_limit: Option<CutLimit>,
-) {
+pub async fn run(node: Node, connector: Option<Arc<Connector>>, retention: Retention, events_limit: Option<CutLimit>) {
     // Only the organisation's ledger knows whether events are collected, and how far the receipt archives are.
     while node.organisation_barrier(LOOK_EVERY_MIN).await.is_err() {
         tokio::time::sleep(LOOK_EVERY_MIN).await;

@@ -20,7 +20,7 @@ const AT_ONCE: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Looks after all partitions of this node, until it stops.
-pub async fn follow(node: Node, check_every: Duration) {
+pub async fn run(node: Node, check_every: Duration) {
     let mut checks = tokio::time::interval(check_every);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut with_records = Selection::new(&node, |_, replica| !replica.reader.is_empty());

@@ -10,7 +10,7 @@ mod schedule;
 mod silence;
 
 pub use schedule::{Expectation, Schedule, ScheduleError};
-pub use silence::{follow, last_batch_ms, overdue_since};
+pub use silence::{last_batch_ms, overdue_since, run};
 
 use crate::choices;
 use crate::ledgers::Ledgers;

@@ -36,7 +36,7 @@ struct Watched {
 }
 
 /// Runs until the node stops.
-pub async fn follow(ledgers: Ledgers, health: Monitor) {
+pub async fn run(ledgers: Ledgers, health: Monitor) {
     let mut all = BTreeMap::new();
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;

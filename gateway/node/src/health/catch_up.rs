@@ -54,7 +54,7 @@ impl Startup {
 }
 
 /// Keeps `stage` current, for ever.
-pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
+pub(super) async fn run(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
     let node = &ledgers.consensus;
     let contact_by = Instant::now() + CONTACT_TIME.saturating_sub(node.waited_for_peers()).max(PEERS_INTERVAL);
     let alone = async {

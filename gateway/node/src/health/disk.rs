@@ -9,7 +9,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const LOW: f64 = 0.1;
 
 /// Keeps the metrics of the disk current, and warns when it fills, until the node stops.
-pub async fn watch(dir: PathBuf) {
+pub async fn run(dir: PathBuf) {
     let total = metrics::gauge!("waybill_disk_total_bytes");
     let usable = metrics::gauge!("waybill_disk_usable_bytes");
     let mut was_low = false;

@@ -78,7 +78,7 @@ struct Unconfirmed {
 }
 
 /// Keeps `lagging` current, for ever.
-pub(super) async fn follow(quorums: &Arc<Quorums>, lagging: &Lagging) {
+pub(super) async fn run(quorums: &Arc<Quorums>, lagging: &Lagging) {
     let node = quorums.node();
     let mut movements = Movements::new(node);
     let mut unconfirmed = Unconfirmed { missed: BTreeMap::new(), lagging: lagging.clone() };

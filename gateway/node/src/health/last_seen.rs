@@ -31,7 +31,7 @@ impl LastSeen {
     }
 
     /// Runs until the node stops.
-    pub async fn follow(self: Arc<Self>, node: Node) {
+    pub async fn run(self: Arc<Self>, node: Node) {
         let mut before = BTreeSet::new();
         let mut stored_ms = node.clock().now_ms();
         loop {

@@ -73,7 +73,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// The node counts as starting until [`follow`](Self::follow) runs.
+    /// The node counts as starting until [`run`](Self::run) is called.
     pub fn new(
         ledgers: Ledgers,
         reconciler: Option<Arc<Reconciler>>,
@@ -215,11 +215,11 @@ impl Monitor {
     }
 
     /// Keeps the state current, and logs problems, until the node stops.
-    pub async fn follow(self) {
+    pub async fn run(self) {
         tokio::select! {
-            () = catch_up::follow(&self.ledgers, &self.stage) => {}
-            () = in_sync::follow(&self.quorums, &self.lagging) => {}
-            () = progress::follow(&self.ledgers.consensus, &self.quorums, &self.notices) => {}
+            () = catch_up::run(&self.ledgers, &self.stage) => {}
+            () = in_sync::run(&self.quorums, &self.lagging) => {}
+            () = progress::run(&self.ledgers.consensus, &self.quorums, &self.notices) => {}
             () = self.log_problems() => {}
         }
     }

@@ -61,7 +61,7 @@ impl Drop for ConsumerWait<'_> {
     }
 }
 
-pub(super) async fn follow(node: &Node, quorums: &Quorums, notices: &Notices) {
+pub(super) async fn run(node: &Node, quorums: &Quorums, notices: &Notices) {
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
         let system = node.global().system();

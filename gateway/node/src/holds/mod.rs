@@ -5,7 +5,8 @@
 //!
 //! ```text
 //! operator or alert -> system ledger -> every sender's connector refuses the partner's pulls
-//!                                    -> each partition's configuration -> its state machine rejects the partner's batches and claims
+//!                                    -> each partition's configuration -> its state machine rejects the partner's
+//!                                    batches and claims
 //!                                    -> the partner's own gateways tell their clients to try again
 //! ```
 //!
@@ -18,7 +19,7 @@ mod on_alert;
 
 pub use commands::{place, release, revoke};
 pub use error::HoldError;
-pub use on_alert::follow;
+pub use on_alert::run;
 pub use waybill_types::holds::HoldScope;
 
 use crate::ledgers::Ledgers;

@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Follows the organisation's alerts until the node stops.
-pub async fn follow(ledgers: Ledgers) {
+pub async fn run(ledgers: Ledgers) {
     let mut alerts = Changes::of(&ledgers);
     let mut system = ledgers.consensus.system_changed();
     loop {

@@ -15,4 +15,4 @@ mod spreading;
 pub use file::SaveError;
 pub use invitations::{CodeError, Invitations, Issued, Usage};
 pub use proposals::{Approval, Pending, ProposalError, Proposals};
-pub use spreading::{OrderError, follow, order};
+pub use spreading::{OrderError, order, run};

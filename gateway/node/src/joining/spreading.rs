@@ -65,7 +65,7 @@ pub async fn order(ledgers: &Ledgers, change: NetworkChange) -> Result<(), Order
 }
 
 /// Runs until the node stops.
-pub async fn follow(proposals: Arc<Proposals>) {
+pub async fn run(proposals: Arc<Proposals>) {
     tokio::join!(spread(&proposals), submit(&proposals));
 }
 

@@ -31,7 +31,7 @@ pub struct OutgoingName {
 /// Updates the names after each change of the system ledger.
 ///
 /// It must not start before the node has caught up, or it would mistake a partner's name for an unused prefix.
-pub async fn follow(naming: Naming) {
+pub async fn run(naming: Naming) {
     let mut changes = naming.ledgers.consensus.system_changed();
     let mut told = BTreeSet::new();
     loop {

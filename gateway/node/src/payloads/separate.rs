@@ -54,7 +54,7 @@ impl Payloads for Separate {
         let (queue, waiting) = mpsc::channel(QUEUE_MAX);
         let state = (self.clone(), replica, Arc::new(tokio::sync::Mutex::new(waiting)));
         self.tasks.restarting_job("submitter", state, |(this, replica, waiting)| async move {
-            drive(this, replica, &mut *waiting.lock().await).await
+            run_sends(this, replica, &mut *waiting.lock().await).await
         });
         Box::new(move |send, _| {
             let (executed, outcome) = oneshot::channel();
@@ -109,7 +109,7 @@ impl Waiters {
 
 /// Submits the queued batches until the queue closes. Outcomes that are still pending then come from the connector's
 /// reports alone.
-async fn drive(
+async fn run_sends(
     Separate { connector, tasks }: Separate,
     replica: ReplicaHandle,
     queue: &mut mpsc::Receiver<QueuedSend>,
@@ -133,14 +133,14 @@ async fn drive(
     tokio::select! {
         biased;
         // Poll this first, so that it notes the log's end before anything is submitted.
-        () = follow(&replica, connector.node(), &waiters) => {}
+        () = run_outcomes(&replica, connector.node(), &waiters) => {}
         () = submit => {}
     }
 }
 
 /// Resolves waiters as soon as our own ledger has their batches. Anyone can copy a commitment, so only batches in our
 /// connector's name count.
-async fn follow(replica: &ReplicaHandle, connector: NodeId, waiters: &Waiters) {
+async fn run_outcomes(replica: &ReplicaHandle, connector: NodeId, waiters: &Waiters) {
     let mut progress = replica.progress();
     let mut next = replica.reader.log_end_offset();
     loop {

@@ -49,7 +49,7 @@ fn warn_of_shared_state(node: &Node, changed: &Changed, warned: &mut BTreeSet<(T
 }
 
 /// Submits the current policy to each partition of the organisation's topics, until the node stops.
-pub async fn follow(node: Node) {
+pub async fn run(node: Node) {
     let mut warned = BTreeSet::new();
     let mut changes = node.system_changed();
     let mut behind_since: Option<Instant> = None;

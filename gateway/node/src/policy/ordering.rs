@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const AT_ONCE: usize = 64;
 
 /// Runs until the node stops.
-pub async fn follow(ledgers: Ledgers) {
+pub async fn run(ledgers: Ledgers) {
     let mut changes = ledgers.consensus.system_changed();
     let failures = LogLimiter::default();
     let mut events = ledgers.consensus.topic_events();

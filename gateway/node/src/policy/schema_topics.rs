@@ -34,7 +34,7 @@ enum Step {
 }
 
 /// Runs until the node stops.
-pub async fn follow(ledgers: Ledgers) {
+pub async fn run(ledgers: Ledgers) {
     let mut changes = ledgers.consensus.system_changed();
     let failures = LogLimiter::default();
     let mut events = ledgers.consensus.topic_events();

@@ -46,7 +46,7 @@ struct Absent {
 
 impl Work<'_> {
     /// Copies received batches whenever an attempt is due. Never returns.
-    pub(super) async fn keep_copying(self) {
+    pub(super) async fn run_copies(self) {
         let mut wake = self.partition.wake.subscribe();
         let mut hurry = self.reconciler.hurry.subscribe();
         loop {

@@ -28,7 +28,7 @@ const REST: u32 = 19;
 const ALERT_EVERY: Duration = Duration::from_secs(600);
 
 /// Counts every ledger after a start, and then those that have lost payloads.
-pub(super) async fn follow(reconciler: Arc<Reconciler>) {
+pub(super) async fn run_counts(reconciler: Arc<Reconciler>) {
     let node = &reconciler.node;
     let tally = reconciler.connector.tally();
     let mut due: BTreeSet<_> = node.global().ledgers().into_iter().map(|(ledger, _)| ledger).collect();
@@ -58,7 +58,7 @@ pub(super) async fn follow(reconciler: Arc<Reconciler>) {
 }
 
 /// Raises the alerts, resumes pulling when there is room again, and saves the counts.
-pub(super) async fn watch(reconciler: Arc<Reconciler>) {
+pub(super) async fn run_alerts(reconciler: Arc<Reconciler>) {
     let tally = reconciler.connector.tally();
     let mut stopped = BTreeMap::new();
     let mut unstored = HashMap::<OrgId, u64>::new();

@@ -72,7 +72,7 @@ struct Pace {
 
 impl Work<'_> {
     /// Fills the partition whenever this node follows its ledger. Never returns.
-    pub(super) async fn keep_filling(self) {
+    pub(super) async fn run_fills(self) {
         let mut wake = self.partition.wake.subscribe();
         let mut has_signed_for_stored = false;
         loop {

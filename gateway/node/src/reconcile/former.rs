@@ -17,7 +17,7 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 /// Each question costs about 300 bytes. With more ledgers, they take turns.
 const LEDGERS_PER_ROUND: usize = 8;
 
-pub(super) async fn follow(reconciler: Arc<Reconciler>) {
+pub(super) async fn run(reconciler: Arc<Reconciler>) {
     let node = &reconciler.node;
     let global = reconciler.node.global();
     let mut asked = 0;

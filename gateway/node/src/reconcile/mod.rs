@@ -220,12 +220,12 @@ impl Reconciler {
         let Some(this) = reconciler else { return };
         erasures::answer_siblings(this);
         only_copies::answer_others(this);
-        tasks.restarting(TASK, this.clone(), Self::follow);
-        tasks.restarting("former-ledgers", this.clone(), former::follow);
-        tasks.restarting("scrub", this.clone(), scrub::follow);
-        tasks.restarting("counting", this.clone(), counting::follow);
-        tasks.restarting("room", this.clone(), counting::watch);
-        tasks.restarting("stores", this.clone(), status::watch_stores);
+        tasks.restarting(TASK, this.clone(), Self::run);
+        tasks.restarting("former-ledgers", this.clone(), former::run);
+        tasks.restarting("scrub", this.clone(), scrub::run);
+        tasks.restarting("counting", this.clone(), counting::run_counts);
+        tasks.restarting("room", this.clone(), counting::run_alerts);
+        tasks.restarting("stores", this.clone(), status::run_store_checks);
         tasks.restarting_job("kept-files", this.clone(), drops::learn_of_sinks);
         tasks.restarting_job("copying", this.clone(), status::await_payloads);
     }
@@ -236,7 +236,7 @@ impl Reconciler {
     }
 
     /// Passes on the events that the partitions' tasks do not watch themselves.
-    async fn follow(self: Arc<Self>) {
+    async fn run(self: Arc<Self>) {
         let node = &self.node;
         let mut siblings = node.siblings();
         let mut system = node.system_changed();
@@ -366,9 +366,9 @@ impl PartitionWorker {
         let PartitionWorker { reconciler, partition } = self;
         let work = reconciler.work(&partition);
         tokio::select! {
-            () = work.keep_filling() => {}
-            () = work.keep_copying() => {}
-            () = work.keep_disposing() => {}
+            () = work.run_fills() => {}
+            () = work.run_copies() => {}
+            () = work.run_disposals() => {}
         }
         for origin in [Origin::Sent, Origin::Received] {
             reconciler.note_shortfall(partition.ledger, origin, Shortfall::default());
@@ -399,7 +399,7 @@ struct Steps {
 
 impl<'a> Work<'a> {
     /// Repeats the steps that remove payloads, until the topic is deleted and nothing of the partition is left.
-    async fn keep_disposing(self) {
+    async fn run_disposals(self) {
         let mut wake = self.partition.wake.subscribe();
         let mut hurry = self.reconciler.hurry.subscribe();
         let mut steps = Steps::default();

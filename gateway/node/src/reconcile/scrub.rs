@@ -37,7 +37,7 @@ impl Pace {
     }
 }
 
-pub(super) async fn follow(reconciler: Arc<Reconciler>) {
+pub(super) async fn run(reconciler: Arc<Reconciler>) {
     sleep(FIRST_AFTER).await;
     // The first pass checks only the stores' indexes. They show what a restored backup lacks, long before all payloads
     // could be read.

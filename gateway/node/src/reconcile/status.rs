@@ -317,7 +317,7 @@ async fn await_vote(node: &Node) {
 }
 
 /// Checks the stores periodically, and keeps the list of failing ones current. Never returns.
-pub(super) async fn watch_stores(reconciler: Arc<Reconciler>) {
+pub(super) async fn run_store_checks(reconciler: Arc<Reconciler>) {
     loop {
         let checks = reconciler.connector.stores().map(|(name, store)| async move {
             let checked = timeout(CHECK_TIMEOUT, store.check()).await;

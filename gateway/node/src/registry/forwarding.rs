@@ -3,7 +3,8 @@
 //! They are numbered on the organisation ledger, and go to the system ledger in that order whenever it can be reached.
 //!
 //! ```text
-//! queued: restrictions are in force at our nodes -> on the system ledger: grants are too -> the other writers know: no longer pending
+//! queued: restrictions are in force at our nodes -> on the system ledger: grants are too -> the other writers know: no
+//! longer pending
 //! ```
 //! Other writers serve the batches that they have sent, so a restriction is complete only once they know of it.
 
@@ -70,7 +71,7 @@ fn outcome_of(system: &SystemState, number: u64) -> Option<Outcome> {
 }
 
 /// Forwards the queue, and finds out when the other writers know.
-pub async fn follow(ledgers: Ledgers) {
+pub async fn run(ledgers: Ledgers) {
     let mut changes = ledgers.consensus.system_changed();
     loop {
         changes.borrow_and_update();

@@ -10,7 +10,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Votes to hide members whenever our organisation may vote and has not, until members are hidden.
-pub async fn follow(ledgers: Ledgers) {
+pub async fn run(ledgers: Ledgers) {
     let mut changes = ledgers.consensus.system_changed();
     let is_due = |system: &SystemState| {
         system.rules().can_hide_members()

@@ -82,7 +82,7 @@ pub fn start(naming: Naming, tasks: &Tasks) {
     let raised = Arc::new(Notify::new());
     let wake = raised.clone();
     naming.ledgers.consensus.findings().subscribe(move || wake.notify_one());
-    tasks.restarting("alerts", (naming, raised), |(naming, raised)| order_findings(naming, raised));
+    tasks.restarting("alerts", (naming, raised), |(naming, raised)| run_findings(naming, raised));
 }
 
 /// Raises a finding `count` times, and resolves once that would survive a crash. Use it for something that happens only
@@ -102,7 +102,7 @@ pub fn record(naming: &Naming, mut finding: Finding, count: u64) -> BoxFuture<'_
     })
 }
 
-async fn order_findings(naming: Naming, raised: Arc<Notify>) {
+async fn run_findings(naming: Naming, raised: Arc<Notify>) {
     let ledgers = &naming.ledgers;
     let mut system_changed = ledgers.consensus.system_changed();
     if system_changed.wait_for(|_| ledgers.system().rules().know_alerts()).await.is_err() {

@@ -32,7 +32,7 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(15);
 const DELETED_SETTLE: Duration = Duration::from_secs(60);
 
 /// Collects whenever it is this node's turn. Never returns.
-pub(super) async fn follow(events: &Arc<Events>, mut coordinator_state: watch::Receiver<CoordinatorState>) {
+pub(super) async fn run(events: &Arc<Events>, mut coordinator_state: watch::Receiver<CoordinatorState>) {
     let started_ms = wait_for(&events.naming.ledgers, EventLog::started_ms).await;
     loop {
         wait_for_turn(events, &mut coordinator_state, true).await;

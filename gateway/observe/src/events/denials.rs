@@ -14,7 +14,7 @@ use waybill_node::contracts::denials::{Denial, Denials};
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// Appends this node's denials to the event log as they occur. It never returns.
-pub(super) async fn follow(events: &Events, denials: &Denials) {
+pub(super) async fn run(events: &Events, denials: &Denials) {
     wait_for(&events.naming.ledgers, EventLog::started_ms).await;
     loop {
         let new: Vec<_> = denials.take().await.into_iter().map(|denial| describe(events, denial)).collect();

@@ -71,11 +71,11 @@ pub struct Events {
 }
 
 /// Collects events and calls webhooks, whenever it is this node's turn.
-pub async fn follow(events: Arc<Events>, denials: &Denials, coordinator_state: watch::Receiver<CoordinatorState>) {
+pub async fn run(events: Arc<Events>, denials: &Denials, coordinator_state: watch::Receiver<CoordinatorState>) {
     tokio::select! {
-        () = collector::follow(&events, coordinator_state), if events.settings.enabled => {}
-        () = denials::follow(&events, denials), if events.settings.enabled => {}
-        () = webhooks::follow(&events) => {}
+        () = collector::run(&events, coordinator_state), if events.settings.enabled => {}
+        () = denials::run(&events, denials), if events.settings.enabled => {}
+        () = webhooks::run(&events) => {}
     }
 }
 

@@ -17,7 +17,7 @@ const PAUSE_FIRST: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Registers this node's webhooks and delivers events to them. It never returns.
-pub(super) async fn follow(events: &Events) {
+pub(super) async fn run(events: &Events) {
     let ledgers = &events.naming.ledgers;
     let webhooks = &events.settings.webhooks;
     let mut system = ledgers.consensus.system_changed();

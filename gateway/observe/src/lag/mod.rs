@@ -2,7 +2,8 @@
 //! has a size in records, an age and a trend.
 //!
 //! ```text
-//! partitions that made progress, groups that committed -> tracker -> position of each reader -> Snapshot -> metrics, web page
+//! partitions that made progress, groups that committed -> tracker -> position of each reader -> Snapshot -> metrics,
+//! web page
 //! ```
 //!
 //! A partner's position is just after the highest offset that it has signed for, and a group's position is its
@@ -157,7 +158,7 @@ impl Lag {
     }
 
     /// Keeps the snapshot current until the node stops.
-    pub async fn follow(self, naming: Naming) {
+    pub async fn run(self, naming: Naming) {
         let mut tracker = Tracker::new(naming);
         let mut pause = INTERVAL;
         loop {

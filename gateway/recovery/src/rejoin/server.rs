@@ -62,7 +62,7 @@ pub async fn serve_successors(broker: &Broker, identity: Arc<Identity>, removal:
     });
     protocol::serve(server.clone(), port, tasks);
     let _ = tokio::time::timeout(FIRST_ANSWERS_WITHIN, server.ask_whether_replaced(port)).await;
-    tasks.restarting("successors", (server.clone(), port.clone()), |(server, port)| server.seek(port));
+    tasks.restarting("successors", (server.clone(), port.clone()), |(server, port)| server.run(port));
     tasks.restarting("dismissal", (server, port.clone()), |(server, port)| async move {
         loop {
             waybill_tasks::tick(ASK_EVERY).await;
@@ -72,7 +72,7 @@ pub async fn serve_successors(broker: &Broker, identity: Arc<Identity>, removal:
 }
 
 impl RejoinServer {
-    async fn seek(self: Arc<Self>, port: Port) {
+    async fn run(self: Arc<Self>, port: Port) {
         let node = &self.ledgers.consensus;
         loop {
             waybill_tasks::tick(SEEK_EVERY).await;

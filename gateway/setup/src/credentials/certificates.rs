@@ -100,7 +100,7 @@ impl Certificates {
     }
 
     /// Periodically renews certificates that are due, and warns of those that will soon expire, until the node stops.
-    pub async fn watch(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>) {
         self.measure();
         let time = self.consensus.time();
         time.first_look().await;

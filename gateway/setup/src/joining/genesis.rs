@@ -66,7 +66,7 @@ impl Current {
     }
 
     /// Adds each change to a genesis file, until the node stops.
-    pub async fn follow(self: Arc<Self>, file: PathBuf) {
+    pub async fn run(self: Arc<Self>, file: PathBuf) {
         let mut changes = self.node.system_changed();
         let mut written = None::<Written>;
         loop {

@@ -34,7 +34,7 @@ pub fn start(
     let current = Arc::new(Current::new(agreement, broker.ledgers.consensus.clone()));
     if config.follows_genesis {
         let file = config.genesis.clone();
-        tasks.restarting("genesis", current.clone(), move |current| current.follow(file.clone()));
+        tasks.restarting("genesis", current.clone(), move |current| current.run(file.clone()));
     }
     let config_file = (!broker.settings.listeners.is_empty()).then(|| config.file.clone());
     host::Host { broker, identity, current, root: config.root.clone(), config_file }.serve(tasks);

@@ -75,7 +75,7 @@ impl Coroutine {
     }
 
     /// Resumes it whenever it is woken, until it ends.
-    pub async fn drive(self) {
+    pub async fn run(self) {
         std::future::poll_fn(|context| {
             if let Some(state) = self.state() {
                 state.waker.borrow_mut().clone_from(context.waker());

@@ -27,7 +27,7 @@ impl waybill_tasks::simulation::Scheduler for System {
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            job.drive().await;
+            job.run().await;
         });
     }
 
@@ -56,7 +56,7 @@ impl waybill_storage::simulation::Scheduler for System {
     fn spawn(&self, work: Box<dyn FnOnce() + Send>) -> u64 {
         let thread = Coroutine::new(Kind::Thread, work);
         this_machine().with_process(|process| process.threads.all.push(thread));
-        tokio::spawn(thread.drive());
+        tokio::spawn(thread.run());
         thread.0
     }
 

@@ -244,7 +244,7 @@ impl Journal {
         let driven = Arc::clone(&writer);
         let waiting = Arc::clone(&queue);
         let spawned = Thread::spawn(name, move || {
-            Writer::drive(&driven, &waiting);
+            Writer::run(&driven, &waiting);
             drop(held);
         });
         let thread = spawned.map_err(OpenError::io("start the writer thread of", dir))?;

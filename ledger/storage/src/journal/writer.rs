@@ -121,7 +121,7 @@ impl Writer {
 
     /// Runs until the queue is closed and empty. Entries are only taken from the queue while holding the writer's lock,
     /// which preserves their order.
-    pub fn drive(writer: &Mutex<Self>, queue: &Queue) {
+    pub fn run(writer: &Mutex<Self>, queue: &Queue) {
         let mut taken = VecDeque::new();
         let mut group = Completions::default();
         while queue.wait() {

@@ -73,7 +73,7 @@ impl Announcer {
         let _ = timeout(limit, answers.take(TOLD_PER_ROUND.min(awaited.len() / 2 + 1)).count()).await;
     }
 
-    pub async fn drive(self: Arc<Self>, peers: Peers) {
+    pub async fn run(self: Arc<Self>, peers: Peers) {
         let asking = async {
             loop {
                 let mut unasked = peers.connected();

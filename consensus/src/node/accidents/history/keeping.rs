@@ -58,7 +58,7 @@ impl PeerStatements {
         statements.get(&peer).cloned()
     }
 
-    pub async fn drive(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>) {
         loop {
             waybill_tasks::tick(STORE_EVERY).await;
             self.store().await;

@@ -117,7 +117,7 @@ impl Time {
 }
 
 impl Watch {
-    pub async fn drive(self) {
+    pub async fn run(self) {
         let time = &self.time;
         let started = Instant::now();
         let mut stored: Option<(Instant, Option<Doubt>)> = None;

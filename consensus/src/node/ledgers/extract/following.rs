@@ -59,11 +59,11 @@ enum Failure {
 }
 
 impl Follower {
-    pub async fn drive(self) {
+    pub async fn run(self) {
         let mut changes = self.network.changes();
         loop {
             let sources = self.sources();
-            let following = join_all(sources.iter().map(|org| self.follow(org)));
+            let following = join_all(sources.iter().map(|org| self.run_listing(org)));
             tokio::select! {
                 _ = changes.wait_for(|_| self.sources() != sources) => {}
                 _ = async { tokio::join!(following, self.renew_on_request(&sources)) } => {}
@@ -83,7 +83,7 @@ impl Follower {
     }
 
     /// Keeps a `Listing` call open at one of an organisation's nodes.
-    async fn follow(&self, org: &OrgId) {
+    async fn run_listing(&self, org: &OrgId) {
         let mut connected = self.connected.clone();
         let mut pause = PAUSES.0;
         let mut turn = self.network.me().0 as usize;

@@ -45,7 +45,7 @@ impl Submitter {
         Ok(executed)
     }
 
-    pub async fn drive(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>) {
         let mut queue = self.queue.lock().await;
         let mut incarnation = 0;
         while let Some(Submission { entry, outcome, .. }) = queue.recv().await {

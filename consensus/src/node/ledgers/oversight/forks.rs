@@ -97,7 +97,7 @@ impl Forks {
         is_taken
     }
 
-    pub async fn drive(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>) {
         loop {
             self.stop_replicas();
             for suspect in self.context.network.global().scrutiny().take_suspects() {

@@ -79,12 +79,12 @@ impl Oversight {
         let witness = Witness::open(context.clone(), identity, forks.clone(), dir.join("countersigned"));
         forks.register(services);
         witness.register(services);
-        tasks.restarting("forks", forks.clone(), Forks::drive);
+        tasks.restarting("forks", forks.clone(), Forks::run);
         let hurried = Arc::new(Notify::new());
-        tasks.restarting("countersigning", (context.clone(), hurried.clone()), offering::drive);
+        tasks.restarting("countersigning", (context.clone(), hurried.clone()), offering::run);
         quorumless::register(&context, services);
-        tasks.restarting("orphans", context.clone(), quorumless::drive);
-        tasks.restarting("unordered", context.clone(), unordered::drive);
+        tasks.restarting("orphans", context.clone(), quorumless::run);
+        tasks.restarting("unordered", context.clone(), unordered::run);
         Oversight { context, witness, forks, hurried }
     }
 

@@ -1,7 +1,8 @@
 //! Gets witnesses to countersign the checkpoints of ledgers that our organisation sequences alone.
 //!
 //! ```text
-//! each round, at the ledger's primary:  the newest certificate -> up to three witnesses -> the nodes of the topic's parties
+//! each round, at the ledger's primary:  the newest certificate -> up to three witnesses -> the nodes of the topic's
+//! parties
 //! ```
 //! A round makes one call to each node, which covers all ledgers. A ledger costs nothing once every responding node has
 //! its newest checkpoint.
@@ -62,7 +63,7 @@ struct Offering {
     responding: BTreeSet<NodeId>,
 }
 
-pub(super) async fn drive((context, hurried): (Context, Arc<Notify>)) {
+pub(super) async fn run((context, hurried): (Context, Arc<Notify>)) {
     let movements = Movements::of(&context.replicas).of_upkeep();
     let (ledgers, unsettled, responding) = Default::default();
     let mut offering = Offering { context, ledgers, movements, unsettled, responding };

@@ -64,7 +64,7 @@ pub(super) fn register(context: &Context, services: &Services) {
     });
 }
 
-pub(super) async fn drive(context: Context) {
+pub(super) async fn run(context: Context) {
     let mut movements = Movements::of(&context.replicas).of_upkeep();
     let mut quorumless = Vec::new();
     loop {

@@ -15,7 +15,7 @@ const ROUNDS_MAX: u32 = 20;
 /// Our oldest pending envelope on a ledger, and for how many rounds it has been the oldest.
 type UnsequencedEnvelope = ((u64, u64), u32);
 
-pub(super) async fn drive(context: Context) {
+pub(super) async fn run(context: Context) {
     // A ledger's value is `None` while the organisation that sequences it is away.
     let mut waiting: BTreeMap<LedgerId, Option<UnsequencedEnvelope>> = BTreeMap::new();
     let mut movements = Movements::of(&context.replicas);

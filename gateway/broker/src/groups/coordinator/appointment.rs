@@ -24,7 +24,7 @@ use waybill_types::{Codec, NodeId};
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Tracks the coordinator until the node stops. `reached` says whether clients can reach this node.
-pub(super) async fn follow(
+pub(super) async fn run(
     node: Node,
     (me, reached): (NodeId, bool),
     state: watch::Sender<CoordinatorState>,

@@ -52,7 +52,7 @@ fn decide(saved: Option<&GroupMetadata>, last_commit_ms: u64, now_ms: u64, reten
 
 impl Coordinator {
     /// Expires groups while this node is the coordinator, until it stops.
-    pub async fn expire(self: Arc<Self>) {
+    pub async fn run_expiry(self: Arc<Self>) {
         let retention = Duration::from_millis(self.limits.offsets_retention_ms);
         let mut look = tokio::time::interval(LOOK_EVERY.min(retention / 2).max(Duration::from_millis(100)));
         loop {

@@ -153,7 +153,7 @@ impl GroupTask {
         }
     }
 
-    pub(super) async fn drive(mut self, mut requests: mpsc::Receiver<Request>) {
+    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         let mut coordinator_state = self.coordinator_state.clone();
         let held = CoordinatorState::Active(self.epoch);
         loop {

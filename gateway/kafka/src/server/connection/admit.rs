@@ -27,7 +27,7 @@ use waybill_transport::TcpStream;
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves one client until either side closes. Unless the client closed normally, one log line says why.
-pub(crate) async fn drive(
+pub(crate) async fn run(
     broker: Arc<Broker>,
     acceptor: Acceptor,
     stream: TcpStream,

@@ -88,7 +88,7 @@ impl Outdated {
 }
 
 /// Cleans the partitions of this node until it stops. `backoff` is `log.cleaner.backoff.ms`.
-pub async fn follow(node: Node, connector: Arc<Connector>, backoff: Duration, outdated: Outdated) {
+pub async fn run(node: Node, connector: Arc<Connector>, backoff: Duration, outdated: Outdated) {
     let mut states: HashMap<LedgerId, State> = HashMap::new();
     let mut cleanable = Selection::new(&node, {
         let connector = connector.clone();

@@ -56,7 +56,7 @@ struct Watch {
 }
 
 /// Watches the deliveries on one partition until its replica stops or halts.
-pub(crate) async fn watch(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
+pub(crate) async fn run(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
     let watch = Watch { node, connector, replica, settled: asked::Settled::default() };
     tokio::join!(watch.repeat(|| watch.check_receipts()), watch.repeat(|| watch.await_batches()));
 }

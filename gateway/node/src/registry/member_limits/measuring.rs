@@ -23,7 +23,7 @@ const STEPS: u64 = 16;
 /// The pause after measuring, as a multiple of how long that took.
 const REST: u32 = 100;
 
-pub(super) async fn follow(ledgers: &Ledgers, dir: &Path) {
+pub(super) async fn run(ledgers: &Ledgers, dir: &Path) {
     let node = &ledgers.consensus;
     let mut changes = node.system_changed();
     let failures = LogLimiter::default();

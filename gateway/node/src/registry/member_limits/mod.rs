@@ -60,8 +60,8 @@ pub fn concerning(system: &SystemState, org: &OrgId) -> Vec<Usage> {
 }
 
 /// Measures and raises alerts, until the node stops. `dir` is on the disk of its ledgers.
-pub async fn follow(ledgers: Ledgers, dir: PathBuf) {
-    tokio::join!(measuring::follow(&ledgers, &dir), raise_alerts(&ledgers));
+pub async fn run(ledgers: Ledgers, dir: PathBuf) {
+    tokio::join!(measuring::run(&ledgers, &dir), raise_alerts(&ledgers));
 }
 
 async fn raise_alerts(ledgers: &Ledgers) {
