@@ -20,7 +20,7 @@ use crate::traffic::{Connections, Links};
 /// The size with which larger networks are compared.
 pub const FEW: usize = 10;
 const CORE: [&str; 4] = ["hub", "core-2", "core-3", "core-4"];
-/// Long enough for evidence to be ordered, and for connectors to close the connections that they no longer need.
+/// Long enough for evidence to be sequenced, and for connectors to close the connections that they no longer need.
 const SETTLE: Duration = Duration::from_secs(10);
 /// A node's archive gathers blocks for 30 s before it writes them.
 pub const ARCHIVED: Duration = Duration::from_secs(35);

@@ -1,6 +1,6 @@
 //! Runs consensus: the shell around the PBFT core, the links between nodes, Raft groups, and the anchor.
 //!
-//! The protocol itself is in `waybill-pbft`, and `waybill-ledger` executes what it orders. This crate has the tasks,
+//! The protocol itself is in `waybill-pbft`, and `waybill-ledger` executes what it sequences. This crate has the tasks,
 //! sockets and journal access that connect the two.
 //!
 //! # Terms

@@ -1,5 +1,5 @@
-//! Waybill's ledgers. They execute what PBFT has ordered, and turn it into offsets, permissions, evidence and receipts
-//! that verify offline.
+//! Waybill's ledgers. They execute what PBFT has sequenced, and turn it into offsets, permissions, evidence and
+//! receipts that verify offline.
 //!
 //! Ledgers are passive: callers apply blocks and commands to them, and they never contact other nodes. Nothing here is
 //! async, or starts a thread.
@@ -7,7 +7,7 @@
 //! # Terms
 //! | term | meaning |
 //! |---|---|
-//! | local ledger | the chain of one partition, or the system ledger; each is ordered by its own PBFT cluster |
+//! | local ledger | the chain of one partition, or the system ledger; each is sequenced by its own PBFT cluster |
 //! | system ledger | the local ledger that defines organisations, nodes, topics and grants |
 //! | global ledger | every node's copy of the certified blocks of all local ledgers, replicated with Raft |
 //! | organisation ledger | one organisation's private state, replicated with Raft among its own nodes |
@@ -20,10 +20,10 @@
 //! - **The journal is written first.** Data covered by a stable checkpoint moves to the archive, and can then be
 //!   dropped from the journal. A missing or damaged archive is rebuilt from what is left in the journal and from other
 //!   nodes.
-//! - **Execution is deterministic.** [`partition`] and [`state_machine`] depend only on the ordered body and the chain,
-//!   so every replica gets the same block, outcomes and state root. They use the block's time, never the machine's
-//!   clock.
-//! - **A state machine reads only its own chain.** Configuration reaches it as an ordered entry.
+//! - **Execution is deterministic.** [`partition`] and [`state_machine`] depend only on the sequenced body and the
+//!   chain, so every replica gets the same block, outcomes and state root. They use the block's time, never the
+//!   machine's clock.
+//! - **A state machine reads only its own chain.** Configuration reaches it as a sequenced entry.
 //! - **Payloads need a [`ReadPermit`](state_machine::ReadPermit).** None is handed out without one, and only the
 //!   permission checks, such as [`authorise`](state_machine::authorise), can create one.
 //!
@@ -34,21 +34,21 @@
 //! | [`roster`] | the network's current members, and who must sign a change |
 //! | [`keyring`] | every key that an organisation's root has certified |
 //! | [`signatures`] | signing, and the signatures that this process knows to be valid |
-//! | [`placement`] | which nodes order a ledger |
+//! | [`placement`] | which nodes sequence a ledger |
 //! | [`keys`] | every key in the archive |
 //! | [`batch_entry`] | one batch or marker on a ledger |
 //! | [`manifest`] | the record that commits a file |
 //! | [`evidence`] | what a leaf says about a batch, and its proof |
 //! | [`partition`] | applies one ledger's bodies in order; reads its entries, leaves and blocks |
 //! | [`state_machine`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
-//! | [`epochs`] | which replicas order a ledger, from which height |
+//! | [`epochs`] | which replicas sequence a ledger, from which height |
 //! | [`pages`] | the one way to walk a partition's batches |
 //! | [`tiles`] | the Merkle tree of a ledger, stored in tiles, and inclusion proofs from it |
 //! | [`versions`] | the payloads of a batch that its sender has rewritten |
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
 //! | [`organisation`] | one organisation's private state: groups, offsets, producer ids, users |
 //! | [`findings`] | failed checks and unusual behaviour, on their way to becoming alerts |
-//! | [`scrutiny`] | what a node checks in certified blocks, so as not to trust their orderer |
+//! | [`scrutiny`] | what a node checks in certified blocks, so as not to trust their sequencer |
 //! | [`witness`] | countersignatures, and a witness's memory of them |
 //! | [`fork`] | proof that two histories were signed |
 //! | [`rebuild`] | saves what a damaged archive still has, and takes a ledger back to an earlier block |

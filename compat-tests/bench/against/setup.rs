@@ -5,7 +5,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use waybill_compat_tests::network::ORGANISATIONS;
 
-/// Who orders the topics. Acme sends, and globex is its partner.
+/// Who sequences the topics. Acme sends, and globex is its partner.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Setup {
     /// Acme's one node.
@@ -50,7 +50,7 @@ impl Setup {
         }
     }
 
-    /// How many nodes order a partition.
+    /// How many nodes sequence a partition.
     pub fn replicas(self) -> usize {
         match self {
             Setup::OneNode => 1,

@@ -17,7 +17,7 @@ use crate::load::{Target, Times, latency, one_by_one, produce_bulk, read_for};
 use crate::scenarios::Production;
 use crate::timing::Timing;
 
-/// Who orders the topics.
+/// Who sequences the topics.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Ordering {
     Owner,
@@ -100,7 +100,7 @@ impl<'a> Waybill<'a> {
     /// A new topic that globex sees, and of which each partition has acknowledged an empty record.
     fn topic_with<'t>(&'t self, topic: &'t str, partitions: i32, settings: &[(&str, &str)]) -> Target<'t> {
         let ordered = [settings, &[("waybill.ordering", self.ordering.name())]].concat();
-        // Releases up to 0.2 do not know the setting. There an owner orders what is assigned to its node alone.
+        // Releases up to 0.2 do not know the setting. There an owner sequences what is assigned to its node alone.
         let created = create_topic(&self.acme, topic, partitions, &ordered).or_else(|_| match self.ordering {
             Ordering::Network => create_topic(&self.acme, topic, partitions, settings),
             Ordering::Owner => {

@@ -96,7 +96,7 @@ impl Topic {
     }
 }
 
-/// The topics of a round. None is ordered by its owner yet.
+/// The topics of a round. None is sequenced by its owner yet.
 pub fn all(seed: u64, random: &mut Random) -> Vec<Topic> {
     let sealing = ["key-on-receipt", "key-on-pull"][seed as usize % 2];
     let mut topics = vec![

@@ -233,7 +233,7 @@ impl<'round> Cluster<'round> {
         self.wait_until_ready();
     }
 
-    /// The successor of a site's only node continues the partitions that this one has ordered.
+    /// The successor of a site's only node continues the partitions that this one has sequenced.
     pub fn take_over(&self, site: usize) {
         let root = format!("{}/root", self.plan.sites[site].name);
         let node = self.organisations.http(self.nodes[site][0]);

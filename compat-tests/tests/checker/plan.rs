@@ -78,7 +78,7 @@ impl Fault {
     }
 }
 
-/// Which topics their owners order.
+/// Which topics their owners sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Orderings {
     /// None, as release 0.2 requires.
@@ -159,7 +159,7 @@ impl Plan {
                 faults.push((random.millis(1_500, 3_500), Fault::Snapshot { site, slot: random.below(nodes.len()) }));
             }
         }
-        // Rounds that the network orders must also run on release 0.2, which has no members and no backup commands.
+        // Rounds that the network sequences must also run on release 0.2, which has no members and no backup commands.
         let may_use_newest_rules = orderings != Orderings::Network;
         let has_member = may_use_newest_rules && seed % 3 == 1;
         let uses_backup_commands = may_use_newest_rules && !seed.is_multiple_of(3);

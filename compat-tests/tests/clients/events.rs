@@ -77,7 +77,7 @@ fn organisations_see_only_what_concerns_them(network: &Network) {
     access("acme", "decline notary lab-* --reason no");
     let asked = json!({ "topic": "lab-*", "organisation": "globex", "operation": "write", "purpose": "research" });
     assert_eq!(first(network.http("acme"), "lab-1", "access_asked"), asked);
-    // It has ordered every block so far, and is told of none but its own request.
+    // It has sequenced every block so far, and is told of none but its own request.
     assert_eq!(witness.expect("access_asked")["data"]["purpose"], "curiosity");
     assert_eq!(witness.expect("access_declined")["data"]["topic"], "acme.lab-*");
 

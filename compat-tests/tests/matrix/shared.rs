@@ -19,9 +19,9 @@ use super::{security, tools};
 /// How a network is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setup {
-    /// By `waybill dev`: four organisations that order every topic together.
+    /// By `waybill dev`: four organisations that sequence every topic together.
     Dev,
-    /// By `waybill init` and `join`, as users do: acme orders its own topics, and globex is a member without an
+    /// By `waybill init` and `join`, as users do: acme sequences its own topics, and globex is a member without an
     /// address.
     Joined,
 }

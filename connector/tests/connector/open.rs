@@ -29,7 +29,7 @@ async fn open() -> (Site, Site, Awaited) {
     (sender, reader, awaited)
 }
 
-/// A batch of one record that only the sender's ledger has so far, ordered so long from now.
+/// A batch of one record that only the sender's ledger has so far, sequenced so long from now.
 async fn order(sender: &Site, offset: Offset, batch: &[u8], after: Duration) -> Arc<BatchEntry> {
     let stored = sender.connector.keep(vec![batch.to_vec().into()], PLAIN).await.unwrap();
     let time_ms = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + after).as_millis() as u64;

@@ -123,7 +123,8 @@ async fn whatever_breaks_on_the_way_nothing_is_ordered_twice() {
     }
     let ordered = ours.view.ordered();
     assert!(unknown > 0, "no answer was lost");
-    // The outcome of batches whose response was lost is unknown, and some were ordered. The rest appear once, in order.
+    // The outcome of batches whose response was lost is unknown, and some were sequenced. The rest appear once, in
+    // order.
     let mut rest = sent.iter();
     assert!(ordered.iter().all(|send| rest.any(|sent| sent == send)), "{ordered:?}");
     assert!(ordered.len() >= sent.len() - unknown);

@@ -89,7 +89,7 @@ async fn what_is_for_the_parties_of_a_topic_stays_among_their_nodes() {
     };
     send(sender, 0).await;
     everybody_is_level().await;
-    // Who orders the topic is for everybody to know.
+    // Who sequences the topic is for everybody to know.
     world.hand_over(&[1, 2, 3, 5]).await;
     let members = || outsider.global().membership_of(ORDERS).filter(|members| members.epoch == 2);
     assert_eq!(eventually("the next epoch", members).await, sender.replica(ORDERS).unwrap().membership());

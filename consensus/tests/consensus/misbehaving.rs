@@ -141,7 +141,7 @@ impl World {
             executed.push(node.replica(LEDGER).unwrap().submit(LedgerEntry::Send(send)).unwrap());
         }
         for executed in executed {
-            // Not by everybody: the topic is the first one's. But it was ordered and executed.
+            // Not by everybody: the topic is the first one's. But it was sequenced and executed.
             let outcome = in_time("an outcome", executed).await.unwrap().outcome;
             assert!(matches!(outcome, Outcome::Appended { .. } | Outcome::Rejected(_)), "{outcome:?}");
         }

@@ -10,8 +10,8 @@ use waybill_ledger::genesis::Genesis;
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::{NodeId, OrgId, PublicKey, Rules};
 
-/// A genesis of organisations with these names, in ascending order, whose nodes are numbered from 1 and all order the
-/// system ledger; and the nodes' keys.
+/// A genesis of organisations with these names, in ascending order, whose nodes are numbered from 1 and all sequence
+/// the system ledger; and the nodes' keys.
 pub fn organisations(names: &[&str]) -> (Genesis, Vec<Arc<Identity>>) {
     let mut organisations = Vec::new();
     let mut nodes = Vec::new();

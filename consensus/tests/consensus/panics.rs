@@ -43,7 +43,7 @@ async fn a_replica_that_panics_halts_and_the_other_ledgers_go_on() {
     assert!(halt.evidence.contains(&("reason".into(), "its task has panicked".into())), "{halt:?}");
     assert_eq!(orders.reader.high_watermark(), 1, "what it had can still be read");
 
-    // The system ledger orders another topic, whose replica starts on the same node and takes a batch.
+    // The system ledger sequences another topic, whose replica starts on the same node and takes a batch.
     let other = LedgerId::new(TopicId([6; 16]), 0);
     let create = CreateTopic {
         name: "invoices".into(),

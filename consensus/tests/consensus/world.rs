@@ -32,7 +32,7 @@ pub struct World {
 }
 
 impl World {
-    /// The first so many nodes order the system ledger.
+    /// The first so many nodes sequence the system ledger.
     pub async fn start(names: &[&str], system_replicas: usize) -> Self {
         Self::start_with(names, system_replicas, METADATA_LOG_BYTES, None).await
     }

@@ -73,7 +73,7 @@ impl Cluster {
         &self.nodes[0].2
     }
 
-    /// Orders one block of so many batches.
+    /// Sequences one block of so many batches.
     pub fn order(&mut self, batches: usize) {
         let send = SendEntry {
             connector: NodeId(0),

@@ -54,7 +54,7 @@ fn commitment() -> Path {
     Box::new(move || _ = black_box(Commitment::new(&batch.chunks(), &Salt([1; 32]))))
 }
 
-/// Four replicas order and execute a block.
+/// Four replicas sequence and execute a block.
 fn block() -> Path {
     let mut cluster = Cluster::new();
     Box::new(move || cluster.order(BATCHES))

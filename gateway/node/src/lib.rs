@@ -1,7 +1,7 @@
 //! What a node does without a Kafka client. Nothing here knows of requests or sessions.
 //!
 //! # Terms
-//! - An entry is *ordered* when its ledger's replicas have agreed on its position, and *executed* when a replica has
+//! - An entry is *sequenced* when its ledger's replicas have agreed on its position, and *executed* when a replica has
 //!   applied it.
 //! - A *payload* is the bytes of a record batch. The ledger holds only a salted hash of them, the *commitment*.
 //! - A *partner* is any other organisation of the network. A *witness* keeps ledgers but no payloads.

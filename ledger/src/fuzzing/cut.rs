@@ -27,7 +27,8 @@ static STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
     (system, orders)
 });
 
-/// A story with the same log start, ordered by its owner: the global ledger accepts a `Skip` only for such a partition.
+/// A story with the same log start, sequenced by its owner: the global ledger accepts a `Skip` only for such a
+/// partition.
 static OWNERS_STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
     let (system, mut orders) = ordered_by_acme(&Genesis { rules: Rules::THIRD, ..four() });
     for (second, entry) in (1..).zip([send(1, LOG_START as u32), send(1, 5), advance(LOG_START)]) {

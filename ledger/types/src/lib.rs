@@ -41,7 +41,7 @@
 //! | [`receive`] | what a receiver signs for |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
 //! | [`envelope`] | signed groups of entries, and their execution order |
-//! | [`block`], `header` | ordered bodies, derived headers, outcomes, Merkle leaves |
+//! | [`block`], `header` | sequenced bodies, derived headers, outcomes, Merkle leaves |
 //! | [`vote`] | what a replica signs when it votes; proof that it signed conflicting votes |
 //! | [`merkle`] | the RFC 6962 tree arithmetic: frontier, inclusion proofs |
 //! | [`checkpoint`] | signed notes over tree heads; certificates signed by a quorum |

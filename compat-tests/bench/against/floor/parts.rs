@@ -1,4 +1,4 @@
-//! What it takes to keep and order batches. Other nodes are threads, which end when their links close.
+//! What it takes to keep and sequence batches. Other nodes are threads, which end when their links close.
 
 use std::fs::File;
 use std::hint::black_box;
@@ -133,7 +133,7 @@ impl Copier {
     }
 }
 
-/// One replica of all partitions. Blocks that are ordered together share their messages and their sync.
+/// One replica of all partitions. Blocks that are sequenced together share their messages and their sync.
 pub struct Replica {
     /// To all others. A backup's first goes to the primary.
     links: Vec<Link>,
@@ -163,7 +163,7 @@ impl Replica {
         Ok(replicas.remove(0))
     }
 
-    /// Orders blocks, of which some get a checkpoint.
+    /// Sequences blocks, of which some get a checkpoint.
     pub fn lead(&mut self, blocks: usize, checkpoints: usize) -> io::Result<()> {
         let votes = self.signed_votes(blocks);
         self.sign(blocks + votes);

@@ -55,7 +55,7 @@ struct Topic {
 /// The offset and the file's length after each batch, and before the first.
 type Ends = (Mutex<Vec<(i64, u64)>>, Condvar);
 
-/// A request with one batch, and the response that it gets once that is ordered.
+/// A request with one batch, and the response that it gets once that is sequenced.
 struct Produced {
     partition: i32,
     batch: Bytes,
@@ -234,7 +234,7 @@ fn keep_all(
     }
 }
 
-/// Orders one block for each partition that has batches, and answers.
+/// Sequences one block for each partition that has batches, and answers.
 fn order_all(stored: &mpsc::Receiver<Vec<Produced>>, mut primary: Replica, ends: &Ends) -> Result<()> {
     let mut checkpoints_due = HashMap::new();
     let mut end = (0, 0);

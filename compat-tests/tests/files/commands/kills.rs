@@ -29,7 +29,7 @@ fn transfers_go_on_where_they_stopped() {
     let stalled_send = |seed: u8| {
         user.write("big", content(SIZE, seed));
         let sending = valve.stall(MIDDLE, || user.start("send drop big --wait"));
-        // The chunks that the node has taken are ordered before a later file.
+        // The chunks that the node has taken are sequenced before a later file.
         direct.run("send drop - --name later", &[seed]).expect_success("a later file");
         sending
     };

@@ -33,7 +33,7 @@ struct Story<'o> {
 }
 
 impl<'o> Story<'o> {
-    /// Acme orders its topics alone, so it goes on while partners are away.
+    /// Acme sequences its topics alone, so it goes on while partners are away.
     fn new(organisations: &'o Organisations) -> Self {
         organisations.configure("acme", "default.ordering = 'owner'\nsuper.users = 'User:ANONYMOUS'");
         Story { organisations, nodes: Vec::new() }

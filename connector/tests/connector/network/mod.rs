@@ -166,7 +166,7 @@ pub struct View {
     readers: RwLock<BTreeSet<OrgId>>,
     /// Each question this node was asked, and what may happen then.
     asked: Mutex<Asked>,
-    /// What gateways had ordered.
+    /// What gateways had sequenced.
     ordered: Mutex<Vec<SendEntry>>,
     log_start: AtomicI64,
     /// Its receivers are the open pulls that wait.
@@ -226,7 +226,7 @@ impl View {
         self.asked.lock().at.insert(number, Box::new(action));
     }
 
-    /// What gateways had ordered, in its order.
+    /// What gateways had sequenced, in its order.
     pub fn ordered(&self) -> Vec<SendEntry> {
         self.ordered.lock().clone()
     }

@@ -5,7 +5,7 @@
 //! entry, and the answer says whether the entry is recorded.
 //!
 //! ```text
-//! former reader -> a replica                  the replica orders the envelope, and answers once it is certified
+//! former reader -> a replica                  the replica sequences the envelope, and answers once it is certified
 //! former reader -> the core -> a replica      between two members, which have no link after a revocation
 //! ```
 

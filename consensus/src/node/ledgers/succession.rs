@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! the owner wants other nodes; or an organisation has joined, changed or left; or all know newer [rules](super::rules)
-//!     -> the nodes that are to order the ledger learn it -> a quorum of them has it
+//!     -> the nodes that are to sequence the ledger learn it -> a quorum of them has it
 //!     -> each replica votes for them on the ledger itself -> a quorum's votes end the epoch
 //! ```
 //! A ledger therefore never moves to nodes that are down, and keeps running while the new nodes copy it. From rules 0.3

@@ -2,7 +2,8 @@
 //! topic's [schema topic](waybill_node::policy::schema_topics), and each reader's gateway finds them there.
 //!
 //! ```text
-//! Produce -> ids in the batch -> all shared? -- no --> the registry -> references, then the schema, ordered -> the batch goes on
+//! Produce -> ids in the batch -> all shared? -- no --> the registry -> references, then the schema, sequenced -> the
+//! batch goes on
 //! ```
 //!
 //! # Invariants

@@ -30,7 +30,7 @@ impl Sim {
         self.run(async move { client.create_topic(topic).await }).expect("a new topic");
     }
 
-    /// Creates a topic, with the machines that order each partition.
+    /// Creates a topic, with the machines that sequence each partition.
     pub fn create_on(
         &mut self,
         owner: &str,
@@ -119,7 +119,7 @@ impl Sim {
         Some((partition.leader_id.0, replicas, in_sync))
     }
 
-    /// Waits until a topic's first partition is ordered by the nodes on exactly these machines.
+    /// Waits until a topic's first partition is sequenced by the nodes on exactly these machines.
     #[track_caller]
     pub fn is_ordered_by(&mut self, name: &str, topic: &str, machines: &[&str]) {
         let mut wanted: Vec<_> = machines.iter().map(|machine| self.number(machine)).collect();

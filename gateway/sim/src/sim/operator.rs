@@ -43,7 +43,7 @@ impl Sim {
         self.wait_for_system_replicas(organisations[0], replicas);
     }
 
-    /// Waits until a node says that this many nodes order the system ledger.
+    /// Waits until a node says that this many nodes sequence the system ledger.
     #[track_caller]
     pub fn wait_for_system_replicas(&mut self, name: &str, count: usize) {
         self.eventually(&format!("the system ledger's replicas number {count}"), |sim| {

@@ -47,7 +47,7 @@ fn the_first_batch_leaves_no_copy(sim: &mut Sim, settings: &[(&str, &str)]) {
     sim.reads("acme-3", "prices", "1:tea=2");
 }
 
-/// acme-2 orders the topic. Returns after the scrubs that follow a start: the next one is a day later.
+/// acme-2 sequences the topic. Returns after the scrubs that follow a start: the next one is a day later.
 fn three_nodes_with_topic(sim: &mut Sim, topic: &str, settings: &[(&str, &str)]) {
     sim.configure("*", "log.cleaner.backoff.ms", "200");
     sim.configure("*", "log.retention.check.interval.ms", "200");

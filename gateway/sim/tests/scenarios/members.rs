@@ -168,7 +168,7 @@ fn the_system_ledger_and_auto_topics_follow_the_core_to_seven_and_back_to_four()
         sim.send("acme", "orders", "c=3");
         sim.reads("globex", "orders", "0:a=1 1:b=2 2:c=3");
         delivery(sim, "globex", "--offset 2", "globex");
-        // Raft has a majority too, or the notary would not hear of what acme orders alone.
+        // Raft has a majority too, or the notary would not hear of what acme sequences alone.
         sim.share("acme", "notes", &[BY_OWNER], &["globex"]);
         sim.send("acme", "notes", "a=1");
         audits_agree(sim, &["notary"], "notes", 1);

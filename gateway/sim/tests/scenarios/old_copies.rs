@@ -8,7 +8,7 @@ use crate::common::{BY_NETWORK, BY_OWNER, GAP, assert_has, audits_agree, global_
 use serde_json::Value;
 use waybill_sim::{Sim, scenario};
 
-/// Another node orders the topic alone, so the leader forgets only entries of its Raft log.
+/// Another node sequences the topic alone, so the leader forgets only entries of its Raft log.
 #[test]
 fn the_global_ledgers_leader_comes_back_from_an_old_copy_before_it_is_missed() {
     scenario(|sim| {

@@ -6,7 +6,7 @@ use crate::common::{ACKS_ALL, BY_NETWORK, BY_OWNER, assert_has, assert_lacks, ho
 use kafka_protocol::ResponseError::{ProducerFenced, TopicAuthorizationFailed, UnknownTopicOrPartition};
 use waybill_sim::{Batch, Joining, Producer, Sim, scenario};
 
-/// Initech orders the second alone. While it is down, a commit reaches `orders` only, and no replica holds the other
+/// Initech sequences the second alone. While it is down, a commit reaches `orders` only, and no replica holds the other
 /// marker.
 const TOPICS: [&str; 2] = ["orders", "initech.invoices"];
 const ID: &str = "billing";

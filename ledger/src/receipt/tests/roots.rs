@@ -12,7 +12,7 @@ use waybill_types::request::PullRequest;
 use waybill_types::takeover::Consent;
 use waybill_types::{LedgerEntry, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover};
 
-/// A delivery in the second epoch of a partition that acme orders on node 1. It began with these nodes besides the
+/// A delivery in the second epoch of a partition that acme sequences on node 1. It began with these nodes besides the
 /// genesis'.
 fn by_acme(genesis: Genesis, added: Option<Member>) -> Draft {
     let signers = &[0, 1, 2][..genesis.system_membership().quorum()];

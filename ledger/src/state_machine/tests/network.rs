@@ -7,7 +7,7 @@ use crate::state_machine::{Cluster, StateMachine};
 use waybill_types::access::{AlterAccess, Grant, PartnerOperation, TopicPattern};
 use waybill_types::entry::{CreateTopic, SystemChange};
 
-/// The system ledger of four organisations, ordered by a node of each.
+/// The system ledger of four organisations, sequenced by a node of each.
 fn state_machine() -> StateMachine {
     let founding = founding();
     let origins: Vec<Member> = founding.parts.iter().flat_map(|part| &part.nodes).map(NodeEntry::member).collect();

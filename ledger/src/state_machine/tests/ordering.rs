@@ -14,7 +14,7 @@ const SHARED: TopicId = TopicId([1; 16]);
 const PRIVATE: TopicId = TopicId([2; 16]);
 const RECORDED: HomeAnswer = HomeAnswer::Decided(Outcome::Recorded);
 
-/// org-0 owns `lab-results`, which org-1 reads, org-2 writes and four organisations order.
+/// org-0 owns `lab-results`, which org-1 reads, org-2 writes and four organisations sequence.
 fn network() -> SystemState {
     let mut state = state();
     state.follow(Rules::NEWEST);
