@@ -32,6 +32,7 @@
 //! |---|---|
 //! | [`genesis`] | the network's initial members, and the digest that identifies it |
 //! | [`roster`] | the network's current members, and who must sign a change |
+//! | [`full_name`] | a topic's name with its owner in front |
 //! | [`keyring`] | every key that an organisation's root has certified |
 //! | [`signatures`] | signing, and the signatures that this process knows to be valid |
 //! | [`placement`] | which nodes sequence a ledger |
@@ -72,6 +73,7 @@ pub mod epochs;
 pub mod evidence;
 pub mod findings;
 pub mod fork;
+pub mod full_name;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

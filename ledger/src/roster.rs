@@ -23,6 +23,7 @@ mod roles;
 pub use departure::Departure;
 pub use partial::changes_shown_to;
 
+use crate::full_name::FullName;
 use departure::Former;
 use partial::Extent;
 use roles::Roles;
@@ -209,6 +210,11 @@ impl Roster {
     /// Whether an organisation is in the network, or ever was.
     pub fn has_known(&self, org: &OrgId) -> bool {
         self.parts.contains_key(org)
+    }
+
+    /// Reads a text as a topic's full name, provided that its owner is in the network, or ever was.
+    pub fn full_name(&self, text: &str) -> Option<FullName> {
+        FullName::parse(text).filter(|full| self.has_known(&full.owner))
     }
 
     /// An organisation with its nodes.

@@ -72,5 +72,5 @@ impl Feed {
 /// Returns a name for the topic that does not depend on our bindings: the plain name of our own topic, or the full name
 /// of a partner's.
 pub(crate) fn lasting_name(ledgers: &Ledgers, topic: &Topic) -> String {
-    if topic.owner == ledgers.org { topic.name.clone() } else { format!("{}.{}", topic.owner, topic.name) }
+    if topic.owner == ledgers.org { topic.name.clone() } else { topic.full_name().to_string() }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use waybill_broker::broker::Broker;
 use waybill_consensus::node::Following;
+use waybill_ledger::full_name::FullName;
 use waybill_ledger::state_machine::described_by;
 use waybill_node::budgets;
 use waybill_node::ledgers::Ledgers;
@@ -78,7 +79,7 @@ impl Partner {
             let answered = system.topic_responses(org, other).map(|(name, it)| (name, state(Some(it))));
             let excess = following.excess.get(other).into_iter().flatten().filter_map(|id| system.topic(*id));
             let dormant = excess.filter(|it| described_by(&it.name).is_none()).map(|it| (it.name.as_str(), "dormant"));
-            let named = answered.chain(dormant).map(|(name, state)| (format!("{other}.{name}"), state));
+            let named = answered.chain(dormant).map(|(name, state)| (FullName::new(other, name).to_string(), state));
             let waiting = waiting.get(other.as_str()).into_iter().flatten().map(|name| (name.clone(), state(None)));
             Partner {
                 organisation: other.to_string(),
@@ -114,7 +115,7 @@ pub fn unanswered(ledgers: &Ledgers) -> Vec<Unanswered> {
     let system = ledgers.system();
     let mut by_owner = BTreeMap::<String, Vec<String>>::new();
     for topic in system.unanswered(&ledgers.org, ledgers.now_ms()).filter(|it| described_by(&it.name).is_none()) {
-        by_owner.entry(topic.owner.to_string()).or_default().push(format!("{}.{}", topic.owner, topic.name));
+        by_owner.entry(topic.owner.to_string()).or_default().push(topic.full_name().to_string());
     }
     by_owner.values_mut().for_each(|topics| topics.sort());
     by_owner.into_iter().map(|(owner, topics)| Unanswered { owner, topics }).collect()

@@ -275,7 +275,7 @@ impl Relation<'_> {
         };
         let is_with_both = |topic: &&Topic| [us, them].iter().all(|org| topic.parties().any(|party| party == *org));
         let joint = self.topics().filter(|topic| topic.owner != *us && topic.owner != *them).filter(is_with_both);
-        let joint: Vec<_> = joint.map(|topic| format!("{}.{}", topic.owner, topic.name)).collect();
+        let joint: Vec<_> = joint.map(|topic| topic.full_name().to_string()).collect();
         let joint = (!joint.is_empty()).then(|| format!("what we send and receive in: {}", some_of(joint)));
         let others = system.roster().organisations().filter(|org| ![us, them].contains(org));
         let others: BTreeSet<_> =

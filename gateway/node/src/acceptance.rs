@@ -87,7 +87,7 @@ fn due_for_topics(naming: &Naming, system: &SystemState) -> BTreeMap<OrgId, Resp
         };
         if naming.plain_names().covers(&topic.owner) {
             due.insert(topic.owner.clone(), Response::Configured);
-        } else if is_awaited(&format!("{}.{}", topic.owner, topic.name)) || is_awaited(&topic.name) {
+        } else if is_awaited(&topic.full_name().to_string()) || is_awaited(&topic.name) {
             due.insert(topic.owner.clone(), Response::Used);
         }
     }

@@ -36,7 +36,7 @@ pub fn ever(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {
         return Some(last);
     }
     let is_of_one_owner =
-        global.split_full_name(name).is_some() || naming.ledgers.organisation().meaning(name).is_some();
+        global.system().roster().full_name(name).is_some() || naming.ledgers.organisation().meaning(name).is_some();
     let namesakes =
         global.topics_ever(|it| it.name == last.topic.name && (!is_of_one_owner || it.owner == last.topic.owner));
     if namesakes.len() < 2 {
@@ -69,7 +69,7 @@ fn last_named(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {
     let ledgers = &naming.ledgers;
     let global = ledgers.consensus.global();
     let own = || global.topic_of(&ledgers.org, name);
-    if global.split_full_name(name).is_some() {
+    if global.system().roster().full_name(name).is_some() {
         return global.topic(name).or_else(own);
     }
     let meaning = ledgers.organisation().meaning(name);

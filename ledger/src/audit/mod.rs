@@ -363,7 +363,7 @@ impl<'a> Rows<'a> {
         let (topic, owner) =
             known.map(|known| (known.topic.name.clone(), known.topic.owner.to_string())).unwrap_or_default();
         let is_ambiguous =
-            self.system.topics_named(&topic).nth(1).is_some() || self.global.split_full_name(&topic).is_some();
+            self.system.topics_named(&topic).nth(1).is_some() || self.system.roster().full_name(&topic).is_some();
         Ok(Row {
             is_ambiguous,
             topic,

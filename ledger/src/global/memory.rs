@@ -117,8 +117,8 @@ impl GlobalLedger {
         if let Some(known) = hex::decode_array(name).and_then(|id| self.topic_by_id(TopicId(id))) {
             return Some(known);
         }
-        if let Some((owner, plain)) = self.split_full_name(name) {
-            return self.topic_of(&owner, plain).or_else(|| self.topic_of(&owner, name));
+        if let Some(full) = self.system().roster().full_name(name) {
+            return self.topic_of(&full.owner, &full.name).or_else(|| self.topic_of(&full.owner, name));
         }
         let living = self.system().topic_named(name).map(|topic| topic.id);
         self.topic_by_id(living.or_else(|| self.latest(|topic| topic.name == name))?)
@@ -128,15 +128,6 @@ impl GlobalLedger {
     pub fn topic_of(&self, owner: &OrgId, name: &str) -> Option<Arc<KnownTopic>> {
         let living = self.system().topic_of(owner, name).map(|topic| topic.id);
         self.topic_by_id(living.or_else(|| self.latest(|topic| topic.owner == *owner && topic.name == name))?)
-    }
-
-    /// Splits a full name such as `acme.orders` into owner and plain name, provided that the owner is or was in the
-    /// network.
-    pub fn split_full_name<'a>(&self, name: &'a str) -> Option<(OrgId, &'a str)> {
-        let (prefix, plain) = name.split_once('.')?;
-        let system = self.system();
-        let owner = system.roster().organisations_ever().find(|org| org.as_str() == prefix)?;
-        Some((owner.clone(), plain))
     }
 
     fn latest(&self, fits: impl Fn(&Topic) -> bool) -> Option<TopicId> {

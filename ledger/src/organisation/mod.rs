@@ -39,9 +39,7 @@ pub use command::{
 pub use gateways::{AdvertisedListener, Coordination, Registration, SECRET_BYTES};
 pub use group_topics::{EarlyStart, FULL_NAME_BYTES_MAX, GROUP_TOPICS_MAX, GroupTopics, NoteTopics};
 pub use leaders::{Assignment, LeaderChange};
-pub use names::{
-    AwaitName, AwaitedTopic, BindName, Binding, BoundBy, NAMES_MAX, NameChange, NameTarget, PartnerTopic, ReplaceName,
-};
+pub use names::{AwaitName, AwaitedTopic, BindName, Binding, BoundBy, NAMES_MAX, NameChange, NameTarget, ReplaceName};
 pub use quotas::{QUOTA_NAME_BYTES_MAX, QUOTAS_MAX, Quota, QuotaChange, QuotaEntity, QuotaKey};
 pub use restoring::{Inheritance, RestorePart};
 pub use shares::{DeadLetter, Outstanding, SaveShareGroup, SharePosition};
@@ -55,6 +53,7 @@ pub use users::{
     SetCredential, USER_NAME_BYTES_MAX, USERS_PER_COMMAND_MAX, UserChange, UserOutcome,
 };
 
+use crate::full_name::FullName;
 use crate::state_machine::home::Home;
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -299,7 +298,7 @@ impl Organisation {
     }
 
     /// The local names bound to a partner's topic, sorted.
-    pub fn names_of(&self, topic: &PartnerTopic) -> Vec<String> {
+    pub fn names_of(&self, topic: &FullName) -> Vec<String> {
         self.state.read().names.of(topic).cloned().collect()
     }
 

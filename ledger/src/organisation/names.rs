@@ -3,6 +3,7 @@
 //! A name can be bound to a partner's topic, reserved for a future topic of our own, or awaited by clients.
 
 use super::command::{Answer, Refusal};
+use crate::full_name::FullName;
 use crate::state_machine::check_topic_name;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
@@ -16,7 +17,7 @@ pub const NAMES_MAX: usize = 100_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NameTarget {
     /// A binding that was made before rules 0.4, or a reservation if it names the organisation itself.
-    Partner(PartnerTopic),
+    Partner(FullName),
     /// A topic that does not exist yet. A client has asked for it, and it appears as an empty topic.
     Awaited(AwaitedTopic),
     /// Another organisation's topic. Needs rules 0.4.
@@ -28,7 +29,7 @@ codec_enum!(NameTarget { 1 => Partner(it), 2 => Awaited(it), 3 => Bound(it), 4 =
 
 impl NameTarget {
     /// The topic that the name is bound to. Before rules 0.4, a reservation names one of the organisation's own.
-    pub fn topic(&self) -> Option<&PartnerTopic> {
+    pub fn topic(&self) -> Option<&FullName> {
         match self {
             NameTarget::Partner(topic) | NameTarget::Bound(Binding { topic, .. }) => Some(topic),
             NameTarget::Awaited(_) | NameTarget::Reserved(_) => None,
@@ -53,7 +54,7 @@ impl NameTarget {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Binding {
     /// The partner's topic that the name stands for.
-    pub topic: PartnerTopic,
+    pub topic: FullName,
     /// Who bound the name.
     pub by: BoundBy,
     /// The topic's id at that time, and the id that clients see under this name until the topic is created anew.
@@ -75,17 +76,6 @@ pub enum BoundBy {
     Upgrade,
 }
 codec_enum!(BoundBy { 1 => Client, 2 => WaitingClient, 3 => Operator, 4 => Upgrade });
-
-/// Another organisation's topic. It is identified by name, so a binding survives deleting and recreating the topic.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
-#[display("{owner}.{name}")]
-pub struct PartnerTopic {
-    /// The topic's owner.
-    pub owner: OrgId,
-    /// The name that the owner has given the topic.
-    pub name: String,
-}
-codec_struct!(PartnerTopic { owner, name });
 
 /// A topic that clients wait for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +121,7 @@ pub struct BindName {
     /// The name that clients use.
     pub name: String,
     /// The topic to bind it to.
-    pub topic: PartnerTopic,
+    pub topic: FullName,
 }
 codec_struct!(BindName { name, topic });
 
@@ -154,7 +144,7 @@ pub(super) struct Names {
     by_name: BTreeMap<String, NameTarget>,
     pub is_upgraded: bool,
     /// An index derived from `by_name`: the names that are bound to each partner's topic.
-    of_partners: BTreeMap<PartnerTopic, BTreeSet<String>>,
+    of_partners: BTreeMap<FullName, BTreeSet<String>>,
 }
 
 impl Names {
@@ -245,7 +235,7 @@ impl Names {
     }
 
     /// The local names bound to a partner's topic, sorted.
-    pub fn of(&self, topic: &PartnerTopic) -> impl Iterator<Item = &String> {
+    pub fn of(&self, topic: &FullName) -> impl Iterator<Item = &String> {
         self.of_partners.get(topic).into_iter().flatten()
     }
 }
@@ -281,7 +271,7 @@ mod tests {
     }
 
     fn bind(name: &str, owner: &str) -> NameChange {
-        let topic = PartnerTopic { owner: OrgId::new(owner).unwrap(), name: "orders".into() };
+        let topic = FullName { owner: OrgId::new(owner).unwrap(), name: "orders".into() };
         NameChange::Bind(BindName { name: name.into(), topic })
     }
 
@@ -301,7 +291,7 @@ mod tests {
         assert_eq!(owner("orders").as_deref(), Some("acme"), "what is only awaited gives way");
         assert_eq!(alter(&organisation, vec![bind("orders", "globex"), awaited("orders")]), Answer::NamesAltered(0));
         assert_eq!(alter(&organisation, vec![bind("bestellungen", "acme")]), Answer::NamesAltered(1));
-        let topic = PartnerTopic { owner: OrgId::new("acme").unwrap(), name: "orders".into() };
+        let topic = FullName { owner: OrgId::new("acme").unwrap(), name: "orders".into() };
         assert_eq!(organisation.names_of(&topic), ["bestellungen", "orders"]);
         let rebound = vec![NameChange::Free("orders".into()), bind("orders", "globex")];
         assert_eq!(alter(&organisation, rebound), Answer::NamesAltered(2));
@@ -320,7 +310,7 @@ mod tests {
     #[test]
     fn a_replacement_needs_the_target_that_it_was_planned_from() {
         let organisation = Organisation::new(1).unwrap();
-        let topic = PartnerTopic { owner: OrgId::new("acme").unwrap(), name: "b".into() };
+        let topic = FullName { owner: OrgId::new("acme").unwrap(), name: "b".into() };
         let bound = NameTarget::Bound(Binding { topic: topic.clone(), by: BoundBy::Operator, shown_as: None });
         let reserved = NameTarget::Reserved(None);
         let replace = |was: Option<&NameTarget>, with: &NameTarget| {

@@ -3,6 +3,7 @@
 //! A topic consists of its creation data, which never changes, and its policy, which its owner can change.
 
 use super::{PartnerHold, Settings, Visibility, conditions, has_files};
+use crate::full_name::FullName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::access::PartnerOperation;
@@ -65,6 +66,11 @@ impl Topic {
             ends: Arc::default(),
             partner_holds: Arc::default(),
         }
+    }
+
+    /// Returns the name that identifies the topic across the network, such as `acme.orders`.
+    pub fn full_name(&self) -> FullName {
+        FullName::new(&self.owner, &self.name)
     }
 
     /// The ledgers of its partitions, in order.

@@ -83,7 +83,7 @@ impl Line {
     pub fn row(&self, topic: &Topic, partition: u32, receipt: &str) -> String {
         let cells: [String; Line::COLUMNS.len()] = [
             self.direction.to_string(),
-            format!("{}.{}", topic.owner, topic.name),
+            topic.full_name().to_string(),
             partition.to_string(),
             self.offsets.start().to_string(),
             self.offsets.end().to_string(),

@@ -43,7 +43,7 @@ impl<'a> Summary<'a> {
     pub fn add(&mut self, topic: &Topic, partition: u32, line: &Line) {
         let counts =
             [(!line.is_file).into(), line.records(), line.is_file.into(), line.bytes, line.signed_ms.is_some().into()];
-        add(self.totals.entry((line.direction, format!("{}.{}", topic.owner, topic.name))).or_default(), counts);
+        add(self.totals.entry((line.direction, topic.full_name().to_string())).or_default(), counts);
         line.remarks.iter().for_each(|remark| *self.remarks.entry(remark).or_default() += 1);
         if line.signed_ms.is_some() {
             return;
@@ -124,7 +124,7 @@ impl fmt::Display for Summary<'_> {
 }
 
 fn place(topic: &Topic, partition: u32) -> String {
-    format!("{}.{}, partition {partition}", topic.owner, topic.name)
+    format!("{}, partition {partition}", topic.full_name())
 }
 
 fn add(totals: &mut Totals, counts: Totals) {

@@ -191,7 +191,7 @@ impl Network {
     /// the log level would change a simulation's run for a given seed.
     pub(crate) fn span_of(&self, node: &Span, ledger: LedgerId) -> Span {
         let topic = match self.global.system().topic(ledger.topic) {
-            Some(topic) => format!("{}.{}", topic.owner, topic.name),
+            Some(topic) => topic.full_name().to_string(),
             None if ledger == LedgerId::SYSTEM => "__system".to_owned(),
             None => ledger.topic.to_string(),
         };

@@ -138,7 +138,7 @@ pub(super) async fn tell(call: Call) -> Reply {
     let org = &call.ledgers().org;
     let describe = |Loss { ledger, origin, offsets, batches, lack }| {
         let topic = system.topic(ledger.topic)?;
-        let topic = if topic.owner == *org { topic.name.clone() } else { format!("{}.{}", topic.owner, topic.name) };
+        let topic = if topic.owner == *org { topic.name.clone() } else { topic.full_name().to_string() };
         Some(Lost {
             topic,
             partition: ledger.partition,

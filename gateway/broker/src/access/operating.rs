@@ -113,7 +113,7 @@ impl Session {
         // No ACL names a schema topic, so check the topic that it describes.
         let topic = system.described_topic(topic).map_or(topic, |described| described);
         let last = names.last_name_of(topic);
-        let qualified = format!("{}.{}", topic.owner, topic.name);
+        let qualified = topic.full_name().to_string();
         match names.find(&last) {
             Ok(named) => self.acls.may_use(operation, &named),
             // Rules that denied the topic under its plain name still apply when it has lost that name.

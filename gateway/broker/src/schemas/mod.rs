@@ -45,7 +45,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::organisation::PartnerTopic;
 use waybill_ledger::state_machine::{Topic, registry_in};
 use waybill_node::log_limiter::LogLimiter;
 use waybill_node::names::NamedTopic;
@@ -108,7 +107,7 @@ impl Schemas {
     /// Whether a topic is ours, or our clients have used it. It may no longer be shared.
     pub fn is_in_use(&self, topic: &Topic) -> bool {
         let ledgers = &self.exchange.ledgers;
-        let named = || PartnerTopic { owner: topic.owner.clone(), name: topic.name.clone() };
+        let named = || topic.full_name();
         let are_uses_recorded = ledgers.system().rules().know_acceptance();
         topic.owner == ledgers.org
             || self.exchange.uses.contains(ledgers, topic.id)

@@ -243,7 +243,7 @@ impl Archive {
 
     fn takes(&self, topic: &Topic) -> bool {
         let topics = &self.settings.topics;
-        topics.is_empty() || topics.matches(&topic.name) || topics.matches(&format!("{}.{}", topic.owner, topic.name))
+        topics.is_empty() || topics.matches(&topic.name) || topics.matches(&topic.full_name().to_string())
     }
 }
 
@@ -295,7 +295,7 @@ impl<'a> Session<'a> {
 
     fn note_stall(&mut self, topic: &Topic, ledger: LedgerId, reason: &str, alert_after: Duration) {
         let now = Instant::now();
-        let reason = format!("{}.{}-{}: {reason}", topic.owner, topic.name, ledger.partition);
+        let reason = format!("{}-{}: {reason}", topic.full_name(), ledger.partition);
         let earlier = self.stalled.get(&ledger);
         let since = earlier.map_or(now, |stall| stall.since);
         let alert_at = earlier.map_or(now + alert_after, |stall| stall.alert_at.min(now + alert_after));

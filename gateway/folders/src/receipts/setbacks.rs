@@ -62,7 +62,7 @@ impl Place<'_> {
 
     /// Raises the alert that the archive continues without some of these batches' data.
     pub async fn alert(self, reason: &str, first: Offset, batches: usize) {
-        let reason = format!("{}.{}-{}: {reason}", self.topic.owner, self.topic.name, self.ledger.partition);
+        let reason = format!("{}-{}: {reason}", self.topic.full_name(), self.ledger.partition);
         let offset = Some(("offset", first.unsigned_abs()));
         self.archive.status.record(Check::ReceiptArchiveIncomplete, &reason, offset, batches as u64).await;
     }

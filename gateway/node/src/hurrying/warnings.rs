@@ -61,7 +61,7 @@ fn remedy(lack: &Lack) -> &'static str {
 fn names(node: &Node, ledgers: &BTreeSet<LedgerId>) -> String {
     let system = node.global().system();
     let name = |ledger: &LedgerId| match system.topic(ledger.topic) {
-        Some(topic) => format!("{}.{} (partition {})", topic.owner, topic.name, ledger.partition),
+        Some(topic) => format!("{} (partition {})", topic.full_name(), ledger.partition),
         None if *ledger == LedgerId::SYSTEM => "the system ledger".to_owned(),
         None => ledger.to_string(),
     };

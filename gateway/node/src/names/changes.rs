@@ -5,11 +5,11 @@
 
 use super::facts::{Found, granted_name, prefix_entry};
 use super::rules::{Facts, Meaning, Use, decide};
-use super::{By, NamedTopic, Names, partner_topic};
+use super::{By, NamedTopic, Names};
 use std::collections::BTreeSet;
+use waybill_ledger::full_name::FullName;
 use waybill_ledger::organisation::{
-    AwaitName, AwaitedTopic, BindName, Binding, BoundBy, NameChange, NameTarget, Organisation, PartnerTopic,
-    ReplaceName,
+    AwaitName, AwaitedTopic, BindName, Binding, BoundBy, NameChange, NameTarget, Organisation, ReplaceName,
 };
 use waybill_ledger::state_machine::described_by;
 use waybill_types::OrgId;
@@ -29,7 +29,7 @@ impl Names<'_> {
         if !is_unchanged || would_permit_writes || !self.system.rules().names_belong_to_organisations() {
             return None;
         }
-        Some(self.binding(&used.name, found.target, partner_topic(&used.topic), by_client(&found.facts)))
+        Some(self.binding(&used.name, found.target, used.topic.full_name(), by_client(&found.facts)))
     }
 
     /// Binds a plain name for which CreateTopics answers that it exists, because of an exact grant. The client's first
@@ -45,7 +45,7 @@ impl Names<'_> {
     }
 
     /// Binds a name at an operator's command. Such a binding allows writes too.
-    pub fn bind(&self, name: &str, topic: PartnerTopic) -> Vec<NameChange> {
+    pub fn bind(&self, name: &str, topic: FullName) -> Vec<NameChange> {
         vec![NameChange::Free(name.to_owned()), self.binding(name, None, topic, BoundBy::Operator)]
     }
 
@@ -129,7 +129,7 @@ impl Names<'_> {
     }
 
     /// Plans a binding. The name keeps the id under which clients know it, because some clients never accept another.
-    fn binding(&self, name: &str, was: Option<NameTarget>, topic: PartnerTopic, by: BoundBy) -> NameChange {
+    fn binding(&self, name: &str, was: Option<NameTarget>, topic: FullName, by: BoundBy) -> NameChange {
         if !self.system.rules().know_acceptance() {
             return NameChange::Bind(BindName { name: name.to_owned(), topic });
         }
@@ -144,7 +144,7 @@ impl Names<'_> {
         if self.system.rules().know_acceptance() {
             return replacement(name, None, NameTarget::Reserved(awaited));
         }
-        let topic = PartnerTopic { owner: self.org.clone(), name: name.to_owned() };
+        let topic = FullName { owner: self.org.clone(), name: name.to_owned() };
         NameChange::Bind(BindName { name: name.to_owned(), topic })
     }
 }
@@ -178,5 +178,5 @@ fn replacement(name: &str, was: Option<NameTarget>, with: NameTarget) -> NameCha
 
 /// What comes before a name's first dot, if an organisation could be called that.
 fn prefix_of(name: &str) -> Option<OrgId> {
-    OrgId::new(name.split_once('.')?.0).ok()
+    FullName::parse(name).map(|full| full.owner)
 }

@@ -3,7 +3,8 @@
 use super::rules::{Facts, Sharing, Trust, Use, is_own_state};
 use super::{Names, PlainNames, events_topic};
 use std::sync::Arc;
-use waybill_ledger::organisation::{BoundBy, NameTarget, PartnerTopic};
+use waybill_ledger::full_name::FullName;
+use waybill_ledger::organisation::{BoundBy, NameTarget};
 use waybill_ledger::state_machine::{Topic, described_by};
 use waybill_types::OrgId;
 use waybill_types::acceptance::Response;
@@ -18,7 +19,7 @@ pub(super) struct Found<'a> {
     /// Our own topic, or else the partner's that the name could mean.
     pub topic: Option<&'a Arc<Topic>>,
     /// The partner's topic that a bound or full name stands for, whether or not it exists.
-    pub meant: Option<PartnerTopic>,
+    pub meant: Option<FullName>,
 }
 
 impl Names<'_> {
@@ -30,7 +31,7 @@ impl Names<'_> {
         }
         let target = self.organisation.meaning(name);
         let bound = target.as_ref().and_then(NameTarget::topic).filter(|bound| bound.owner != *self.org);
-        let prefixed = self.split(name);
+        let prefixed = self.partners_full_name(name);
         let is_our_prefix = bound.is_none() && prefixed.as_ref().is_some_and(|full| self.keeps_prefix(full));
         let full = prefixed.filter(|_| !is_our_prefix);
         let topic = match (bound, &full) {
@@ -57,16 +58,13 @@ impl Names<'_> {
         Found { facts, topic, meant: bound.cloned().or(full), target }
     }
 
-    /// Splits `ORG.x`, if ORG is another organisation that is in the network, or ever was.
-    pub(super) fn split(&self, name: &str) -> Option<PartnerTopic> {
-        let (owner, rest) = name.split_once('.').filter(|(_, rest)| !rest.is_empty())?;
-        let owner =
-            OrgId::new(owner).ok().filter(|owner| owner != self.org && self.system.roster().has_known(owner))?;
-        Some(PartnerTopic { owner, name: rest.to_owned() })
+    /// Reads a name as the full name of a partner's topic. Our own prefix does not count, and nor does a bare `ORG.`.
+    pub(super) fn partners_full_name(&self, name: &str) -> Option<FullName> {
+        self.system.roster().full_name(name).filter(|full| full.owner != *self.org && !full.name.is_empty())
     }
 
     /// Whether we used the owner's name as a prefix before it joined, and no operator has accepted it since.
-    pub(super) fn keeps_prefix(&self, PartnerTopic { owner, name }: &PartnerTopic) -> bool {
+    pub(super) fn keeps_prefix(&self, FullName { owner, name }: &FullName) -> bool {
         self.organisation.meaning(&prefix_entry(owner)).is_some_and(|target| target.is_reserved_by(self.org))
             && self.system.response_to_topic(self.org, owner, name) != Some(Response::Accepted)
     }
@@ -115,7 +113,7 @@ impl Names<'_> {
     }
 
     /// An owner may also have put its own name in front of its topic's.
-    fn under_full_name(&self, full: &PartnerTopic, name: &str) -> Option<&Arc<Topic>> {
+    fn under_full_name(&self, full: &FullName, name: &str) -> Option<&Arc<Topic>> {
         let topics = [&full.name, name].into_iter().filter_map(|name| self.partners_topic(&full.owner, name));
         topics.min_by_key(|topic| self.sharing(topic) == Sharing::NotGranted)
     }
@@ -140,9 +138,9 @@ impl Names<'_> {
     pub(super) fn exact_grant(
         &self,
         name: &str,
-        full: Option<&PartnerTopic>,
+        full: Option<&FullName>,
         operation: Option<PartnerOperation>,
-    ) -> Option<PartnerTopic> {
+    ) -> Option<FullName> {
         let is_exact = |grant: &Grant| {
             granted_name(grant).is_some()
                 && grant.partner.as_ref() == Some(self.org)
@@ -159,7 +157,7 @@ impl Names<'_> {
         });
         let listed = self.first_shared(name).map(|topic| &topic.owner);
         let owner = owners.min_by_key(|owner| Some(*owner) != listed)?;
-        Some(PartnerTopic { owner: owner.clone(), name: name.to_owned() })
+        Some(FullName::new(owner, name))
     }
 }
 

@@ -31,7 +31,8 @@ use dashmap::DashMap;
 use facts::Found;
 use rules::{Meaning, Sharing, decide};
 use std::sync::Arc;
-use waybill_ledger::organisation::{AwaitedTopic, Binding, NameTarget, Organisation, PartnerTopic};
+use waybill_ledger::full_name::FullName;
+use waybill_ledger::organisation::{AwaitedTopic, Binding, NameTarget, Organisation};
 use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::digest::Hasher;
@@ -171,13 +172,13 @@ pub enum UnresolvedName {
     /// It is bound to a topic that this partner no longer shares.
     Withdrawn(OrgId),
     /// We have declined this partner's topic.
-    Declined(PartnerTopic),
+    Declined(FullName),
     /// A write must wait until this partner grants it.
     NotGranted(OrgId),
     /// The name is a plain name of this partner's topic, under which clients may not write.
-    NotForWrites(PartnerTopic),
+    NotForWrites(FullName),
     /// The name is a full name of one organisation, but is bound to this topic of another organisation.
-    Suspended(PartnerTopic),
+    Suspended(FullName),
 }
 
 /// A snapshot for resolving names.
@@ -240,7 +241,7 @@ impl<'a> Names<'a> {
         let known_as = self.known_as(&topic);
         let id = self.shown_id(&topic, &name, &known_as);
         self.shown_ids.note(id, topic.id);
-        Ok(NamedTopic { name, known_as, full_name: Some(qualified_name(&topic)), topic, id, by })
+        Ok(NamedTopic { name, known_as, full_name: Some(topic.full_name().to_string()), topic, id, by })
     }
 
     fn resolve(&self, name: &str, wanted: Use) -> Result<(Arc<Topic>, By), UnresolvedName> {
@@ -253,7 +254,7 @@ impl<'a> Names<'a> {
         match (decide(&facts, wanted), topic, meant) {
             (Meaning::Own, Some(topic), _) => Ok((topic.clone(), By::Owner)),
             (Meaning::Partner, Some(topic), _) => Ok((topic.clone(), if is_bound { By::Binding } else { By::Sharing })),
-            (Meaning::NotForWrites, Some(topic), _) => Err(UnresolvedName::NotForWrites(partner_topic(topic))),
+            (Meaning::NotForWrites, Some(topic), _) => Err(UnresolvedName::NotForWrites(topic.full_name())),
             (Meaning::Suspended, _, Some(bound)) => Err(UnresolvedName::Suspended(bound)),
             (Meaning::Taken, _, Some(meant)) if facts.sharing == Sharing::Declined => {
                 Err(UnresolvedName::Declined(meant))
@@ -276,13 +277,13 @@ impl<'a> Names<'a> {
         let Found { facts, meant, .. } = self.look_up(name, wanted);
         let reason = match (decide(&facts, wanted), meant) {
             (Meaning::Own | Meaning::Free, _) => return Ok(()),
-            (_, Some(PartnerTopic { owner, name: theirs })) if facts.bound_by.is_some() => {
+            (_, Some(FullName { owner, name: theirs })) if facts.bound_by.is_some() => {
                 let command = if facts.is_full { "free" } else { "reserve" };
                 format!(
                     "'{name}' stands for topic '{theirs}' of {owner}: `waybill access {command} {name}` ends that, once its clients have stopped"
                 )
             }
-            (_, Some(PartnerTopic { owner, name: theirs })) => {
+            (_, Some(FullName { owner, name: theirs })) => {
                 format!("'{name}' is the full name of {owner}'s topic '{theirs}'")
             }
             (_, None) => format!(
@@ -320,7 +321,7 @@ impl<'a> Names<'a> {
         // release.
         let is_first = name == if is_upgraded { &topic.name } else { known_as };
         let is_taken =
-            || self.organisation.names_of(&partner_topic(topic)).iter().any(|other| kept(other) == Some(topic.id));
+            || self.organisation.names_of(&topic.full_name()).iter().any(|other| kept(other) == Some(topic.id));
         if is_first && !is_taken() { topic.id } else { id_under(topic.id, name) }
     }
 
@@ -331,8 +332,8 @@ impl<'a> Names<'a> {
         if means_it(&topic.name) {
             return topic.name.clone();
         }
-        let qualified = qualified_name(topic);
-        let given = self.organisation.names_of(&partner_topic(topic)).into_iter().filter(|name| *name != qualified);
+        let qualified = topic.full_name().to_string();
+        let given = self.organisation.names_of(&topic.full_name()).into_iter().filter(|name| *name != qualified);
         given.into_iter().find(means_it).unwrap_or(qualified)
     }
 
@@ -350,14 +351,15 @@ impl<'a> Names<'a> {
         if let Some(named) = self.named(topic) {
             return named.name;
         }
-        let given = self.organisation.names_of(&partner_topic(topic));
+        let given = self.organisation.names_of(&topic.full_name());
         let is_accepted = self.system.response_to_topic(self.org, &topic.owner, &topic.name).is_some();
         let plain = is_accepted && self.plain.shows(&topic.owner) && self.organisation.meaning(&topic.name).is_none();
         let mut former = plain.then(|| topic.name.clone()).into_iter().chain(given);
         let is_unused = |name: &String| {
-            self.split(name).is_none_or(|full| full.owner == topic.owner) && self.resolve(name, Use::Describe).is_err()
+            self.partners_full_name(name).is_none_or(|full| full.owner == topic.owner)
+                && self.resolve(name, Use::Describe).is_err()
         };
-        former.find(is_unused).unwrap_or_else(|| qualified_name(topic))
+        former.find(is_unused).unwrap_or_else(|| topic.full_name().to_string())
     }
 
     fn events(&self) -> Option<NamedTopic> {
@@ -390,12 +392,13 @@ impl<'a> Names<'a> {
     /// The topic under the name for which clients were given this id.
     pub fn find_by_shown_id(&self, id: TopicId) -> Option<NamedTopic> {
         let with_id = |name: &str| self.find(name).ok().filter(|found| found.id() == id);
-        let among_names_of = |topic: &Arc<Topic>| with_id(&topic.name).or_else(|| with_id(&qualified_name(topic)));
+        let among_names_of =
+            |topic: &Arc<Topic>| with_id(&topic.name).or_else(|| with_id(&topic.full_name().to_string()));
         if id == events_topic::ID {
             return self.events();
         }
         let among_all_names_of = |topic: &Arc<Topic>| {
-            let given = || self.organisation.names_of(&partner_topic(topic));
+            let given = || self.organisation.names_of(&topic.full_name());
             among_names_of(topic).or_else(|| given().iter().find_map(|name| with_id(name)))
         };
         if let Some(topic) = self.system.topic(id) {
@@ -407,14 +410,6 @@ impl<'a> Names<'a> {
         let mut shared = self.system.topics().filter(|topic| topic.owner != *self.org && self.is_shared(topic));
         self.organisation.names().iter().find_map(|(name, _)| with_id(name)).or_else(|| shared.find_map(among_names_of))
     }
-}
-
-fn partner_topic(topic: &Topic) -> PartnerTopic {
-    PartnerTopic { owner: topic.owner.clone(), name: topic.name.clone() }
-}
-
-fn qualified_name(topic: &Topic) -> String {
-    format!("{}.{}", topic.owner, topic.name)
 }
 
 /// The placeholder topic for an awaited name.

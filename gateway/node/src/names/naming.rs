@@ -4,14 +4,15 @@
 
 use super::pauses::BindingPauses;
 use super::rules::{Sharing, Use};
-use super::{NamedTopic, Names, PlainNames, ShownIds, UnresolvedName, events_topic, partner_topic};
+use super::{NamedTopic, Names, PlainNames, ShownIds, UnresolvedName, events_topic};
 use crate::ledgers::Ledgers;
 use crate::log_limiter::LogLimiter;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::organisation::{Answer, Command, NameChange, PartnerTopic};
+use waybill_ledger::full_name::FullName;
+use waybill_ledger::organisation::{Answer, Command, NameChange};
 use waybill_ledger::state_machine::described_by;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
@@ -133,7 +134,7 @@ impl Naming {
             UnresolvedName::Withdrawn(owner) => {
                 (Refusal::TopicDenied, format!("{owner} no longer shares topic '{name}'"))
             }
-            UnresolvedName::Declined(PartnerTopic { owner, name: theirs }) => (
+            UnresolvedName::Declined(FullName { owner, name: theirs }) => (
                 Refusal::TopicDenied,
                 format!("topic '{name}' is declined: `waybill partner accept {owner} --topic {theirs}` undoes that"),
             ),
@@ -149,7 +150,7 @@ impl Naming {
         Failure::new(refusal, reason)
     }
 
-    fn report_refused_write(&self, name: &str, topic: &PartnerTopic) -> String {
+    fn report_refused_write(&self, name: &str, topic: &FullName) -> String {
         let owner = &topic.owner;
         let to_partner = format!("write to {topic}");
         let at_home = format!("run `waybill access reserve {name}`");
@@ -169,7 +170,7 @@ impl Naming {
         let names = self.names();
         let found = names.look_up(name, Use::Write);
         let is_writable = matches!(found.facts.sharing, Sharing::Shared { writes: true, .. });
-        let shared = found.topic.filter(|_| is_writable).map(|topic| partner_topic(topic));
+        let shared = found.topic.filter(|_| is_writable).map(|topic| topic.full_name());
         let hidden = shared.or_else(|| names.exact_grant(name, None, Some(PartnerOperation::Write)));
         if let Some(topic) = hidden.filter(|_| !found.facts.is_reserved) {
             let remedy = format!("to send to {}, write to {topic}", topic.owner);
@@ -183,7 +184,7 @@ impl Naming {
 
 impl Names<'_> {
     /// An alert about a name and a partner's topic.
-    pub(super) fn finding(&self, check: Check, name: &str, about: &PartnerTopic) -> Finding {
+    pub(super) fn finding(&self, check: Check, name: &str, about: &FullName) -> Finding {
         let topic = self.system.topic_of(&about.owner, &about.name).map(|topic| topic.id);
         Finding { topic, ..Finding::failed(check, Subject::Partner(about.owner.clone())) }.with("name", name)
     }

@@ -3,11 +3,12 @@
 //! It also tells operators where a name no longer leads to the topic that it seems to mean.
 
 use super::rules::{Meaning, Sharing, Trust, Use, decide};
-use super::{Names, Naming, UnresolvedName, partner_topic};
+use super::{Names, Naming, UnresolvedName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use waybill_ledger::findings::{Check, Finding};
-use waybill_ledger::organisation::{BoundBy, NameTarget, PartnerTopic};
+use waybill_ledger::full_name::FullName;
+use waybill_ledger::organisation::{BoundBy, NameTarget};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
@@ -23,7 +24,7 @@ pub struct OutgoingName {
     /// The plain name, as clients use it.
     pub name: String,
     /// Where the writes go.
-    pub topic: PartnerTopic,
+    pub topic: FullName,
     /// Whether that is because it was bound before rules 0.4. Otherwise the partner is in the core.
     pub is_from_earlier_rules: bool,
 }
@@ -92,7 +93,7 @@ impl Names<'_> {
             let leaves = decide(&facts, Use::Write) == Meaning::Partner && found.topic?.id == topic.id;
             (leaves && !is_chosen).then(|| OutgoingName {
                 name: topic.name.clone(),
-                topic: partner_topic(topic),
+                topic: topic.full_name(),
                 is_from_earlier_rules: facts.bound_by == Some(BoundBy::Upgrade),
             })
         });
@@ -119,7 +120,7 @@ impl Names<'_> {
             {
                 continue;
             }
-            let full = partner_topic(topic);
+            let full = topic.full_name();
             let name = full.to_string();
             let facts = self.look_up(&name, Use::Describe).facts;
             let (key, remedy) = if facts.is_own {

@@ -35,7 +35,7 @@ impl<'a> AlertView<'a> {
         };
         let known = alert.finding.topic.and_then(|id| node.global().topic_by_id(id));
         let topic = known.as_ref().map(|known| names.last_name_of(&known.topic));
-        let full_name = known.map(|known| format!("{}.{}", known.topic.owner, known.topic.name));
+        let full_name = known.map(|known| known.topic.full_name().to_string());
         AlertView { alert, organisation, topic, full_name }
     }
 

@@ -24,7 +24,7 @@ pub(super) async fn run(events: &Events, denials: &Denials) {
 }
 
 fn describe(events: &Events, Denial { topic, partition, hook, reason, time_ms, count }: Denial) -> Event {
-    let full_name = format!("{}.{}", topic.owner, topic.name);
+    let full_name = topic.full_name().to_string();
     let org = events.naming.ledgers.org.as_str();
     let subject = Subject { topic: events.naming.names().last_name_of(&topic), full_name, partition: Some(partition) };
     subject.event(

@@ -2,6 +2,7 @@
 
 use super::format::TYPES;
 use serde_json::{Value, json};
+use waybill_ledger::full_name::FullName;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::events::Event;
 use waybill_ledger::receipt::{refusal, utc};
@@ -139,7 +140,7 @@ fn of_response(respond: &Respond, time_ms: u64, receiver: &OrgId, us: &OrgId) ->
     }
     let kind = if response.accepts() { "grant_accepted" } else { "grant_declined" };
     let name = topic.as_deref().unwrap_or("*");
-    let full_name = format!("{owner}.{name}");
+    let full_name = FullName::new(owner, name).to_string();
     let topic = if owner == us { name.to_owned() } else { full_name.clone() };
     let data = json!({ "organisation": receiver.as_str(), "owner": owner.as_str() });
     Some(Subject { topic, full_name, partition: None }.event(kind, time_ms, data))
@@ -169,7 +170,7 @@ pub(super) fn of_hold(
     let name = global.topic_by_id(topic).ok_or("a hold names a topic that is not known yet")?.topic.name.clone();
     data["organisation"] = owner.as_str().into();
     data["partner"] = partner.as_str().into();
-    let full_name = format!("{owner}.{name}");
+    let full_name = FullName::new(owner, &name).to_string();
     let topic = if owner == us { name } else { full_name.clone() };
     Ok(Some(Subject { topic, full_name, partition: None }.event(kind, leaf.time_ms, data)))
 }

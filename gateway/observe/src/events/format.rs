@@ -109,7 +109,7 @@ impl Filter {
     /// carries only one.
     pub fn resolved(&self, names: &Names<'_>) -> Self {
         let found = self.topics.iter().filter_map(|name| names.find(name).ok());
-        let full_names = found.map(|found| format!("{}.{}", found.topic.owner, found.topic.name));
+        let full_names = found.map(|found| found.topic.full_name().to_string());
         Filter { topics: self.topics.iter().cloned().chain(full_names).collect(), types: self.types.clone() }
     }
 

@@ -158,7 +158,7 @@ impl<'a> Source<'a> {
             return Ok(Subject { topic: "*".into(), full_name: "*".into(), partition: None });
         }
         let topic = &self.node.global().topic_by_id(self.ledger.topic).ok_or("its topic is not known yet")?.topic;
-        let full_name = format!("{}.{}", topic.owner, topic.name);
+        let full_name = topic.full_name().to_string();
         Ok(Subject { topic: names.last_name_of(topic), full_name, partition: Some(self.ledger.partition) })
     }
 

@@ -1,6 +1,6 @@
 //! The errors of the commands that change grants, offers, requests and names.
 
-use waybill_ledger::organisation::PartnerTopic;
+use waybill_ledger::full_name::FullName;
 use waybill_protocol::error::Failure;
 use waybill_types::access::TopicPattern;
 use waybill_types::{DecodeError, OrgId};
@@ -89,27 +89,27 @@ pub enum AccessError {
     RuleRejected,
     /// The consent would change nothing.
     #[error("{} has our consent to sequence {} alone already", .0.owner, .0.name)]
-    ConsentGiven(PartnerTopic),
+    ConsentGiven(FullName),
     /// There is no consent to withdraw.
     #[error("{} does not have our consent for {}. If it has used one, only it can change the ordering back", .0.owner, .0.name)]
-    NoConsent(PartnerTopic),
+    NoConsent(FullName),
 
     /// There is no such name to free.
     #[error("{0} is not bound to a partner's topic")]
     NameNotBound(String),
     /// The operator has named one of our own topics.
     #[error("{} is {}'s own topic, and already has a name", .0.name, .0.owner)]
-    OwnTopic(PartnerTopic),
+    OwnTopic(FullName),
     /// The operator has chosen a name that cannot be bound.
     #[error("{0} is internal, or begins with another organisation's name: choose another name")]
     NameReserved(String),
     /// The name means another topic already.
-    #[error("{name} stands for {}.{}: `waybill access free {name}` frees the name", .topic.owner, .topic.name)]
+    #[error("{name} stands for {topic}: `waybill access free {name}` frees the name")]
     NameBound {
         /// The name that our clients use.
         name: String,
         /// The topic in question.
-        topic: PartnerTopic,
+        topic: FullName,
     },
     /// One of our own topics has the name.
     #[error("{org} has a topic {topic} of its own, which takes precedence")]
@@ -126,7 +126,7 @@ pub enum AccessError {
     #[error("{} shares no topic {} with {org}", .topic.owner, .topic.name)]
     NotShared {
         /// The topic in question.
-        topic: PartnerTopic,
+        topic: FullName,
         /// Our organisation.
         org: OrgId,
     },

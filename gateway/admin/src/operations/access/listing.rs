@@ -120,7 +120,7 @@ fn granted(ledgers: &Ledgers) -> Vec<Granted> {
         for operation in operations.into_iter().filter(|operation| topic.grants(us, *operation, now_ms)) {
             let unaccepted = system.unaccepted_grants(topic, operation, now_ms).find(|(org, _)| *org == us);
             all.push(Granted {
-                topic: format!("{}.{}", topic.owner, topic.name),
+                topic: topic.full_name().to_string(),
                 access: verb(operation),
                 until: topic.end(us, operation).map(utc),
                 state: unaccepted.map_or("accepted".into(), |(_, state)| state.to_string()),
@@ -161,7 +161,7 @@ fn unaccepted(ledgers: &Ledgers) -> Vec<UnacceptedGrants> {
         let readers = system.unaccepted_grants(topic, PartnerOperation::Read, now_ms);
         let writers = system.unaccepted_grants(topic, PartnerOperation::Write, now_ms);
         for (partner, state) in readers.chain(writers.filter(|_| topic.owner == ledgers.org)) {
-            all.entry((partner.to_string(), state)).or_default().insert(format!("{}.{}", topic.owner, topic.name));
+            all.entry((partner.to_string(), state)).or_default().insert(topic.full_name().to_string());
         }
     }
     all.into_iter().map(|((partner, state), topics)| UnacceptedGrants { partner, state, topics }).collect()

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use waybill_broker::access::rules::{check_partner, replaced};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_ledger::organisation::PartnerTopic;
+use waybill_ledger::full_name::FullName;
 use waybill_ledger::receipt::{parse_utc, utc};
 use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Ledgers;
@@ -214,7 +214,7 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
         AccessChange::Reserve { name } => return names::reserve(naming, name).await,
         AccessChange::Free { name } => return names::free(naming, name).await,
         AccessChange::Name { owner, topic, name } => {
-            return names::give(naming, PartnerTopic { owner: organisation(owner)?, name: topic }, name).await;
+            return names::give(naming, FullName { owner: organisation(owner)?, name: topic }, name).await;
         }
     };
     order(ledgers, proposal).await
@@ -399,17 +399,17 @@ fn decline(partner: OrgId, topics: TopicPattern, operation: PartnerOperation, re
 }
 
 /// Resolves a partner's topic from its full name, or from a name that our clients use, which may also contain a dot.
-fn partners_topic(names: &Naming, owner: String, name: String) -> Result<PartnerTopic, AccessError> {
+fn partners_topic(names: &Naming, owner: String, name: String) -> Result<FullName, AccessError> {
     let whole = if owner.is_empty() { name.clone() } else { format!("{owner}.{name}") };
-    let is_full = names.ledgers.consensus.global().split_full_name(&whole).is_some();
+    let is_full = names.ledgers.system().roster().full_name(&whole).is_some();
     match lookup::current(names, &whole).filter(|_| !is_full) {
-        Some(found) => Ok(PartnerTopic { owner: found.topic.owner.clone(), name: found.topic.name.clone() }),
+        Some(found) => Ok(found.topic.full_name()),
         None if owner.is_empty() => Err(AccessError::NoOwner(name)),
-        None => Ok(PartnerTopic { owner: organisation(owner)?, name }),
+        None => Ok(FullName { owner: organisation(owner)?, name }),
     }
 }
 
-fn consent(ledgers: &Ledgers, topic: PartnerTopic, given: bool) -> Result<Proposal, AccessError> {
+fn consent(ledgers: &Ledgers, topic: FullName, given: bool) -> Result<Proposal, AccessError> {
     let system = ledgers.system();
     let org = ledgers.org.clone();
     if !system.rules().know_owner_ordering() {
@@ -422,7 +422,7 @@ fn consent(ledgers: &Ledgers, topic: PartnerTopic, given: bool) -> Result<Propos
     let Some(known) = known.filter(|known| !given || known.parties().any(|party| *party == org)) else {
         return Err(AccessError::NotShared { topic, org });
     };
-    let PartnerTopic { owner, name } = &topic;
+    let FullName { owner, name } = &topic;
     let others = system.without_consent(known, ledgers.now_ms()).into_iter().filter(|other| **other != org);
     let others: Vec<_> = others.map(OrgId::as_str).collect();
     let done = match given {

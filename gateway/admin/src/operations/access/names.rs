@@ -1,17 +1,14 @@
 //! The commands that bind a name to a partner's topic, reserve it for our own, or free it.
 
 use super::error::AccessError;
-use waybill_ledger::organisation::{NameTarget, PartnerTopic};
+use waybill_ledger::full_name::FullName;
+use waybill_ledger::organisation::NameTarget;
 use waybill_node::acceptance;
 use waybill_node::names::{Naming, events_topic};
 use waybill_node::policy::INTERNAL;
 use waybill_types::acceptance::Response;
 
-pub(in crate::operations) async fn give(
-    naming: &Naming,
-    topic: PartnerTopic,
-    name: String,
-) -> Result<String, AccessError> {
+pub(in crate::operations) async fn give(naming: &Naming, topic: FullName, name: String) -> Result<String, AccessError> {
     let ledgers = &naming.ledgers;
     let org = ledgers.org.clone();
     if topic.owner == org {
@@ -21,7 +18,7 @@ pub(in crate::operations) async fn give(
     let system = ledgers.system();
     // A binding whose name begins with another organisation's name and a dot would be suspended, even if we have
     // reserved that prefix.
-    if ledgers.consensus.global().split_full_name(&name).is_some_and(|(other, _)| other != org) {
+    if system.roster().full_name(&name).is_some_and(|full| full.owner != org) {
         return Err(AccessError::NameReserved(name));
     }
     // Repeating a binding is not an error, since a consumer may already have bound the name to the same topic.
@@ -77,7 +74,7 @@ fn check_plain(naming: &Naming, name: &str) -> Result<(), AccessError> {
     Ok(())
 }
 
-fn bound_topic(naming: &Naming, name: &str) -> Option<PartnerTopic> {
+fn bound_topic(naming: &Naming, name: &str) -> Option<FullName> {
     let target = naming.ledgers.organisation().meaning(name);
     target.as_ref().and_then(NameTarget::topic).filter(|bound| bound.owner != naming.ledgers.org).cloned()
 }

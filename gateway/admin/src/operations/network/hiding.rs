@@ -122,9 +122,9 @@ pub(in crate::operations) async fn tell(call: Call) -> Reply {
     if !asks_for_json(call.query()) {
         return text(describe(system));
     }
-    let shared = system.topics_with_several_members().map(
-        |(topic, members)| json!({ "topic": format!("{}.{}", topic.owner, topic.name), "members": listed(members) }),
-    );
+    let shared = system
+        .topics_with_several_members()
+        .map(|(topic, members)| json!({ "topic": topic.full_name().to_string(), "members": listed(members) }));
     json(&json!({
         "hidden": system.hides_members(),
         "votes": listed(system.votes_to_hide()),
@@ -147,7 +147,7 @@ fn describe(system: &SystemState) -> String {
     };
     let shared = system.topics_with_several_members();
     let mut lines: Vec<_> =
-        shared.map(|(topic, members)| format!("  {}.{}: {}", topic.owner, topic.name, names(members))).collect();
+        shared.map(|(topic, members)| format!("  {}: {}", topic.full_name(), names(members))).collect();
     lines.sort();
     let _ = match lines.is_empty() {
         true => writeln!(out, "No topic brings members together."),

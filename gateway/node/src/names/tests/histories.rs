@@ -109,7 +109,7 @@ impl History {
             Step::Give(owner, topic)
                 if network.id_of(owner, topic).is_some() && network.id_of("acme", "a").is_none() =>
             {
-                network.plan(|names| names.bind("a", PartnerTopic { owner: org(owner), name: topic.into() }));
+                network.plan(|names| names.bind("a", FullName { owner: org(owner), name: topic.into() }));
                 intent.forget("a");
                 intent.given.insert("a");
                 intent.bound.insert("a", org(owner));

@@ -154,7 +154,7 @@ impl Network {
     }
 
     fn bind(&self, name: &str, owner: &str, topic: &str) {
-        let topic = PartnerTopic { owner: org(owner), name: topic.into() };
+        let topic = FullName { owner: org(owner), name: topic.into() };
         self.alter_names(vec![NameChange::Bind(BindName { name: name.into(), topic })]);
     }
 
