@@ -73,11 +73,6 @@ pub(crate) fn checkpointed(record: &Bytes) -> Option<Sequence> {
     }
 }
 
-/// The record's epoch. A replica of a later epoch does not need it.
-pub fn epoch_of(record: &Bytes) -> Option<Epoch> {
-    Record::parse(record).ok().map(|(epoch, _)| epoch)
-}
-
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {

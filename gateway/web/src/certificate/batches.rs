@@ -5,7 +5,6 @@
 use super::Mark;
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use waybill_ledger::receipt::{Content, Event, Level, Record, Story};
 use waybill_types::{Offset, OrgId, hex};
 
@@ -105,10 +104,6 @@ impl Batch {
     /// Returns the event of the batch's sending, which comes first in every verified story.
     pub fn sent(&self) -> &Event {
         &self.story.events[0]
-    }
-
-    pub fn offsets(&self) -> RangeInclusive<Offset> {
-        self.sent().offsets.clone()
     }
 
     /// Returns the organisations that have signed for the batch, or have checked the file that it completes.

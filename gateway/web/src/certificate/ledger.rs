@@ -26,7 +26,7 @@ pub(super) fn part(batches: &[Batch]) -> Markup {
 }
 
 fn position(batch: &Batch) -> String {
-    let (first, last) = batch.offsets().into_inner();
+    let (first, last) = batch.story.batch().into_inner();
     let start = format!("Network {}, partition {}", batch.story.network, batch.story.partition);
     match batch.marked[..] {
         [marked] if first != last => format!("{start}, offset {marked}, in the batch of {}.", offsets(first, last)),
