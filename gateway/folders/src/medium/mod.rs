@@ -13,6 +13,7 @@ use bytes::Bytes;
 use folder::Folder;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use rustix::io::Errno;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::Path;
@@ -202,9 +203,19 @@ pub(crate) async fn sha256(mut content: BoxStream<'_, io::Result<Bytes>>, mut si
     Ok(hasher.finish())
 }
 
-/// Whether an error concerns the whole folder, and says nothing about one file.
+/// Whether the connection to a folder is certainly lost, so that the error says nothing about one file.
 pub(crate) fn is_disconnected(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotConnected | ErrorKind::ConnectionAborted)
+}
+
+/// Whether a file server may have carried out a request whose answer was lost.
+///
+/// This covers more errors than [`is_disconnected`]. The further ones can also concern a single file, and one such file
+/// must not stop a whole source.
+pub(crate) fn leaves_outcome_open(error: &io::Error) -> bool {
+    const AMBIGUOUS: [Errno; 6] =
+        [Errno::IO, Errno::CONNRESET, Errno::TIMEDOUT, Errno::HOSTDOWN, Errno::STALE, Errno::AGAIN];
+    Errno::from_io_error(error).is_some_and(|number| is_disconnected(error) || AMBIGUOUS.contains(&number))
 }
 
 pub(crate) fn changed() -> io::Error {

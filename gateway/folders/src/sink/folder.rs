@@ -13,6 +13,7 @@ use super::names::Admitted;
 use super::order::Setback;
 use super::{Pending, Sink, Target};
 use crate::medium::folder::{close_whole, unchanged};
+use crate::medium::leaves_outcome_open;
 use crate::root::{Place, Root, TEMPORARY_PREFIX};
 use crate::session::Failure;
 use crate::settings::Permissions;
@@ -36,17 +37,6 @@ const SYNCED_SINGLY_MAX: usize = 8;
 /// The number of chunks that may be queued between reading and writing a large file.
 const CHUNKS_QUEUED: usize = 8;
 const WRITE_BACK_BYTES: u64 = 16 << 20;
-/// Errors that can mean a lost connection to a file server.
-const CONNECTION_ERRORS: [Errno; 8] = [
-    Errno::IO,
-    Errno::NOTCONN,
-    Errno::CONNABORTED,
-    Errno::CONNRESET,
-    Errno::TIMEDOUT,
-    Errno::HOSTDOWN,
-    Errno::STALE,
-    Errno::AGAIN,
-];
 
 impl Sink {
     /// Queues again the files that a crash has left under their temporary names.
@@ -127,11 +117,6 @@ impl Sink {
 
 fn count_written(outcomes: &Outcomes) -> usize {
     outcomes.iter().take_while(|outcome| outcome.is_ok()).count()
-}
-
-/// Whether a file server may have carried out a request whose answer was lost.
-fn leaves_outcome_open(error: &io::Error) -> bool {
-    Errno::from_io_error(error).is_some_and(|number| CONNECTION_ERRORS.contains(&number))
 }
 
 fn rename(temporary: &Place, root: &Root, it: &Admitted, permissions: Permissions) -> io::Result<()> {
