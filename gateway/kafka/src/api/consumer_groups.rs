@@ -145,20 +145,56 @@ pub async fn describe(
     groups: &Coordinator,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let mut response = ConsumerGroupDescribeResponse::default();
-    for name in once(request.group_ids, Clone::clone) {
-        let group = match described_group(session, groups, &name).await {
-            Ok(group) if request.include_authorized_operations => {
-                group.with_authorized_operations(operations::on_group(session, &name))
+    let describe = |name: GroupId| async move { described_group(session, groups, &name).await };
+    let answers = describe_each(session, request.group_ids, request.include_authorized_operations, describe).await;
+    let described = answers.into_iter().map(|answer| {
+        answer
+            .group
+            .with_group_id(answer.name)
+            .with_error_code(answer.error_code)
+            .with_error_message(answer.error_message)
+            .with_authorized_operations(answer.operations)
+    });
+    ConsumerGroupDescribeResponse::default().with_groups(described.collect())
+}
+
+/// What ConsumerGroupDescribe and ShareGroupDescribe say about one group. Their responses have these same fields, but
+/// in unrelated types.
+pub(super) struct GroupAnswer<G> {
+    pub name: GroupId,
+    /// The group's description, which is empty if there is an error.
+    pub group: G,
+    pub error_code: i16,
+    pub error_message: Option<StrBytes>,
+    /// The operations on the group that the client may perform.
+    pub operations: i32,
+}
+
+/// Describes each named group once. A group that cannot be described gets an error, and does not affect the others.
+pub(super) async fn describe_each<G: Default, F: Future<Output = Result<G, Failure>>>(
+    session: &Session,
+    names: Vec<GroupId>,
+    asks_operations: bool,
+    describe: impl Fn(GroupId) -> F,
+) -> Vec<GroupAnswer<G>> {
+    let mut answers = Vec::new();
+    for name in once(names, Clone::clone) {
+        answers.push(match describe(name.clone()).await {
+            Ok(group) => {
+                let operations =
+                    if asks_operations { operations::on_group(session, &name) } else { operations::NOT_ASKED };
+                GroupAnswer { name, group, error_code: 0, error_message: None, operations }
             }
-            Ok(group) => group,
-            Err(Failure { refusal, reason }) => described::DescribedGroup::default()
-                .with_error_code(refusal.code())
-                .with_error_message(reason.map(Into::into)),
-        };
-        response.groups.push(group.with_group_id(name));
+            Err(Failure { refusal, reason }) => GroupAnswer {
+                name,
+                group: G::default(),
+                error_code: refusal.code(),
+                error_message: reason.map(Into::into),
+                operations: operations::NOT_ASKED,
+            },
+        });
     }
-    response
+    answers
 }
 
 async fn described_group(

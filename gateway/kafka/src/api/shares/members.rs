@@ -1,9 +1,7 @@
 //! This module serves ShareGroupHeartbeat and ShareGroupDescribe, version 1.
 
 use super::{error, explained, member};
-use crate::api::consumer_groups::{by_topic, may_describe};
-use crate::api::operations;
-use crate::api::together::once;
+use crate::api::consumer_groups::{by_topic, describe_each, may_describe};
 use kafka_protocol::messages::{
     GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse, TopicName, share_group_describe_response as described,
@@ -92,21 +90,17 @@ pub async fn describe(
     groups: &Coordinator,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let mut response = ShareGroupDescribeResponse::default();
-    for name in once(request.group_ids, Clone::clone) {
-        let group = match described_group(session, groups, &name).await {
-            Ok(group) if request.include_authorized_operations => {
-                group.with_authorized_operations(operations::on_group(session, &name))
-            }
-            Ok(group) => group,
-            Err(failure) => {
-                let (code, message) = error(Some(&failure));
-                described::DescribedGroup::default().with_error_code(code).with_error_message(message)
-            }
-        };
-        response.groups.push(group.with_group_id(name));
-    }
-    response
+    let describe = |name: GroupId| async move { described_group(session, groups, &name).await };
+    let answers = describe_each(session, request.group_ids, request.include_authorized_operations, describe).await;
+    let described = answers.into_iter().map(|answer| {
+        answer
+            .group
+            .with_group_id(answer.name)
+            .with_error_code(answer.error_code)
+            .with_error_message(answer.error_message)
+            .with_authorized_operations(answer.operations)
+    });
+    ShareGroupDescribeResponse::default().with_groups(described.collect())
 }
 
 async fn described_group(
