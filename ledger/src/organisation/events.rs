@@ -133,6 +133,11 @@ impl EventLog {
         self.start + self.events.len() as Offset
     }
 
+    /// The offsets of the events that are kept.
+    pub fn offsets(&self) -> std::ops::Range<Offset> {
+        self.start()..self.end()
+    }
+
     /// The size of all events that are kept.
     pub fn size_bytes(&self) -> u64 {
         self.bytes

@@ -55,6 +55,11 @@ impl Isolation {
             Isolation::ReadCommitted => reader.last_stable_offset(),
         }
     }
+
+    /// Returns the offsets of a partition that a consumer with this isolation level can read.
+    pub fn readable_offsets(self, reader: &Reader) -> Range<Offset> {
+        reader.log_start_offset()..self.end(reader)
+    }
 }
 
 /// An entry's size in a response, according to the ledger.

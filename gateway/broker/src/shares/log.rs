@@ -18,14 +18,14 @@ const EVENT_BYTES: u64 = 512;
 
 /// The offsets that both this node and the asking gateway have. `None` if this node does not keep the partition yet.
 pub(super) fn open<'a>(ledgers: &'a Ledgers, wanted: &Wanted, reads_committed: bool) -> Option<Box<dyn Log + 'a>> {
-    let within = |start: Offset, end: Offset| start.max(wanted.start)..end.min(wanted.end);
+    let within = |ours: Range<Offset>| ours.start.max(wanted.start)..ours.end.min(wanted.end);
     if wanted.ledger.topic == events_topic::ID {
-        let offsets = ledgers.organisation().events(|log| within(log.start(), log.end()));
+        let offsets = ledgers.organisation().events(|log| within(log.offsets()));
         return Some(Box::new(EventLog { ledgers, offsets }));
     }
     let replica = ledgers.consensus.replica(wanted.ledger)?;
     let isolation = Isolation::of(reads_committed.into());
-    let offsets = within(replica.reader.log_start_offset(), isolation.end(&replica.reader));
+    let offsets = within(isolation.readable_offsets(&replica.reader));
     Some(Box::new(PartitionLog { replica, offsets, reads_committed, batches: Vec::new(), looked_up: 0..0 }))
 }
 

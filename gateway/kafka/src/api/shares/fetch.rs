@@ -226,7 +226,7 @@ impl Fetch<'_> {
                         continue;
                     }
                 };
-                let (start, end) = match &source {
+                let offsets = match &source {
                     Source::Partition(partition) => {
                         let mut progress = partition.replica.progress();
                         let before = progress.borrow().executed;
@@ -235,15 +235,15 @@ impl Fetch<'_> {
                                 std::future::pending().await
                             }
                         }) as BoxFuture<_>);
-                        (partition.replica.reader.log_start_offset(), isolation.end(&partition.replica.reader))
+                        isolation.readable_offsets(&partition.replica.reader)
                     }
-                    Source::Events => self.broker.ledgers.organisation().events(|log| (log.start(), log.end())),
+                    Source::Events => self.broker.ledgers.organisation().events(|log| log.offsets()),
                 };
                 let wanted = Wanted {
                     ledger: LedgerId::new(named.topic.id, key.1 as u32),
                     partition_count: named.topic.partitions.len() as u32,
-                    start,
-                    end,
+                    start: offsets.start,
+                    end: offsets.end,
                     is_early: early.early.contains_key(&named.name),
                 };
                 readable.push(Readable { key, source, wanted });
