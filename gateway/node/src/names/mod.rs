@@ -300,6 +300,12 @@ impl<'a> Names<'a> {
 
     /// The topic with this full name, if it is granted to us, and we have neither accepted nor declined it.
     pub fn unanswered(&self, name: &str) -> Option<Arc<Topic>> {
+        // Metadata asks this before it resolves each name, so rule out the usual cases without a look-up: a plain name,
+        // and an owner to whom we have responded.
+        let full = self.partners_full_name(name)?;
+        if self.system.response(self.org, &full.owner).is_some() {
+            return None;
+        }
         let Found { facts, topic, .. } = self.look_up(name, Use::Describe);
         let topic = topic
             .filter(|_| facts.is_full && !facts.is_bound_to_third_party && facts.sharing == Sharing::Unaccepted)?;
