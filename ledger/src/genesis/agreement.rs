@@ -191,26 +191,6 @@ impl Agreement {
         render(&self.json())
     }
 
-    /// Returns the same text as `to_json`, given `text`, the JSON of an `earlier` state of this agreement. Where
-    /// possible, only the changes since then are rendered and appended.
-    pub fn to_json_after(&self, earlier: &Agreement, text: &str) -> String {
-        // Splicing the text is safe because the list of changes is the last field, and JSON has no line break inside a
-        // string.
-        const BEGIN: &str = "\n  \"changes\": [";
-        const END: &str = "\n  ]\n}\n";
-        let is_plain = |it: &Agreement| it.proposed.is_none() && it.network_changes.is_none();
-        let appended = || {
-            let new =
-                self.changes.strip_prefix(&earlier.changes[..]).filter(|_| is_plain(self) && is_plain(earlier))?;
-            let before =
-                text.strip_suffix(END).filter(|_| !earlier.changes.is_empty() && earlier.consents == self.consents)?;
-            let changes = new.iter().map(ChangeJson::from).collect();
-            let rendered = render(&GenesisJson { changes, ..GenesisJson::from(&self.genesis) });
-            Some([before, ",", rendered.split_once(BEGIN)?.1].concat())
-        };
-        appended().unwrap_or_else(|| self.to_json())
-    }
-
     /// The genesis with its signatures, and without changes.
     pub fn unchanged(&self) -> Self {
         Agreement { consents: self.consents.clone(), ..Agreement::new(self.genesis.clone()) }
@@ -426,7 +406,6 @@ mod tests {
     use ring::rand::SystemRandom;
     use ring::signature::{Ed25519KeyPair, KeyPair};
     use waybill_types::PublicKey;
-    use waybill_types::network::Role;
 
     struct Root(Ed25519KeyPair, Vec<u8>);
 
@@ -545,28 +524,6 @@ mod tests {
         let altered = std::fs::read_to_string(&path).unwrap().replace("\"trade\"", "\"treason\"");
         std::fs::write(&path, altered).unwrap();
         assert_eq!(Agreement::load(&path).unwrap().missing().len(), 2);
-    }
-
-    #[test]
-    fn a_text_that_is_continued_is_the_one_that_is_rendered_whole() {
-        let core = Root::new();
-        let own = core.part("acme", &[1]);
-        let mut agreement = Agreement::new(Genesis::of_parts("trade".into(), 1, vec![own.clone()], true, 50).unwrap());
-        let mut states = vec![agreement.clone()];
-        agreement.sign(&own, false, |bytes| core.sign(bytes)).unwrap();
-        for node in 2..5 {
-            let root = Root::new();
-            let part = root.part(&format!("guest-{node}"), &[node]);
-            agreement.propose(agreement.roster().change_with_role(part.clone(), Role::Member)).unwrap();
-            agreement.sign(&part, false, |bytes| root.sign(bytes)).unwrap();
-            states.push(agreement.clone());
-            agreement.sign(&own, false, |bytes| core.sign(bytes)).unwrap();
-            states.push(agreement.clone());
-        }
-        assert_eq!(agreement.changes().len(), 3);
-        for (earlier, later) in states.iter().flat_map(|earlier| states.iter().map(move |later| (earlier, later))) {
-            assert_eq!(later.to_json_after(earlier, &earlier.to_json()), later.to_json());
-        }
     }
 
     #[test]

@@ -103,10 +103,7 @@ struct Written {
 }
 
 fn update(file: &Path, before: Option<Written>, agreement: Arc<Agreement>) -> Result<Written, String> {
-    let text = match &before {
-        Some(before) => agreement.to_json_after(&before.agreement, &before.text),
-        None => agreement.to_json(),
-    };
+    let text = agreement.to_json();
     // If nobody has touched the file, which is usual, replace it without verifying all its signatures again.
     if before.is_some_and(|before| std::fs::read(file).is_ok_and(|found| found == before.text.as_bytes())) {
         files::replace(file, text.as_bytes(), Readers::All).map_err(|error| error.to_string())?;
