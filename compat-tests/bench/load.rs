@@ -309,7 +309,7 @@ pub fn produce_paced(target: Target, pace: Pace, timing: Timing, clock: Instant)
 
 /// Times of a thousand records a second: until acknowledged at `from`, and until read at a broker, which has them in
 /// this topic.
-pub fn latency(from: Target, (to, topic): (&str, &str), timing: Timing) -> (Times, Times) {
+pub fn latency(from: Target, to: &str, topic: &str, timing: Timing) -> (Times, Times) {
     let pace = Pace { per_second: 1_000, unbatched: false };
     let clock = Instant::now();
     let skipped = pace.records_in(timing.warm_up);
@@ -324,7 +324,7 @@ pub fn latency(from: Target, (to, topic): (&str, &str), timing: Timing) -> (Time
 }
 
 /// The same times by partition, with one record under way at a time and a pause after each.
-pub fn one_by_one(from: Target, (to, topic): (&str, &str), timing: Timing) -> (Vec<Times>, Vec<Times>) {
+pub fn one_by_one(from: Target, to: &str, topic: &str, timing: Timing) -> (Vec<Times>, Vec<Times>) {
     const PAUSE: Duration = Duration::from_millis(50);
     let config = config(from.broker, &[("linger.ms", "0"), ("acks", "all"), ("socket.nagle.disable", "true")]);
     let producer: ThreadedProducer<Timed> =

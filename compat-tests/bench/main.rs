@@ -171,7 +171,7 @@ fn measure(options: &Options) -> Report {
     }
     if wanted("latency") {
         create_topic(acme, "latency", 1, &[]).expect("a topic");
-        let (produced, end_to_end) = latency(target(acme, "latency"), (globex, "latency"), timing);
+        let (produced, end_to_end) = latency(target(acme, "latency"), globex, "latency", timing);
         report.latency("latency-produce-1000/s", produced);
         report.latency("latency-end-to-end-1000/s", end_to_end);
     }
@@ -202,7 +202,7 @@ fn measure_sealing(network: &Network, name: &str, sealing: &str, timing: Timing,
     }
     create(name);
     let (produced, end_to_end) =
-        latency(Target { broker: acme, pids, topic: name, partitions: 1 }, (globex, name), timing);
+        latency(Target { broker: acme, pids, topic: name, partitions: 1 }, globex, name, timing);
     report.latency(&format!("{name}-produce"), produced);
     report.latency(&format!("{name}-end-to-end"), end_to_end);
 }

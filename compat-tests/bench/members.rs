@@ -110,8 +110,8 @@ impl Network {
     /// A new topic in each direction between the hub and a member, and a record in each.
     fn trade(&self, number: usize, [down, up]: [&str; 2]) {
         let member = &self.members[number];
-        self.hub().trade((&member_name(number), member), &format!("{down}-{number}"));
-        member.trade((CORE[0], self.hub()), &format!("{up}-{number}"));
+        self.hub().trade(&member_name(number), member, &format!("{down}-{number}"));
+        member.trade(CORE[0], self.hub(), &format!("{up}-{number}"));
     }
 
     fn measure_idle(&self, length: Duration) {
@@ -130,7 +130,7 @@ impl Network {
         let routes = routes.map(|(sender, from, reader, to)| {
             let topic = format!("busy-{from}-{}", self.size());
             create_topic(&sender.kafka(), &topic, 1, &[]).expect("a topic");
-            sender.trade((to, reader), &topic);
+            sender.trade(to, reader, &topic);
             (sender.kafka(), reader.kafka(), topic)
         });
         thread::sleep(SETTLE);

@@ -132,7 +132,7 @@ impl Machine {
     }
 
     /// Grants a topic to a partner, and sends a first record that the partner reads and signs for.
-    pub fn trade(&self, (name, partner): (&str, &Machine), topic: &str) {
+    pub fn trade(&self, name: &str, partner: &Machine, topic: &str) {
         self.says(&format!("access grant {name} {topic}"));
         produce_texts(&self.kafka(), topic, &["one book"]);
         eventually("the partner sees the topic", LIMIT, || topics(&partner.kafka()).remove(topic));
@@ -144,7 +144,7 @@ impl Machine {
     }
 
     /// Revokes a partner's access, and waits until the partner knows. Returns the command's output.
-    pub fn revoke(&self, (name, partner): (&str, &Machine), topic: &str) -> String {
+    pub fn revoke(&self, name: &str, partner: &Machine, topic: &str) -> String {
         let output = self.says(&format!("access revoke {name} {topic}"));
         eventually("the partner no longer sees the topic", LIMIT, || {
             (!topics(&partner.kafka()).contains_key(topic)).then_some(())

@@ -39,7 +39,8 @@ impl Login<'_> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(ca).expect("a PEM file")).expect("a CA's certificate");
         #[allow(deprecated, reason = "rustls prefers a provider with post-quantum algorithms, and nodes use ring")]
-        let (provider, clock) = (Arc::new(rustls::crypto::ring::default_provider()), Arc::new(StoppedClock(unix_s)));
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let clock = Arc::new(StoppedClock(unix_s));
         let tls = ClientConfig::builder_with_details(provider, clock).with_safe_default_protocol_versions();
         let tls = tls.expect("versions of TLS").with_root_certificates(roots).with_no_client_auth();
         let client = Client::connect_tls(listener, Arc::new(tls), "127.0.0.1");

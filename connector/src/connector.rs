@@ -101,7 +101,7 @@ impl Connector {
         let keyring = Keyring::new(&context.identity, stores.keys, ledgers.clone());
         let org = context.identity.org.clone();
         let decided = Some(stores.progress.decided.clone());
-        let mut storage = Storage::new(org, (outbox, inbox, keyring), ledgers.clone(), decided);
+        let mut storage = Storage::new(org, outbox, inbox, keyring, ledgers.clone(), decided);
         storage.tally = Some(tally.clone());
         let delivery = Delivery::new(&context, storage, evidence, ledgers, &options);
         let intake = Arc::new(Intake::new(delivery.clone(), options.store.outlives_the_disk()));
@@ -291,7 +291,7 @@ impl Connector {
     /// Keeps a pull open for the batches that a partner's connector will add to a ledger, until `linger` after the
     /// result is dropped. Each batch that arrives this way counts as served. Returns `None` if too many pulls are open.
     pub fn await_batches(&self, ledger: LedgerId, connector: NodeId, linger: Duration) -> Option<Awaited> {
-        self.delivery.puller.await_batches((connector, ledger), linger, &self.delivery.ledgers)
+        self.delivery.puller.await_batches(connector, ledger, linger, &self.delivery.ledgers)
     }
 
     /// Stops the connector: finishes responses in flight, abandons pulls, reports pending evidence and syncs the

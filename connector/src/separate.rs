@@ -93,7 +93,7 @@ impl SeparateConnector {
         // No evidence is reported from here: see `payloads`.
         let evidence = Evidence::none();
         let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), ledgers.clone());
-        let storage = Storage::new(context.identity.org.clone(), (outbox, inbox, keyring), Arc::new(Nowhere), None);
+        let storage = Storage::new(context.identity.org.clone(), outbox, inbox, keyring, Arc::new(Nowhere), None);
         let delivery = Delivery::new(context, storage, evidence, Arc::new(Nowhere), &options);
         let route = move || if ledgers.lacks_labels(connector) { Route::Outbox } else { Route::Parcels };
         let replicator = Replicator::start(delivery.puller.clone(), connector, route);

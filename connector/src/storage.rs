@@ -72,7 +72,9 @@ impl Holding {
 impl Storage {
     pub fn new(
         org: OrgId,
-        (mut outbox, inbox, keyring): (Outbox, Inbox, Keyring),
+        mut outbox: Outbox,
+        inbox: Inbox,
+        keyring: Keyring,
         ledgers: Arc<dyn NodeLedgers>,
         decided: Option<Notes>,
     ) -> Self {

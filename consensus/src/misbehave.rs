@@ -14,7 +14,7 @@ use waybill_identity::Identity;
 use waybill_ledger::global::Command;
 use waybill_ledger::state_machine::system::SystemState;
 use waybill_pbft::message::{Message, PrePrepare};
-use waybill_pbft::vote::{Kind, preimage};
+use waybill_pbft::vote::{Kind, Scope, preimage};
 use waybill_pbft::{self as pbft, To, View};
 use waybill_raft::Group;
 use waybill_tasks::misbehave::{Misdeed, instructions_file};
@@ -86,7 +86,7 @@ fn second_proposal(config: &pbft::Config, identity: &Identity, message: &Bytes) 
     let PrePrepare { view, sequence, .. } = first;
     let digest = Body::digest(&body);
     SECOND_BODIES.lock().insert(digest);
-    let scope = (config.network, config.cluster, epoch);
+    let scope = Scope { network: config.network, cluster: config.cluster, epoch };
     let signature = identity.sign(&preimage(Kind::PrePrepare, scope, view, sequence, &digest));
     let second = PrePrepare { view, sequence, digest, signature, body };
     Some((sequence, Message::PrePrepare(second).to_wire(epoch)))

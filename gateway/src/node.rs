@@ -30,7 +30,7 @@ use waybill_s3::S3Listener;
 use waybill_schemas::SchemaListener;
 use waybill_setup::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig, TlsConfig};
 use waybill_setup::credentials::Root;
-use waybill_setup::credentials::certificates::Certificates;
+use waybill_setup::credentials::certificates::{Certificates, ListenerCertificate};
 use waybill_setup::credentials::renewal::Current;
 use waybill_setup::directory::administrator;
 use waybill_tasks::{BoxFuture, Tasks};
@@ -151,8 +151,16 @@ impl Node {
         let listeners = bind_for_clients(config, prepared.tls.as_ref()).await?;
         let settings = config.settings(listeners.clients.kafka.iter().map(|bound| bound.listener().clone()).collect());
         let page = config.web.listener.as_ref().filter(|_| listeners.web.is_some());
-        let for_clients = (listeners, Some(trust), config.tls.as_ref());
-        let node = Self::start_process(&config.process, prepared, settings, for_clients, metrics).await?;
+        let node = Self::start_process(
+            &config.process,
+            prepared,
+            settings,
+            listeners,
+            Some(trust),
+            config.tls.as_ref(),
+            metrics,
+        )
+        .await?;
         if let Some(address) = page {
             node.serving.span().in_scope(|| tracing::info!(%address, "the web page is served over HTTPS"));
         }
@@ -163,7 +171,16 @@ impl Node {
     pub async fn start_connector(config: &ConnectorConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
         config.process.check_data_dir().map_err(NodeError::Unwritable)?;
         renew_if_expired(&config.process);
-        Self::start_process(&config.process, config.prepare()?, config.settings(), Default::default(), metrics).await
+        Self::start_process(
+            &config.process,
+            config.prepare()?,
+            config.settings(),
+            Listeners::default(),
+            None,
+            None,
+            metrics,
+        )
+        .await
     }
 
     /// Assembles a node, and starts the parts that depend on its configuration's files, such as sources and sinks,
@@ -172,7 +189,9 @@ impl Node {
         config: &ProcessConfig,
         prepared: Prepared,
         settings: Settings,
-        (mut listeners, trust, tls_config): (Listeners, Option<Trust>, Option<&TlsConfig>),
+        mut listeners: Listeners,
+        trust: Option<Trust>,
+        tls_config: Option<&TlsConfig>,
         metrics: PrometheusHandle,
     ) -> Result<Self, NodeError> {
         let Prepared { identity, agreement, roster, directory, tls, ports, warnings, .. } = prepared;
@@ -216,7 +235,7 @@ impl Node {
             consensus,
             identity.clone(),
             directory,
-            (tls, matches!(tls_config, Some(TlsConfig::Issuer(_)))),
+            ListenerCertificate { keystore: tls, is_self_issued: matches!(tls_config, Some(TlsConfig::Issuer(_))) },
         ));
 
         let removal = waybill_recovery::Removal::new(&agreement, &config.data_dir);
@@ -226,7 +245,7 @@ impl Node {
             return Err(BrokerError::Node(reason.into()).into());
         }
         let folders = Folders::start(broker, &config.folders, serving);
-        waybill_setup::joining::start(config, &agreement, (broker.clone(), identity), serving);
+        waybill_setup::joining::start(config, &agreement, broker.clone(), identity, serving);
         serving.restarting("certificates", certificates.clone(), Certificates::run);
         let configured = Configured {
             file: config.file.clone(),

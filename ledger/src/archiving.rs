@@ -202,7 +202,8 @@ impl Cursor {
     pub fn step(
         &mut self,
         global: &GlobalLedger,
-        (ledger, org): (LedgerId, &OrgId),
+        ledger: LedgerId,
+        org: &OrgId,
         mark: Mark,
     ) -> Result<Option<Vec<Due>>, SourceError> {
         self.follow_epochs(global, ledger);
@@ -212,7 +213,7 @@ impl Cursor {
             self.again.extend(self.unwitnessed.take());
         }
         if self.again.len() < AGAIN_MAX && self.height < mark.height {
-            self.read_blocks(global, (ledger, org), mark.height)?;
+            self.read_blocks(global, ledger, org, mark.height)?;
         }
         let mut step = Step { global, ledger, org, due: BTreeMap::new(), bytes: 0, read: 0 };
         if !self.again.is_empty() {
@@ -288,7 +289,8 @@ impl Cursor {
     fn read_blocks(
         &mut self,
         global: &GlobalLedger,
-        (ledger, org): (LedgerId, &OrgId),
+        ledger: LedgerId,
+        org: &OrgId,
         last_height: Height,
     ) -> Result<(), StoreError> {
         if self.next_offset == 0 || !self.has_sent && global.last_received(ledger, org)?.is_none() {

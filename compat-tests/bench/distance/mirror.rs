@@ -22,14 +22,14 @@ impl Mirror {
     pub fn one_by_one(&self, timing: Timing) -> Vec<Times> {
         let target = self.topic("single");
         let (copy, _running) = self.copy("single");
-        one_by_one(target, (&self.0.globex, &copy), warmed_up(timing)).1
+        one_by_one(target, &self.0.globex, &copy, warmed_up(timing)).1
     }
 
     /// The same at a thousand records a second.
     pub fn stream(&self, timing: Timing) -> Times {
         let target = self.topic("stream");
         let (copy, _running) = self.copy("stream");
-        latency(target, (&self.0.globex, &copy), warmed_up(timing)).1
+        latency(target, &self.0.globex, &copy, warmed_up(timing)).1
     }
 
     /// MB/s from the first record at globex's consumer to the last, or until the limit. MirrorMaker's start is not

@@ -52,12 +52,12 @@ impl<'a> Waybill<'a> {
 
     /// For each partition, the times of single records: until acknowledged, and until globex's consumer has them.
     pub fn one_by_one(&self, topic: &str, partitions: i32, timing: Timing) -> (Vec<Times>, Vec<Times>) {
-        one_by_one(self.topic(topic, partitions), (&self.globex, topic), timing)
+        one_by_one(self.topic(topic, partitions), &self.globex, topic, timing)
     }
 
     /// The same times at a thousand records a second.
     pub fn stream(&self, timing: Timing) -> (Times, Times) {
-        latency(self.topic("stream", 1), (&self.globex, "stream"), timing)
+        latency(self.topic("stream", 1), &self.globex, "stream", timing)
     }
 
     /// MB/s of Java's producer with its defaults.

@@ -112,8 +112,8 @@ fn store(data: &Data) -> Known {
         seen: Default::default(),
     };
     fixture::deliver(&network, &known.topics);
-    for place in [("orders", 0, 1), ("orders", 4, 0), ("returns", 1, 40), ("terms", 0, 2)] {
-        known.add_receipt(&network, data, place, &["sent", "retrieved", "received", "committed"]);
+    for (topic, partition, offset) in [("orders", 0, 1), ("orders", 4, 0), ("returns", 1, 40), ("terms", 0, 2)] {
+        known.add_receipt(&network, data, topic, partition, offset, &["sent", "retrieved", "received", "committed"]);
     }
     later::store(&network, data, &mut known);
     known.take_down(&network);

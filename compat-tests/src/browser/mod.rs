@@ -94,7 +94,7 @@ impl Browser {
     /// Clicks the link that begins with this text, and waits for its page.
     pub fn follow(&self, link: &str) {
         self.run("window.left = true");
-        self.act(("a", link, ""), "click", json!({}));
+        self.act("a", link, "", "click", json!({}));
         let arrived = "return !window.left && document.readyState === 'complete'";
         eventually("the next page", LIMIT, || (self.try_run(arrived, json!([])) == Ok(json!(true))).then_some(()));
     }
@@ -106,7 +106,7 @@ impl Browser {
 
     /// The same in the row or card that shows `near`.
     pub fn press_in(&self, near: &str, button: &str) {
-        self.act(("button, summary", button, near), "click", json!({}));
+        self.act("button, summary", button, near, "click", json!({}));
     }
 
     /// Replaces the text of the field whose label begins with `label`.
@@ -116,13 +116,13 @@ impl Browser {
 
     /// The same in the row or card that shows `near`. A date is typed as `MMDDYYYY`.
     pub fn fill_in(&self, near: &str, label: &str, text: &str) {
-        self.act(("label", label, near), "clear", json!({}));
-        self.act(("label", label, near), "value", json!({ "text": text }));
+        self.act("label", label, near, "clear", json!({}));
+        self.act("label", label, near, "value", json!({ "text": text }));
     }
 
     /// Picks an option, or by its path a file, in the field whose label begins with `label`.
     pub fn choose(&self, label: &str, choice: &str) {
-        self.act(("label", label, ""), "value", json!({ "text": choice }));
+        self.act("label", label, "", "value", json!({ "text": choice }));
     }
 
     /// Drags a file from outside the browser, and drops it on the page.
@@ -203,7 +203,7 @@ impl Browser {
     }
 
     /// Tries again until it works: the element may not be there yet, or a live update may have replaced it.
-    fn act(&self, (selector, label, near): (&str, &str, &str), command: &str, parameters: Value) {
+    fn act(&self, selector: &str, label: &str, near: &str, command: &str, parameters: Value) {
         self.until(&format!("{command} on {selector} {label:?} near {near:?}"), || {
             let found = self.try_run(FIND, json!([selector, label, near])).unwrap_or_default();
             let Some(element) = found[ELEMENT].as_str() else { return false };

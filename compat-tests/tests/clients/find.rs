@@ -27,13 +27,7 @@ const READ: &[&str] = &[""];
 const WRITE: &[&str] = &["--write"];
 const BOTH: &[&str] = &["", "--write"];
 
-fn share(
-    acme: &Machine,
-    globex: &Machine,
-    (topic, partitions): (&str, i32),
-    rights: &[&str],
-    settings: &[(&str, &str)],
-) {
+fn share(acme: &Machine, globex: &Machine, topic: &str, partitions: i32, rights: &[&str], settings: &[(&str, &str)]) {
     for right in rights {
         acme.says(&format!("access grant globex {topic} {right}"));
     }
@@ -103,7 +97,7 @@ fn has_signed(machine: &Machine, topic: &str, offset: i64) {
 fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
     let _turn = turn::take();
     let (acme, mut globex) = two_companies();
-    share(&acme, &globex, ("orders", 3), READ, &[("waybill.sealing", "key-on-receipt")]);
+    share(&acme, &globex, "orders", 3, READ, &[("waybill.sealing", "key-on-receipt")]);
     send(&acme, "orders", 0, &["4711=ordered"]);
     send(&acme, "orders", 0, &["47110=between"]);
     send(&acme, "orders", 0, &["4711=changed"]);
@@ -181,7 +175,7 @@ fn without_super_users(machine: &Machine) -> String {
 fn erasing_by_key_shows_what_would_go_and_needs_a_complete_search() {
     let _turn = turn::take();
     let (mut acme, globex) = two_companies();
-    share(&acme, &globex, ("people", 2), BOTH, &[]);
+    share(&acme, &globex, "people", 2, BOTH, &[]);
     send(&acme, "people", 0, &["bob=ours", "eve=erased", "tom=also ours"]);
     send(&globex, "people", 1, &["eve=theirs", "ann=neighbour"]);
     send(&globex, "people", 1, &["joe=apart"]);
@@ -206,7 +200,7 @@ fn erasing_by_key_shows_what_would_go_and_needs_a_complete_search() {
     globex.refuses("payload erase --topic people --key bob --reason request-8 --yes", "1 record with this key is not");
     finds(&acme, "people --since 2001-01-01", &["ours", "also ours", "apart", "stays"]);
 
-    share(&acme, &globex, ("lazy", 1), BOTH, &[("waybill.pull", "lazy")]);
+    share(&acme, &globex, "lazy", 1, BOTH, &[("waybill.pull", "lazy")]);
     send(&acme, "lazy", 0, &["eve=at its sender"]);
     send(&globex, "lazy", 0, &["eve=here"]);
     let unpulled = find(&globex, "lazy --key eve");
@@ -225,7 +219,7 @@ fn erasing_by_key_shows_what_would_go_and_needs_a_complete_search() {
 fn a_lazy_topic_is_signed_for_only_when_asked() {
     let _turn = turn::take();
     let (acme, globex) = two_companies();
-    share(&acme, &globex, ("lazy", 1), READ, &[("waybill.pull", "lazy")]);
+    share(&acme, &globex, "lazy", 1, READ, &[("waybill.pull", "lazy")]);
     send(&acme, "lazy", 0, &["4711=first"]);
     let is_unpulled =
         || (find(&globex, "lazy --key 4711")["searched"]["omitted"][0]["reason"] == "not-pulled").then_some(());
@@ -250,7 +244,7 @@ fn a_lazy_topic_is_signed_for_only_when_asked() {
 fn transactions_compaction_and_files_are_searched() {
     let _turn = turn::take();
     let (acme, globex) = two_companies();
-    share(&acme, &globex, ("payments", 1), READ, &[]);
+    share(&acme, &globex, "payments", 1, READ, &[]);
     let producer = transactions::producer(&acme.kafka(), "payer");
     transactions::begin_with_record(&producer, &["payments"], &keyed("4711", Some("aborted")));
     transactions::abort(&producer);
@@ -262,7 +256,7 @@ fn transactions_compaction_and_files_are_searched() {
     assert_eq!(Value::from_iter(notes), json!(["aborted transaction", null, "open transaction"]));
     assert_eq!(contents(&proved(&acme, "--topic payments --key 4711 --with-content")), ["aborted", "paid", "open"]);
 
-    share(&acme, &globex, ("stock", 1), READ, &COMPACTED_AT_ONCE);
+    share(&acme, &globex, "stock", 1, READ, &COMPACTED_AT_ONCE);
     send(&acme, "stock", 0, &["bolts=40", "bolts=39"]);
     finds(&globex, "stock --key bolts", &["39"]);
     assert_eq!(contents(&proved(&globex, "--topic stock --key bolts --with-content")), ["39"]);
@@ -284,21 +278,21 @@ fn transactions_compaction_and_files_are_searched() {
 fn what_was_sent_or_signed_for_is_found_without_a_grant_and_erased_after_a_removal() {
     let _turn = turn::take();
     let (acme, globex) = two_companies();
-    share(&acme, &globex, ("invoices", 1), WRITE, &[]);
+    share(&acme, &globex, "invoices", 1, WRITE, &[]);
     send(&acme, "invoices", 0, &["4711=not for suppliers"]);
     send(&globex, "invoices", 0, &["4711=120 EUR"]);
     let found = finds(&globex, "invoices --key 4711", &["120 EUR"]);
     assert_eq!(found["searched"]["omitted"][0]["reason"], "not-ours");
     assert_eq!(contents(&proved(&globex, "--topic invoices --key 4711 --with-content")), ["120 EUR"]);
 
-    share(&acme, &globex, ("orders", 1), READ, &[]);
+    share(&acme, &globex, "orders", 1, READ, &[]);
     send(&acme, "orders", 0, &["4711=40 bolts"]);
     send(&acme, "orders", 0, &["eve=Elm Street", "ann=Mill Lane"]);
     read_all(&globex.kafka(), "orders", &[0], 3);
     for offset in [0, 1] {
         has_signed(&globex, "orders", offset);
     }
-    acme.revoke(("globex", &globex), "orders");
+    acme.revoke("globex", &globex, "orders");
     send(&acme, "orders", 0, &["4711=after the revocation"]);
     finds(&globex, "orders --key 4711", &["40 bolts"]);
     assert_eq!(contents(&proved(&globex, "--topic orders --key 4711 --with-content")), ["40 bolts"]);

@@ -48,26 +48,28 @@ pub struct Exchange {
 /// is there twice, every partition is in order, for the group as well, all ledgers tell the same, and their receipts
 /// verify.
 pub fn under_load(organisations: &Organisations, topic: &str, partitions: i32, happens: impl FnOnce(&Exchange)) {
-    between(organisations, ("acme", "globex"), topic, partitions, happens);
+    between(organisations, "acme", "globex", topic, partitions, happens);
 }
 
 /// The same from another organisation to another.
 pub fn between(
     organisations: &Organisations,
-    parties: (&str, &str),
+    sender: &str,
+    receiver: &str,
     topic: &str,
     partitions: i32,
     happens: impl FnOnce(&Exchange),
 ) {
-    create_topic(&organisations.kafka(parties.0), topic, partitions, &[]).expect("a new topic");
-    over(organisations, parties, topic, partitions, happens);
+    create_topic(&organisations.kafka(sender), topic, partitions, &[]).expect("a new topic");
+    over(organisations, sender, receiver, topic, partitions, happens);
     assert!(outsiders(organisations, topic).is_empty(), "{topic} is for everybody");
 }
 
 /// The same over a topic that is there, and empty.
 pub fn over(
     organisations: &Organisations,
-    (sender, receiver): (&str, &str),
+    sender: &str,
+    receiver: &str,
     topic: &str,
     partitions: i32,
     happens: impl FnOnce(&Exchange),
@@ -108,7 +110,7 @@ pub fn over(
     group.commit(&ends);
     assert_eq!(committed(&receiving, GROUP, topic, partitions), expected, "an acknowledged commit is lost");
     expect_one_story(organisations, topic, sent);
-    expect_receipts(organisations, (sender, receiver), topic, &ends);
+    expect_receipts(organisations, sender, receiver, topic, &ends);
     let disputed = total(organisations, sender, "waybill_receipts_checked_total{result=\"false\"}");
     assert_eq!(disputed, 0.0, "an honest receiver was accused");
     assert!(
@@ -298,7 +300,7 @@ fn records_in(line: &str) -> usize {
 }
 
 /// What the last record of each partition proves verifies with the genesis alone.
-fn expect_receipts(organisations: &Organisations, (sender, receiver): (&str, &str), topic: &str, ends: &[i64]) {
+fn expect_receipts(organisations: &Organisations, sender: &str, receiver: &str, topic: &str, ends: &[i64]) {
     let receiver = organisations.http(receiver);
     for (partition, end) in ends.iter().enumerate() {
         let partition = partition.to_string();

@@ -36,7 +36,7 @@ fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed(
     create_topic(&acme, "orders", PARTITIONS, &[]).expect("a new topic");
     expect("orders", false);
 
-    exchange::over(&organisations, ("acme", "globex"), "orders", PARTITIONS, |exchange| {
+    exchange::over(&organisations, "acme", "globex", "orders", PARTITIONS, |exchange| {
         let asks_for_owner = || {
             alter_topic(&acme, "orders", &[("waybill.ordering", "owner")]);
             topic_setting(&acme, "orders", "waybill.ordering").filter(|ordering| ordering == "owner")

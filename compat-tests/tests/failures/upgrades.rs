@@ -212,9 +212,7 @@ fn upgrade_under_load(release: Release) {
     let told = fs::read_to_string(organisations.log("acme")).expect("a log");
     assert!(told.contains(&format!("rules {NEWEST_RULES} need these nodes to be upgraded")), "{told}");
     // What was there before, and what comes now.
-    over(&organisations, ("globex", "acme"), "of-the-earlier-release", 1, |exchange| {
-        exchange.goes_on("on an old topic")
-    });
+    over(&organisations, "globex", "acme", "of-the-earlier-release", 1, |exchange| exchange.goes_on("on an old topic"));
     under_load(&organisations, "new", 1, |exchange| exchange.goes_on("on a new topic"));
     nodes.into_iter().for_each(|node| node.terminate());
 }

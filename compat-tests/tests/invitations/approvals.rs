@@ -83,7 +83,7 @@ fn a_member_invites(acme: &Machine, globex: &Machine, initech: &mut Machine) {
     initech.start();
     joining.ends(0, "stark is a member");
     stark.start();
-    stark.trade(("initech", initech), "parts");
+    stark.trade("initech", initech, "parts");
     stark.refuses("role stark voter", "has no address");
 }
 

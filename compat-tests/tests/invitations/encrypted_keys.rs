@@ -69,7 +69,7 @@ fn every_command_works_with_encrypted_keys_and_leaves_none_in_the_clear() {
     globex.says(&format!("join {} {}", acme.invite("globex"), globex.flags(false)));
     globex.variables.clear();
     globex.start();
-    acme.trade(("globex", &globex), "orders");
+    acme.trade("globex", &globex, "orders");
     assert_eq!((listed(&globex, "encrypted").len(), listed(&globex, "plain").len()), (5, 0));
 
     // The root goes offline, under a secret of its own.

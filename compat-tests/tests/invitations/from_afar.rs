@@ -65,7 +65,7 @@ impl Story {
 
     /// An order that bob is refused and olga is not. Returns its line.
     #[track_caller]
-    fn orders(&self, words: &str, refusal: &str, (resource, action): (&str, &str)) -> Value {
+    fn orders(&self, words: &str, refusal: &str, resource: &str, action: &str) -> Value {
         self.refuses("bob", words, refusal);
         self.says("olga", words);
         let line = self.line(json!({"resource": resource, "action": action, "via": "command", "outcome": "done"}));
@@ -95,7 +95,7 @@ impl Story {
         self.refuses("olga", "approve globex", "--genesis");
         self.refuses("olga", "approve globex --genesis genesis.json", "name its directory with --root");
         let line =
-            self.orders(&format!("approve globex {SIGNING}"), "may not change the network", ("network", "approve"));
+            self.orders(&format!("approve globex {SIGNING}"), "may not change the network", "network", "approve");
         assert_eq!(line["name"], "globex");
         joining.ends(0, "globex");
         globex.start();
@@ -156,7 +156,7 @@ impl Story {
 fn every_command_works_with_a_login_and_within_its_permissions() {
     let mut story = Story::begin();
     let globex = story.admit_globex();
-    story.acme.trade(("globex", &globex), "orders");
+    story.acme.trade("globex", &globex, "orders");
     story.line(json!({"via": "http", "user": null, "resource": "access", "action": "grant", "name": "orders"}));
     story.line(json!({"request": "Produce", "user": "User:ANONYMOUS", "resource": "topic", "action": "create", "name": "orders"}));
     story.queries();
@@ -164,14 +164,14 @@ fn every_command_works_with_a_login_and_within_its_permissions() {
 
     story.says("bob", "receipt export --topic orders --with-content -o content");
     story.line(json!({"event": "export", "user": "User:bob", "resource": "topic", "name": "orders"}));
-    assert_eq!(story.orders("backup copy", "may not take a backup", ("node", "backup"))["event"], "export");
+    assert_eq!(story.orders("backup copy", "may not take a backup", "node", "backup")["event"], "export");
     let for_partners = "may not change what partners may do";
-    story.orders("access grant globex orders --write", for_partners, ("access", "grant"));
-    story.orders("hold place globex --topic orders --pause writes --reason why", for_partners, ("hold", "place"));
-    story.orders("hold release globex --topic orders --reason why", for_partners, ("hold", "release"));
-    story.orders("delivery skip --topic orders", "may not Alter topic", ("delivery", "skip"));
-    story.orders("payload lost --skip --topic orders", "may not Delete topic", ("topic", "give-up-lost"));
-    story.orders("contract install judge.wasm --topic orders", "may not Alter the cluster", ("contract", "install"));
+    story.orders("access grant globex orders --write", for_partners, "access", "grant");
+    story.orders("hold place globex --topic orders --pause writes --reason why", for_partners, "hold", "place");
+    story.orders("hold release globex --topic orders --reason why", for_partners, "hold", "release");
+    story.orders("delivery skip --topic orders", "may not Alter topic", "delivery", "skip");
+    story.orders("payload lost --skip --topic orders", "may not Delete topic", "topic", "give-up-lost");
+    story.orders("contract install judge.wasm --topic orders", "may not Alter the cluster", "contract", "install");
     let held = eventually("the contract holds a batch", LIMIT, || {
         produce_texts(&story.acme.kafka(), "orders", &["a private payload"]);
         serde_json::from_str::<Value>(&story.says("bob", "contract holds --topic orders --json")).ok()?[0]["first"]
@@ -180,16 +180,17 @@ fn every_command_works_with_a_login_and_within_its_permissions() {
     story.orders(
         &format!("contract reject --topic orders --partition 0 --offsets {held}"),
         "may not Alter topic",
-        ("batch", "reject"),
+        "batch",
+        "reject",
     );
     assert!(story.says("olga", "contract list").contains("  orders"));
-    story.orders("contract remove --topic orders", "may not AlterConfigs topic", ("contract", "remove"));
+    story.orders("contract remove --topic orders", "may not AlterConfigs topic", "contract", "remove");
     assert!(story.says("olga", "contract list").contains("(unused)"));
     story.refuses("bob", "alerts expect 1", "may not Alter the cluster");
     story.refuses("bob", "network rules --without 7", "only super.users");
     story.refuses("olga", "restore --confirm", "was not restored");
 
-    story.orders(&format!("role globex voter {SIGNING}"), "may not change the network", ("network", "propose"));
+    story.orders(&format!("role globex voter {SIGNING}"), "may not change the network", "network", "propose");
     globex.approve("globex");
     eventually("the role is in force", LIMIT, || (globex.status()["role"] == "voter").then_some(()));
     story.says("bob", "network sync genesis.json");
@@ -199,9 +200,10 @@ fn every_command_works_with_a_login_and_within_its_permissions() {
     story.orders(
         "payload erase --topic orders --partition 0 --offsets 0 --reason asked",
         "may not Delete topic",
-        ("topic", "erase"),
+        "topic",
+        "erase",
     );
-    story.orders("network sync genesis.json", "may not change the network", ("network", "submit"));
+    story.orders("network sync genesis.json", "may not change the network", "network", "submit");
     let metrics = http::get(&story.acme.http(), "/metrics").expect("metrics").1;
     assert!(metrics.contains("waybill_audit_lines_lost_total 0"));
     story.a_log_that_fails_is_a_warning();

@@ -9,7 +9,7 @@ fn an_organisation_grows_to_three_nodes_and_removes_one() {
     let _turn = turn::take();
     let first = Machine::founder("acme");
     let globex = Machine::guest(&first.invite("globex"), false);
-    first.trade(("globex", &globex), "orders");
+    first.trade("globex", &globex, "orders");
     first.refuses("invite acme --core", "an additional node has the role of acme");
     let mut second = Machine::guest(&first.invite("acme"), true);
 
@@ -58,7 +58,7 @@ fn a_member_behind_a_firewall_gets_a_second_node() {
     globex.kill();
     globex.start();
     let second = Machine::guest(&globex.invite("globex"), false);
-    second.trade(("acme", &acme), "invoices");
+    second.trade("acme", &acme, "invoices");
 
     // Where the file does not follow the network, a restart alone changes nothing.
     let config = std::fs::read_to_string(second.path("node/node.toml")).unwrap();

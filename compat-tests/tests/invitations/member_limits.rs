@@ -19,8 +19,8 @@ fn a_member_stops_at_its_limits_keeps_its_private_topics_and_goes_on_when_the_co
     let _turn = turn::take();
     let acme = Machine::founder("acme");
     let globex = Machine::guest(&acme.invite("globex"), false);
-    acme.trade(("globex", &globex), "orders");
-    globex.trade(("acme", &acme), "invoices");
+    acme.trade("globex", &globex, "orders");
+    globex.trade("acme", &acme, "invoices");
     globex.refuses("network limit globex partitions 9000", "only the core sets limits: ask acme");
     acme.refuses("network limit acme partitions 9000", "acme is not a member");
     globex.says("access grant acme many");

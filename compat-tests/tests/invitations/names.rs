@@ -82,14 +82,14 @@ fn a_full_name_waits_for_its_grant(acme: &Machine, initech: &Machine) {
 
     produce_texts(&initech.kafka(), "invoices", &["plain"]);
     assert_eq!(read(acme, "invoices", 2), ["early", "plain"]);
-    acme.revoke(("initech", initech), "invoices");
+    acme.revoke("initech", initech, "invoices");
     for name in ["invoices", "acme.invoices"] {
         assert_eq!(create_topic(&initech.kafka(), name, 1, &[]).unwrap_err().1, RDKafkaErrorCode::TopicAlreadyExists);
     }
 
     acme.says("access grant initech later --write");
     // Initech then knows the grant before this one too.
-    acme.trade(("initech", initech), "news");
+    acme.trade("initech", initech, "news");
     assert_eq!(create_topic(&initech.kafka(), "later", 1, &[]).unwrap_err().1, RDKafkaErrorCode::TopicAlreadyExists);
     try_produce(&initech.kafka(), "later", &[("message.timeout.ms", "2000")], "early")
         .expect_err("it is not created at home");
@@ -127,7 +127,7 @@ fn members_accept_each_other_by_invitation_by_a_setting_or_by_using_a_full_name(
     initech.start();
     let mut hooli = Machine::guest(&acme.invite("hooli"), true);
 
-    globex.trade(("initech", &initech), "from-inviter");
+    globex.trade("initech", &initech, "from-inviter");
     initech.says("access grant acme news");
     initech.says("access grant hooli news");
     produce_texts(&initech.kafka(), "news", &["unasked"]);

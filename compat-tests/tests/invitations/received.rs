@@ -13,7 +13,7 @@ fn a_removed_suppliers_invoices_survive_a_restore_and_reach_a_new_node() {
     let mut acme = Machine::founder("acme");
     let mut globex = Machine::guest(&acme.invite("globex"), false);
     create_topic(&globex.kafka(), "invoices", 1, &[("waybill.sealing", "key-on-pull")]).unwrap();
-    globex.trade(("acme", &acme), "invoices");
+    globex.trade("acme", &acme, "invoices");
     create_topic(&globex.kafka(), "scans", 1, &[("waybill.content", "files")]).unwrap();
     globex.says("access grant acme scans");
     let scan = "a page of an invoice\n".repeat(150_000);

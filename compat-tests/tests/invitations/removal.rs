@@ -32,8 +32,8 @@ fn a_removed_node_runs_on_with_its_topics_users_and_receipts_and_erases_its_own_
     fs::write(file, config.replace(&format!("//{kafka}"), &format!("//{kafka},SASL_PLAINTEXT://{sasl}")))
         .expect("a file of ours");
     globex.start();
-    acme.trade(("globex", &globex), "orders");
-    globex.trade(("acme", &acme), "invoices");
+    acme.trade("globex", &globex, "orders");
+    globex.trade("acme", &acme, "invoices");
     eventually("globex has its own signature", LIMIT, || {
         proves(&globex, "orders").contains("globex had received it").then_some(())
     });

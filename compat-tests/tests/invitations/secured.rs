@@ -61,7 +61,7 @@ fn a_secured_node_keeps_its_exchange_and_lets_nobody_in_without_a_login() {
     let mut acme = Machine::founder("acme");
     let ports = SecurePorts::default();
     let globex = Machine::guest(&acme.invite("globex"), false);
-    acme.trade(("globex", &globex), "orders");
+    acme.trade("globex", &globex, "orders");
     let at_first =
         ["anonymous-clients", "anonymous-super-user", "open-without-acl", "open-http-port", "root-online", "no-backup"];
     assert_eq!(unsafe_kinds(&acme.status()), at_first);

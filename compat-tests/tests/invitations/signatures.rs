@@ -30,7 +30,7 @@ fn the_independent_verifier_knows_cards_and_required_roots() {
 fn a_receipt_for_one_reader_does_not_name_another_that_has_countersigned() {
     let acme = Machine::founder("acme");
     let [globex, _initech] = ["globex", "initech"].map(|name| Machine::guest(&acme.invite(name), false));
-    acme.trade(("globex", &globex), "orders");
+    acme.trade("globex", &globex, "orders");
     acme.says("access grant initech orders");
     let verified = |offset: i64, more: &str| {
         acme.says(&format!("receipt export --topic orders --partition 0 --offset {offset} {more} -o r.receipt"));
@@ -69,8 +69,8 @@ fn two_companies(verifier: fn() -> Command) {
         (listed.contains(LEGAL_NAME) && listed.contains(fingerprint)).then_some(())
     });
 
-    acme.trade(("globex", &globex), "orders");
-    acme.trade(("initech", &initech), "orders-of-others");
+    acme.trade("globex", &globex, "orders");
+    acme.trade("initech", &initech, "orders-of-others");
     produce_together(&acme.kafka(), "orders", &[], &[keyed("4711", Some("40 bolts")), keyed("4712", Some("private"))]);
     read_all(&globex.kafka(), "orders", &[0], 3);
 

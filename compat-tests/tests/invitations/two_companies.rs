@@ -116,8 +116,8 @@ fn failures_that_leave_the_code_good(acme: &mut Machine, globex: &Machine, code:
 
 fn exchange(acme: &Machine, globex: &Machine) {
     acme.shows("member  connected");
-    acme.trade(("globex", globex), "orders");
-    globex.trade(("acme", acme), "invoices");
+    acme.trade("globex", globex, "orders");
+    globex.trade("acme", acme, "invoices");
     // Acme's genesis file was written before globex had keys.
     for (machine, topic, sender) in [(globex, "orders", "acme"), (acme, "invoices", "globex")] {
         let verified = eventually("the receipt has the delivery", LIMIT, || {
@@ -134,7 +134,7 @@ fn exchange(acme: &Machine, globex: &Machine) {
     });
     globex.shows("our request for acme.prices waits for acme");
     acme.shows("to agree: waybill access approve globex prices");
-    assert!(acme.revoke(("globex", globex), "orders").contains("globex may no longer read acme.orders"));
+    assert!(acme.revoke("globex", globex, "orders").contains("globex may no longer read acme.orders"));
 }
 
 #[test]
@@ -159,6 +159,6 @@ fn a_member_can_sign_on_each_new_topic_without_a_further_change() {
     // With many ledgers, a new one starts while the node is still going through the others.
     create_topic(&acme.kafka(), "stock", 100, &[]).expect("a new topic");
     for number in 0..6 {
-        acme.trade(("globex", &globex), &format!("orders-{number}"));
+        acme.trade("globex", &globex, &format!("orders-{number}"));
     }
 }

@@ -57,7 +57,7 @@ fn a_clerk_finds_an_order_and_a_file_after_the_partner_has_deleted_them_and_remo
     eventually("the erased file is destroyed", LIMIT, || {
         disk::found(&globex.path("node"), &[b"a private matter".into()]).is_empty().then_some(())
     });
-    acme.revoke(("globex", &globex), "orders");
+    acme.revoke("globex", &globex, "orders");
     ["orders", "drawings"].iter().for_each(|topic| _ = delete_topic(&acme.kafka(), topic).unwrap());
     acme.says("remove globex");
     globex.shows("REMOVED");

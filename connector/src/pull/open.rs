@@ -86,7 +86,8 @@ impl Puller {
     /// Opens a pull for a ledger's coming batches, unless too many are open.
     pub fn await_batches(
         self: &Arc<Self>,
-        (node, ledger): (NodeId, LedgerId),
+        node: NodeId,
+        ledger: LedgerId,
         linger: Duration,
         ledgers: &Arc<dyn NodeLedgers>,
     ) -> Option<Awaited> {

@@ -154,7 +154,7 @@ impl World {
         let (evidence, ..) = Evidence::queues(1);
         let inbox = Inbox::new(Arc::new(MemoryStore::default()), 0);
         let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), Arc::new(Nowhere));
-        let storage = Storage::new(context.identity.org.clone(), (outbox, inbox, keyring), Arc::new(Nowhere), None);
+        let storage = Storage::new(context.identity.org.clone(), outbox, inbox, keyring, Arc::new(Nowhere), None);
         let delivery = Delivery::new(&context, storage, evidence, Arc::new(Nowhere), &Options::default());
         let intake = Arc::new(Intake::new(delivery.clone(), false));
         let server = Port::new(&context, delivery, intake, ServeOptions::default()).server(Arc::new(View(entries)));

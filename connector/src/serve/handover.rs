@@ -43,7 +43,7 @@ pub(super) async fn keep(
     });
     // Store the batches concurrently, so that they share syncs. The body is read to its end even after a failure,
     // because the caller might otherwise see a broken connection instead of the reason.
-    let keeping = batches.map_ok(|batch| keep_one(server, peer, route, batch));
+    let keeping = batches.map_ok(|(payload, terms)| keep_one(server, peer, route, payload, terms));
     let kept: Vec<_> = keeping.try_buffered(usize::MAX).try_collect().await?;
     let failure = kept.iter().find_map(|kept| kept.as_ref().err());
     if let Some(error) = failure {
@@ -65,7 +65,8 @@ async fn keep_one(
     server: &Server,
     peer: &Peer,
     route: Route,
-    (payload, terms): (Verified, Option<Terms>),
+    payload: Verified,
+    terms: Option<Terms>,
 ) -> Result<Result<(), KeepError>, ErrorCode> {
     let storage = &server.delivery.storage;
     let Some(terms) = terms else { return Ok(storage.outbox.keep(payload, None).await) };

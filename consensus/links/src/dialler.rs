@@ -157,7 +157,7 @@ impl Dialler {
             };
             let refuses_us = matches!(failure, Failure::Handshake(HandshakeError::RefusedByPeer(_)));
             queue.note_down(failure.to_string(), refuses_us);
-            reports.failed((self.node, &settings.target.org), address, &failure);
+            reports.failed(self.node, &settings.target.org, address, &failure);
             let is_refused = matches!(&failure, Failure::Dial(error) if error.needs_operator());
             sleep(if is_refused { REDIAL_REFUSED } else { backoff.whole_pause() }).await;
         }
@@ -223,7 +223,7 @@ struct Reports {
 }
 
 impl Reports {
-    fn failed(&mut self, (node, org): (NodeId, &OrgId), address: &str, failure: &Failure) {
+    fn failed(&mut self, node: NodeId, org: &OrgId, address: &str, failure: &Failure) {
         let reason = failure.to_string();
         let is_transient = match failure {
             Failure::Dial(error) => !error.needs_operator(),

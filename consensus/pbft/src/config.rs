@@ -5,6 +5,7 @@ use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use waybill_types::digest::Hasher;
 use waybill_types::membership::{Membership, faults, quorum};
+use waybill_types::vote::Scope;
 use waybill_types::{Body, ClusterId, Codec, Digest, Envelope, LedgerId, NetworkId, NodeId, PublicKey, Rules};
 
 /// Why an envelope is refused although this build can decode it: replicas on the rules in force may be unable to.
@@ -191,6 +192,11 @@ impl Config {
     /// Whether a replica may be down although none may be faulty, as with three of them.
     pub fn tolerates_crashes_only(&self) -> bool {
         self.f() == 0 && self.quorum() < self.n()
+    }
+
+    /// The scope that the votes of this epoch's replicas sign.
+    pub fn vote_scope(&self) -> Scope {
+        Scope { network: self.network, cluster: self.cluster, epoch: self.membership.epoch }
     }
 
     /// Whether proposals and prepares are signed. Those signatures only keep a liar from misquoting others in a view

@@ -50,7 +50,7 @@ pub(crate) fn is_prepared<S: Signatures>(config: &Config, keys: &mut Keys<S>, pr
     let Prepared { view, sequence, digest, proposal, prepares } = prepared;
     let primary = config.primary(*view);
     let verifies = |keys: &mut Keys<S>, index: ReplicaIndex, kind: Kind, signature: &Signature| {
-        keys.verifies(index, (kind, *view, *sequence, digest), signature)
+        keys.verifies(index, kind, *view, *sequence, digest, signature)
     };
     prepares.len() == config.quorum() - 1
         && prepares.is_sorted_by(|left, right| left.0 < right.0)
@@ -103,7 +103,7 @@ pub(crate) fn verify_opening<S: Signatures>(
     let view = message.view;
     let primary = config.primary(view);
     let digest = NewView::digest(&message.content);
-    if !keys.verifies(primary, (Kind::NewView, view, 0, &digest), &message.signature) {
+    if !keys.verifies(primary, Kind::NewView, view, 0, &digest, &message.signature) {
         return Err("a new view that its primary has not signed");
     }
     let NewViewContent { view_changes, proposals } =
@@ -114,7 +114,7 @@ pub(crate) fn verify_opening<S: Signatures>(
     let signed = quorum
         && view_changes.iter().all(|view_change| {
             let digest = ViewChange::digest(&view_change.content);
-            keys.verifies(view_change.replica, (Kind::ViewChange, view, 0, &digest), &view_change.signature)
+            keys.verifies(view_change.replica, Kind::ViewChange, view, 0, &digest, &view_change.signature)
         });
     if !signed {
         return Err("a new view without a quorum of view changes");
@@ -125,8 +125,7 @@ pub(crate) fn verify_opening<S: Signatures>(
     let same = proposals.iter().map(|proposal| (proposal.sequence, proposal.digest)).eq(chosen);
     let signed = same
         && proposals.iter().all(|proposal| {
-            let vote = (Kind::PrePrepare, view, proposal.sequence, &proposal.digest);
-            keys.verifies(primary, vote, &proposal.signature)
+            keys.verifies(primary, Kind::PrePrepare, view, proposal.sequence, &proposal.digest, &proposal.signature)
         });
     if !signed {
         return Err("a new view that does not follow from its view changes");

@@ -167,7 +167,8 @@ impl Submissions {
         &mut self,
         tip: &Origins,
         now: u64,
-        (bytes_limit, count_limit): (usize, usize),
+        bytes_limit: usize,
+        count_limit: usize,
     ) -> Vec<Envelope> {
         let mut batch = Vec::new();
         let mut bytes = 0;

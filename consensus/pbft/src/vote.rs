@@ -7,15 +7,15 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 use waybill_types::digest::Hasher;
-use waybill_types::{Certificate, ClusterId, Digest, Envelope, Epoch, NetworkId, PublicKey, Signature};
+use waybill_types::{Certificate, Digest, Envelope, PublicKey, Signature};
 
-pub use waybill_types::vote::{Kind, preimage};
+pub use waybill_types::vote::{Kind, Scope, preimage};
 
 /// Signs and verifies for one replica, and remembers what it has verified.
 #[derive(Debug)]
 pub(crate) struct Keys<S> {
     signatures: S,
-    scope: (NetworkId, ClusterId, Epoch),
+    scope: Scope,
     members: Vec<PublicKey>,
     /// See [`Config::signs_votes`].
     signs_votes: bool,
@@ -26,7 +26,7 @@ impl<S: Signatures> Keys<S> {
     pub(crate) fn new(signatures: S, config: &Config) -> Self {
         Keys {
             signatures,
-            scope: (config.network, config.cluster, config.membership.epoch),
+            scope: config.vote_scope(),
             members: config.membership.members.iter().map(|member| member.key).collect(),
             signs_votes: config.signs_votes(),
             verified: Verified::new(config.limits.verified_signatures),
@@ -52,7 +52,10 @@ impl<S: Signatures> Keys<S> {
     pub(crate) fn verifies(
         &mut self,
         index: ReplicaIndex,
-        (kind, view, sequence, digest): (Kind, View, Sequence, &Digest),
+        kind: Kind,
+        view: View,
+        sequence: Sequence,
+        digest: &Digest,
         signature: &Signature,
     ) -> bool {
         if self.is_unsigned(kind) {

@@ -135,7 +135,7 @@ impl Load {
 
     /// Whether the median round trip to `nodes` is clearly longer from `me` than from `other`. Only our organisation's
     /// nodes report their round trips.
-    pub(crate) fn is_farther_than(&self, (me, other): (NodeId, NodeId), nodes: &[NodeId]) -> bool {
+    pub(crate) fn is_farther_than(&self, me: NodeId, other: NodeId, nodes: &[NodeId]) -> bool {
         let state = self.state.lock();
         let median_ms = |from: NodeId| {
             let known = &state.reports.get(&from)?.round_trips_us;

@@ -54,11 +54,11 @@ fn a_node_that_is_far_from_all_does_not_take_itself_for_the_quickest() {
 fn a_node_is_farther_only_than_one_that_reports_being_nearer_to_the_rest() {
     let load = measured(1, &[(90, 1), (92, 1)]);
     let all = [1, 2, 3].map(NodeId);
-    assert!(load.may_be_slow() && !load.is_farther_than((ME, all[1]), &all));
+    assert!(load.may_be_slow() && !load.is_farther_than(ME, all[1], &all));
     for (to_third_us, is_farther) in [(80_000, false), (1_000, true)] {
         let round_trips_us = [(ME, 90_000), (all[2], to_third_us)].into();
         load.on_answer(all[1], ms(90), 1000, Some(Report { round_trips_us, ..Report::default() }));
-        assert_eq!(load.is_farther_than((ME, all[1]), &all), is_farther);
+        assert_eq!(load.is_farther_than(ME, all[1], &all), is_farther);
     }
 }
 

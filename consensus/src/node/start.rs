@@ -9,7 +9,7 @@ use super::accidents::time::Time;
 use super::accidents::waits::Waits;
 use super::ledgers::anchor::Anchoring;
 use super::ledgers::feed::Feed;
-use super::ledgers::groups::Groups;
+use super::ledgers::groups::{Groups, RecoveredLogs};
 use super::ledgers::oversight::Oversight;
 use super::ledgers::placement::Placer;
 use super::ledgers::reclaim::Reclaimer;
@@ -261,7 +261,11 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     }
     let waited = asked_at.elapsed();
 
-    let logs = (storage.journal.clone(), recovery.global, recovery.organisation);
+    let logs = RecoveredLogs {
+        journal: storage.journal.clone(),
+        global: recovery.global,
+        organisation: recovery.organisation,
+    };
     let groups = Groups::start(&network, &organisation, &dir, logs, metadata_log_bytes, &peers, &tasks).await?;
     groups.register(&services);
     network.announce_changes();

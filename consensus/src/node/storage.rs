@@ -61,7 +61,7 @@ impl Storage {
         let applied = applied_by_stream(applied_heights(&archive).map_err(|error| failed(error.to_string()))?);
         let deleted = global.deleted_ledgers(None).into_iter().map(stream_of).collect();
         let (journal, mut recovery) =
-            recovery::open_journal(&dir.join("journal"), identity, (&applied, &deleted), segment_bytes, preallocate)?;
+            recovery::open_journal(&dir.join("journal"), identity, &applied, &deleted, segment_bytes, preallocate)?;
         if !rewinds.is_empty() {
             void_records(&journal, &mut recovery, &rewinds).map_err(|error| failed(error.to_string()))?;
             files::store(&dir.join(REWINDS_FILE), &Rewinds::new().to_bytes())

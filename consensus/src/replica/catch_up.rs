@@ -146,7 +146,7 @@ pub(crate) async fn fetch(peers: &Peers, journal: &Arc<Journal>, reader: &Reader
     if let Some(blocks) = fetch_blocks(peers, journal, &wanted, &mut missed).await {
         return Some(Fetched::Blocks(Box::new(blocks)));
     }
-    let cut = fetch_cut(peers, journal, (reader, &wanted.scrutiny), wanted.tip.height + 1, missed.have_cut).await;
+    let cut = fetch_cut(peers, journal, reader, &wanted.scrutiny, wanted.tip.height + 1, missed.have_cut).await;
     cut.or(missed.has_unverified.then_some(Fetched::Unverified))
 }
 
@@ -200,7 +200,8 @@ async fn fetch_blocks(
 async fn fetch_cut(
     peers: &Peers,
     journal: &Arc<Journal>,
-    (reader, scrutiny): (&Reader, &Scrutiny),
+    reader: &Reader,
+    scrutiny: &Scrutiny,
     height: Height,
     candidates: Vec<NodeId>,
 ) -> Option<Fetched> {
@@ -225,8 +226,10 @@ async fn fetch_cut(
 pub(crate) async fn fetch_end(
     peers: &Peers,
     journal: &Arc<Journal>,
-    (reader, scrutiny): (&Reader, &Scrutiny),
-    (membership, last): (Arc<Membership>, Height),
+    reader: &Reader,
+    scrutiny: &Scrutiny,
+    membership: Arc<Membership>,
+    last: Height,
     candidates: Vec<NodeId>,
 ) -> Option<Fetched> {
     let request = Request { ledger: reader.ledger(), from: last, to: None }.to_bytes();
@@ -241,14 +244,15 @@ pub(crate) async fn fetch_end(
             return Some(Fetched::Blocks(Box::new(Certified { blocks: Vec::new(), certificate })));
         }
     }
-    fetch_cut(peers, journal, (reader, scrutiny), last, have_cut).await
+    fetch_cut(peers, journal, reader, scrutiny, last, have_cut).await
 }
 
 /// Fetches and verifies the newest certified state. Returns `None` if no candidate has one beyond `least`.
 pub(crate) async fn fetch_snapshot(
     peers: &Peers,
     reader: &Reader,
-    (membership, checkpoint_interval): (Arc<Membership>, u64),
+    membership: Arc<Membership>,
+    checkpoint_interval: u64,
     candidates: Vec<NodeId>,
     least: Height,
 ) -> Option<(Head, Certificate)> {

@@ -91,18 +91,27 @@ impl Fetching {
     }
 
     /// Fetches the certificate of an epoch's last block, given the epoch's replicas and the block's height.
-    pub(super) fn fetch_end(&self, end: (Arc<Membership>, Height), candidates: Vec<NodeId>, scrutiny: Scrutiny) {
+    pub(super) fn fetch_end(
+        &self,
+        membership: Arc<Membership>,
+        last: Height,
+        candidates: Vec<NodeId>,
+        scrutiny: Scrutiny,
+    ) {
         let peers = self.peers.clone();
         let journal = self.journal.clone();
         let reader = self.reader.clone();
-        let fetch = async move { catch_up::fetch_end(&peers, &journal, (&reader, &scrutiny), end, candidates).await };
+        let fetch = async move {
+            catch_up::fetch_end(&peers, &journal, &reader, &scrutiny, membership, last, candidates).await
+        };
         self.start(Box::pin(fetch), Wake::Fetched);
     }
 
     /// Fetches a snapshot of more than `least` blocks, certified by these replicas at their checkpoint interval.
     pub(super) fn fetch_snapshot(
         &self,
-        certified_by: (Arc<Membership>, u64),
+        membership: Arc<Membership>,
+        checkpoint_interval: u64,
         least: Height,
         target: Height,
         candidates: Vec<NodeId>,
@@ -110,7 +119,9 @@ impl Fetching {
         let peers = self.peers.clone();
         let reader = self.reader.clone();
         let asked = candidates.clone();
-        let fetch = async move { catch_up::fetch_snapshot(&peers, &reader, certified_by, asked, least).await };
+        let fetch = async move {
+            catch_up::fetch_snapshot(&peers, &reader, membership, checkpoint_interval, asked, least).await
+        };
         let wake_with = move |found| Wake::FetchedSnapshot(Box::new(FetchedSnapshot { found, target, candidates }));
         self.start(Box::pin(fetch), wake_with);
     }

@@ -129,8 +129,15 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let certified_at_start = recovered.certified_height();
     let term = Term::of(&partition);
     let config = pbft::Config { membership: term.membership.as_ref().clone(), ..config };
-    let run = (parts.boot, parts.outdated_until_ms);
-    let mut voting = Voting::new(config, identity, peers.clone(), parts.failure_detector, run, recovered.into());
+    let mut voting = Voting::new(
+        config,
+        identity,
+        peers.clone(),
+        parts.failure_detector,
+        parts.boot,
+        parts.outdated_until_ms,
+        recovered.into(),
+    );
     let resume = || contain_now("replica", || resume_voting(&mut voting, &term, &partition, now_ms)).ok();
     let resumed = is_replayed.then(resume).flatten();
     let has_panicked = resumed.is_none();

@@ -64,7 +64,8 @@ impl Voting {
         identity: Arc<Identity>,
         peers: Peers,
         failure_detector: Arc<Mutex<FailureDetector>>,
-        (boot, outdated_until_ms): ([u8; 16], u64),
+        boot: [u8; 16],
+        outdated_until_ms: u64,
         promises: Promises,
     ) -> Self {
         Voting {

@@ -15,7 +15,7 @@ use waybill_ledger::audit::{self, EvidenceQuery};
 use waybill_links::{BoxFuture, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_pbft::Timing;
 use waybill_pbft::message::{Message, PrePrepare, Prepare, Status};
-use waybill_pbft::vote::{Kind, preimage};
+use waybill_pbft::vote::{Kind, Scope, preimage};
 use waybill_tasks::Tasks;
 use waybill_types::entry::{CreateTopic, SystemChange};
 use waybill_types::{
@@ -181,7 +181,13 @@ struct Pen<'a> {
 
 impl Pen<'_> {
     fn sign(&self, kind: Kind, view: u64, sequence: u64, digest: &Digest) -> Signature {
-        self.liar.sign(&preimage(kind, (self.network, self.cluster, EPOCH), view, sequence, digest))
+        self.liar.sign(&preimage(
+            kind,
+            Scope { network: self.network, cluster: self.cluster, epoch: EPOCH },
+            view,
+            sequence,
+            digest,
+        ))
     }
 
     fn proposal(&self, sequence: u64, body: &Bytes) -> Bytes {

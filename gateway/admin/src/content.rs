@@ -53,7 +53,8 @@ pub struct FileReceipt {
 pub async fn export_file(
     broker: &Broker,
     session: &Session,
-    (topic, which): (&str, WhichFile<'_>),
+    topic: &str,
+    which: WhichFile<'_>,
     receiver: Option<OrgId>,
 ) -> Result<FileReceipt, FileError> {
     let entry = Box::pin(find_file(broker, session, topic, which)).await?;
@@ -116,7 +117,7 @@ async fn find_file(
         return Err(FileError::NotOfFiles(topic.to_owned()));
     }
     let ledger = LedgerId::new(found.topic.id, 0);
-    let own = disclose::own_file(&broker.exchange, ledger, (name, version), is_senders, TIMEOUT).await;
+    let own = disclose::own_file(&broker.exchange, ledger, name, version, is_senders, TIMEOUT).await;
     own.map_err(|refusal| unread_in(broker, ledger, refusal))?.map(|(entry, _)| entry).ok_or(failure)
 }
 
@@ -160,7 +161,9 @@ pub(crate) async fn charge_read(broker: &Broker, session: &Session, topic: Topic
 pub async fn export_own_batch(
     broker: &Broker,
     session: &Session,
-    (topic, partition, offset): (&str, u32, Offset),
+    topic: &str,
+    partition: u32,
+    offset: Offset,
 ) -> Result<Vec<u8>, FileError> {
     let found = session.evidence_topic(topic, AclOperation::Read).map_err(unread)?;
     let global = broker.ledgers.consensus.global().clone();

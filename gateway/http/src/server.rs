@@ -90,7 +90,8 @@ impl Server {
     /// connections, and a client is disconnected if it neither sends nor reads for `idle_max`. The tuple names the
     /// listener's task and its connections' tasks.
     pub fn for_applications(
-        (name, connection_name): (&'static str, &'static str),
+        name: &'static str,
+        connection_name: &'static str,
         tls: Option<Arc<ServerConfig>>,
         connections_max: usize,
         idle_max: Duration,
@@ -202,7 +203,7 @@ mod tests {
     use super::*;
 
     fn admission(connections_max: usize) -> Admission {
-        Server::for_applications(("test", "test-connection"), None, connections_max, Duration::MAX, || {}).admission
+        Server::for_applications("test", "test-connection", None, connections_max, Duration::MAX, || {}).admission
     }
 
     #[test]

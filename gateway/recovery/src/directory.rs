@@ -178,7 +178,7 @@ impl Directory {
         if let Some(key) = source.state.files.get(S3_KEY_FILE) {
             key_file::write(&dir.join(S3_KEY_FILE), key).map_err(failed(dir))?;
         }
-        let request = Request::new(&keys, (lost.org.clone(), id), peer_address, connector_address);
+        let request = Request::new(&keys, lost.org.clone(), id, peer_address, connector_address);
         keys.certify(&root.certify(&request)?)?;
         Ok(request.node().clone())
     }

@@ -54,7 +54,8 @@ impl Door {
         &self,
         visit: Arc<UnadmittedRequest>,
         credentials: Option<&Credentials>,
-        (method, operation): (&Method, &str),
+        method: &Method,
+        operation: &str,
         headers: &HeaderMap,
     ) -> S3Result<Call> {
         let principal = self.principal(credentials, headers)?;
@@ -163,8 +164,9 @@ fn secret_key<'a>(door: &'a Door, id: &'a str) -> Answer<'a, SecretKey> {
 fn check_access<'a>(door: &'a Door, request: &'a mut S3AccessContext<'_>) -> Answer<'a, ()> {
     Box::pin(async move {
         let visit = attached(request.extensions_mut())?;
-        let asked = (request.method(), request.s3_op().name());
-        let call = door.admit(visit, request.credentials(), asked, request.headers()).await?;
+        let call = door
+            .admit(visit, request.credentials(), request.method(), request.s3_op().name(), request.headers())
+            .await?;
         // Refuse an unsupported operation here, since `s3s` would first parse its XML.
         let operation = request.s3_op().name();
         if !(door.0.is_served)(operation) {

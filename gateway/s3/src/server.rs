@@ -24,7 +24,8 @@ pub struct S3Listener {
 /// Serves S3's clients until `tasks` stop.
 pub fn serve(broker: Arc<Broker>, S3Listener { sockets, keystore, settings }: S3Listener, tasks: &Tasks) {
     let server = Server::for_applications(
-        ("s3", "s3-connection"),
+        "s3",
+        "s3-connection",
         keystore.map(|keystore| keystore.config.clone()),
         settings.connections_max,
         settings.idle_max,

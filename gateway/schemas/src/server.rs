@@ -72,7 +72,8 @@ impl AsRef<[u8]> for UnreadAnswer {
 /// Serves the registry's clients until `tasks` stop.
 pub fn serve(broker: Arc<Broker>, SchemaListener { sockets, keystore, settings }: SchemaListener, tasks: &Tasks) {
     let http = waybill_http::Server::for_applications(
-        ("schemas", "schemas-connection"),
+        "schemas",
+        "schemas-connection",
         keystore.map(|keystore| keystore.config.clone()),
         settings.connections_max,
         IDLE_MAX,

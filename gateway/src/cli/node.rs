@@ -222,7 +222,8 @@ pub(super) fn check(kind: Kind, config: &Path, out: &Output) -> Result<(), CliEr
 
 /// Creates a node's keys, and the request for its organisation's root.
 pub(super) fn init(arguments: &InitArguments, out: &Output) -> Result<(), CliError> {
-    let who = (organisation(&arguments.org)?, NodeId(arguments.id));
+    let org = organisation(&arguments.org)?;
+    let id = NodeId(arguments.id);
     let one = arguments.address.clone().unwrap_or_default();
     let (peer, connector) = match arguments.peer_address.clone() {
         Some(peer) => (peer, arguments.connector_address.clone()),
@@ -233,7 +234,7 @@ pub(super) fn init(arguments: &InitArguments, out: &Output) -> Result<(), CliErr
             "a node with an internal address has no second one: use --address internal:HOST:PORT",
         ));
     }
-    let mut keys = NodeKeys::make(&arguments.keys, who.0.clone(), who.1)?;
+    let mut keys = NodeKeys::make(&arguments.keys, org.clone(), id)?;
     if arguments.new_tls_key {
         keys.renew_tls_key()?;
     }
@@ -243,7 +244,7 @@ pub(super) fn init(arguments: &InitArguments, out: &Output) -> Result<(), CliErr
             "This node has no address: it only dials out, and its organisation can only be a member. --address gives it one."
         );
     }
-    let request = Request::new(&keys, who, peer, connector);
+    let request = Request::new(&keys, org, id, peer, connector);
     request.save(&keys, &arguments.output)?;
     let certificate = arguments.keys.join(NodeKeys::CERTIFICATE);
     out.fields(json!({ "node": arguments.id, "keys": path(&arguments.keys), "request": path(&arguments.output) }));

@@ -84,7 +84,7 @@ fn lost(LostArguments { skip, topic, without_partners, node }: LostArguments, ou
 fn erase(arguments: EraseArguments, out: &Output) -> Result<(), CliError> {
     let EraseArguments { topic, partition, offsets, by_key, yes, reason, node, .. } = arguments;
     if by_key.is_given()? {
-        return runtime()?.block_on(by_key::erase((&topic, &by_key), &reason.unwrap_or_default(), yes, &node, out));
+        return runtime()?.block_on(by_key::erase(&topic, &by_key, &reason.unwrap_or_default(), yes, &node, out));
     }
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;

@@ -332,10 +332,10 @@ impl Dev {
                 directory.set_addresses(*node, peers.clone(), connector.clone());
             }
             let webhook = urls.remove(bound.org.id.as_str()).map(|url| webhooks::open(&bound.org, url)).transpose()?;
-            let own = (webhook, registries.remove(bound.org.id.as_str()));
-            starting.push(
-                tasks.job("start", start_node(bound, agreement.clone(), directory, shared, own, metrics.clone())),
-            );
+            let schema_registry = registries.remove(bound.org.id.as_str());
+            let start =
+                start_node(bound, agreement.clone(), directory, shared, webhook, schema_registry, metrics.clone());
+            starting.push(tasks.job("start", start));
         }
         let mut started = Vec::new();
         while let Some(node) = starting.next().await {
@@ -477,7 +477,8 @@ async fn start_node(
     signed_genesis: Arc<waybill_ledger::genesis::Agreement>,
     directory: Arc<Directory>,
     shared: SharedSettings,
-    (webhook, schema_registry): (Option<Webhook>, Option<Source>),
+    webhook: Option<Webhook>,
+    schema_registry: Option<Source>,
     metrics: PrometheusHandle,
 ) -> Result<(Node, Endpoint), DevError> {
     let Bound { org, kafka, http, s3, schemas, peers, connector } = bound;

@@ -87,7 +87,7 @@ impl DevNetwork {
             let root = SigningKey::make()?;
             // An earlier attempt that failed before the genesis may have left keys.
             let keys = NodeKeys::make(&data_dir.join(name).join("keys"), id.clone(), node_id(index))?;
-            keys.certify(&authority.certify((&id, node_id(index)), &keys.public_key(), keys.tls_key())?)?;
+            keys.certify(&authority.certify(&id, node_id(index), &keys.public_key(), keys.tls_key())?)?;
             organisations.push(OrgEntry {
                 id: id.clone(),
                 ca_certificate: authority.certificate().to_vec().into(),

@@ -26,7 +26,7 @@ pub fn lines(wanted: &Value) -> Vec<Value> {
 
 /// The last change that this request has made, which the manual must know.
 #[track_caller]
-pub fn expect_change(request: &str, (resource, action): (&str, &str)) -> Value {
+pub fn expect_change(request: &str, resource: &str, action: &str) -> Value {
     let is_its = |row: &str| row.starts_with(&format!("| `{resource}` |")) && row.contains(&format!("`{action}`"));
     assert!(MANUAL.lines().any(is_its), "docs/reference/audit-log.md lacks {resource} {action}");
     let found = lines(&json!({"request": request, "resource": resource, "action": action})).pop();
@@ -101,8 +101,8 @@ pub fn expect_lines_of(api: Api) {
         | ListTransactions => None,
     };
     assert!(!lines(&request).is_empty(), "no line of {request}");
-    if let Some(change) = change {
-        assert_eq!(expect_change(api.name(), change)["event"], "change");
+    if let Some((resource, action)) = change {
+        assert_eq!(expect_change(api.name(), resource, action)["event"], "change");
     }
 }
 

@@ -48,13 +48,13 @@ fn merges(copy: Proposal) -> bool {
 fn proposal() -> Proposal {
     let part = ROSTER.part(&org("globex")).expect("a founder").clone();
     let change = ROSTER.change_with_role(part, Role::Member);
-    Proposal::new(&ROSTER, (NodeId(1), START_MS), change, None, |bytes| sign(NodeId(1), bytes))
+    Proposal::new(&ROSTER, NodeId(1), START_MS, change, None, |bytes| sign(NodeId(1), bytes))
 }
 
 fn seeds() -> Vec<Vec<u8>> {
     let (hello, greetings, applications) = samples(&CODE.parse().expect("a code"), &proposal().change);
     let mut declined = proposal();
-    declined.decline(&ROSTER, (org("initech"), NodeId(3)), |bytes| sign(NodeId(3), bytes));
+    declined.decline(&ROSTER, org("initech"), NodeId(3), |bytes| sign(NodeId(3), bytes));
     let mut seeds = vec![(b'0', CODE.into()), (b'1', hello.to_bytes())];
     seeds.extend(greetings.iter().map(|greeting| (b'2', greeting.to_bytes())));
     seeds.extend(applications.iter().map(|application| (b'3', application.to_bytes())));

@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock};
 use waybill_storage::archive::Archive;
 use waybill_types::fuzzing::{Choices, Target, canonical, sample_entries};
 use waybill_types::txn::TxnOutcome;
-use waybill_types::vote::preimage;
+use waybill_types::vote::{Scope, preimage};
 use waybill_types::{
     Block, Body, Certificate, ClusterId, Codec, Envelope, Equivocation, Height, LedgerEntry, LedgerId, Membership,
     NetworkId, NodeId, Outcome, Rules, Signature,
@@ -89,7 +89,7 @@ impl Ledger {
         let genesis = &system.genesis;
         let body = body.to_bytes();
         let cluster = ClusterId::new(genesis.network_id(), ledger, Body::digest(&body));
-        let (partition, reader) = open(archive.clone(), genesis.network_id(), (ledger, cluster, membership.clone()));
+        let (partition, reader) = open(archive.clone(), genesis.network_id(), ledger, cluster, membership.clone());
         let global = GlobalLedger::open(global, Arc::new(genesis.clone()));
         let mut this = Ledger {
             archive,
@@ -157,7 +157,7 @@ impl Ledger {
     fn signed(&self, mut proof: Equivocation) -> Equivocation {
         let member = self.membership.members.get(usize::from(proof.replica));
         if let Some(node) = member.map(|member| member.node) {
-            let scope = (self.reader.network(), self.cluster, proof.epoch);
+            let scope = Scope { network: self.reader.network(), cluster: self.cluster, epoch: proof.epoch };
             for (digest, signature) in [&mut proof.first, &mut proof.second] {
                 *signature = fixture::sign(node, &preimage(proof.kind, scope, proof.view, proof.sequence, digest));
             }
@@ -229,7 +229,7 @@ impl Ledger {
     fn assert_replay(&self) {
         let ledger = self.partition.tip().ledger;
         let (mut again, reader) =
-            open(self.archive.clone(), self.reader.network(), (ledger, self.cluster, self.membership.clone()));
+            open(self.archive.clone(), self.reader.network(), ledger, self.cluster, self.membership.clone());
         while let Some(body) = self.bodies.get(&(again.executed_height() + 1)) {
             let height = again.executed_height() + 1;
             again.apply(height, body.clone()).unwrap_or_else(|error| unreachable!("{error}"));
@@ -243,7 +243,9 @@ impl Ledger {
 pub(super) fn open(
     archive: Archive,
     network: NetworkId,
-    (ledger, cluster, membership): (LedgerId, ClusterId, Membership),
+    ledger: LedgerId,
+    cluster: ClusterId,
+    membership: Membership,
 ) -> (Partition, Reader) {
     let opened = Partition::open(archive, network, ledger, cluster, membership, CHECKPOINT_INTERVAL);
     opened.unwrap_or_else(|error| unreachable!("{error}"))

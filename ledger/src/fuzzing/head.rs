@@ -18,7 +18,7 @@ static SNAPSHOT: LazyLock<Bytes> = LazyLock::new(|| {
     with_archive(|archive| {
         let Chain { ledger, cluster, membership, blocks, certificates, .. } = &STORY.1;
         let (mut partition, reader) =
-            open(archive, STORY.0.genesis.network_id(), (*ledger, *cluster, membership.clone()));
+            open(archive, STORY.0.genesis.network_id(), *ledger, *cluster, membership.clone());
         for block in blocks {
             let applied = partition.apply(block.header.height, block.body.clone());
             applied.unwrap_or_else(|error| unreachable!("{error}"));
@@ -33,7 +33,7 @@ fn run_head(input: &[u8]) -> bool {
     let snapshot = Bytes::copy_from_slice(input);
     let Chain { ledger, cluster, membership, .. } = &STORY.1;
     let followed = with_archive(|archive| {
-        let (_, reader) = open(archive, STORY.0.genesis.network_id(), (*ledger, *cluster, membership.clone()));
+        let (_, reader) = open(archive, STORY.0.genesis.network_id(), *ledger, *cluster, membership.clone());
         reader.follow(&snapshot, membership, 8).is_ok()
     });
     assert!(!followed || snapshot == *SNAPSHOT, "nothing else was certified");

@@ -34,6 +34,22 @@ pub(super) struct Change {
     shared_system: Option<Arc<SystemState>>,
 }
 
+/// Consecutive blocks that have not been verified yet, with the certificate that is to prove them.
+pub(super) struct OfferedBlocks<'a> {
+    /// The blocks, in the order of their heights.
+    pub blocks: &'a [Block],
+    /// The certificate of the last block, which covers the others through the chain of headers.
+    pub certificate: &'a Certificate,
+}
+
+/// What offered blocks are checked against.
+pub(super) struct BlockChecks<'a> {
+    /// The rules in force. A block that needs newer rules is rejected.
+    pub rules: Rules,
+    /// Knows the keys that the blocks may name and be signed with.
+    pub scrutiny: &'a Scrutiny,
+}
+
 /// Whether a command is accepted, or why it is rejected.
 pub(super) type Decided = Result<Result<(), (Reason, String)>, StoreError>;
 
@@ -142,10 +158,10 @@ impl GlobalLedger {
         let ledger = command.ledger();
         let Some((mut row, terms)) = self.known_to_all(ledger) else { return Ok(Err(Rejected::unknown(ledger))) };
         let decided = match (self.visibility(ledger), command) {
-            (Visibility::Network, Command::Anchor(new)) => self.add_blocks(new, (&mut row, &terms), stage, change)?,
-            (Visibility::Network, Command::Skip(new)) => self.skip(new, (&mut row, &terms), stage, change)?,
-            (Visibility::Parties, Command::Headers(new)) => self.add_headers(new, (&mut row, &terms), stage)?,
-            (Visibility::Parties, Command::Succession(new)) => self.succeed(new, (&row, &terms), stage, change)?,
+            (Visibility::Network, Command::Anchor(new)) => self.add_blocks(new, &mut row, &terms, stage, change)?,
+            (Visibility::Network, Command::Skip(new)) => self.skip(new, &mut row, &terms, stage, change)?,
+            (Visibility::Parties, Command::Headers(new)) => self.add_headers(new, &mut row, &terms, stage)?,
+            (Visibility::Parties, Command::Succession(new)) => self.succeed(new, &row, &terms, stage, change)?,
             (Visibility::Network, _) => {
                 Err((Reason::Visibility, "this ledger must be anchored with whole blocks, not headers".into()))
             }
@@ -196,7 +212,8 @@ impl GlobalLedger {
     fn add_blocks(
         &self,
         new: &Anchor,
-        (row, terms): (&mut LedgerRow, &Terms),
+        row: &mut LedgerRow,
+        terms: &Terms,
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Decided {
@@ -233,7 +250,7 @@ impl GlobalLedger {
                 return Ok(Err(refusal(&forgery)));
             }
         }
-        if let Err(forgery) = self.check_keys_between(&scrutiny, (ledger, terms), shared.height, last.height) {
+        if let Err(forgery) = self.check_keys_between(&scrutiny, ledger, terms, shared.height, last.height) {
             return Ok(Err(refusal(&forgery)));
         }
         if unfed.is_empty() {
@@ -247,10 +264,12 @@ impl GlobalLedger {
                 }
                 stage.put(&key, &new.certificate);
             }
-        } else if let Err(reason) =
-            self.append((unfed, &new.certificate), (system.rules(), &scrutiny), (row, terms), stage, change)?
-        {
-            return Ok(Err(reason));
+        } else {
+            let offered = OfferedBlocks { blocks: unfed, certificate: &new.certificate };
+            let checks = BlockChecks { rules: system.rules(), scrutiny: &scrutiny };
+            if let Err(reason) = self.append(offered, checks, row, terms, stage, change)? {
+                return Ok(Err(reason));
+            }
         }
         row.share(ChainEnd { height: last.height, head: last.hash() });
         if ledger == LedgerId::SYSTEM && row.headers.is_some() {
@@ -273,7 +292,8 @@ impl GlobalLedger {
     fn check_keys_between(
         &self,
         scrutiny: &Scrutiny,
-        (ledger, terms): (LedgerId, &Terms),
+        ledger: LedgerId,
+        terms: &Terms,
         after: Height,
         last: Height,
     ) -> Result<(), Forgery> {
@@ -291,12 +311,15 @@ impl GlobalLedger {
     /// Verifies and stages blocks that follow the last whole one.
     pub(super) fn append(
         &self,
-        (blocks, certificate): (&[Block], &Certificate),
-        (in_force, scrutiny): (Rules, &Scrutiny),
-        (row, terms): (&mut LedgerRow, &Terms),
+        offered: OfferedBlocks<'_>,
+        checks: BlockChecks<'_>,
+        row: &mut LedgerRow,
+        terms: &Terms,
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Decided {
+        let OfferedBlocks { blocks, certificate } = offered;
+        let BlockChecks { rules: in_force, scrutiny } = checks;
         let orderers = &self.term_after(&row.tip, terms).membership;
         let verified = verify_range_by(&scrutiny.keyring(), &row.tip, blocks, certificate, orderers);
         let (tip, verified) = match verified {
@@ -313,7 +336,7 @@ impl GlobalLedger {
         if let Err(forgery) = scrutiny.check_blocks(self.network, orderers, blocks, &verified) {
             return Ok(Err(refusal(&forgery)));
         }
-        self.stage_range(stage, change, (row, terms), blocks, &verified)?;
+        self.stage_range(stage, change, row, terms, blocks, &verified)?;
         stage.put(&Key::Certificate(tip.ledger, tip.height), certificate);
         debug_assert_eq!(tip.height, row.tip.height + blocks.len() as u64, "the tip must advance by the staged blocks");
         row.tip = tip;
@@ -325,7 +348,8 @@ impl GlobalLedger {
     fn skip(
         &self,
         new: &Skip,
-        (row, terms): (&mut LedgerRow, &Terms),
+        row: &mut LedgerRow,
+        terms: &Terms,
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Decided {
@@ -333,7 +357,7 @@ impl GlobalLedger {
         if !rules.know_owner_ordering() || !may_be_shared_from_a_cut(terms) {
             return Ok(Err((Reason::Gap, "this ledger must be anchored from its first block".into())));
         }
-        match self.share_cut(new.cut.clone(), (row, terms), stage, change) {
+        match self.share_cut(new.cut.clone(), row, terms, stage, change) {
             Ok(()) => Ok(Ok(())),
             Err(CutError::Store(error)) => Err(error),
             Err(error) => Ok(Err((Reason::Unproved, error.to_string()))),
@@ -378,7 +402,8 @@ impl GlobalLedger {
         &self,
         stage: &mut Stage<'_>,
         change: &mut Change,
-        (row, terms): (&mut LedgerRow, &Terms),
+        row: &mut LedgerRow,
+        terms: &Terms,
         blocks: &[Block],
         verified: &[VerifiedBlock],
     ) -> Result<(), StoreError> {

@@ -112,7 +112,8 @@ impl GlobalLedger {
     pub(super) fn share_cut(
         &self,
         cut: Cut,
-        (row, terms): (&mut LedgerRow, &Terms),
+        row: &mut LedgerRow,
+        terms: &Terms,
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Result<(), CutError> {
@@ -122,9 +123,9 @@ impl GlobalLedger {
         }
         let scrutiny = self.shared_scrutiny(row.tip.ledger);
         if end.height > row.tip.height {
-            self.stage_cut((cut, &scrutiny), (row, terms), stage, change)?;
+            self.stage_cut(cut, &scrutiny, row, terms, stage, change)?;
         } else {
-            let cut = self.verify_foreign((cut, &scrutiny), row, terms)?;
+            let cut = self.verify_foreign(cut, &scrutiny, row, terms)?;
             if self.header(row.tip.ledger, end.height)?.is_some_and(|ours| ours.hash() != end.head) {
                 return Err(SnapshotError::Unproved("the blocks that are here").into());
             }
@@ -137,13 +138,15 @@ impl GlobalLedger {
     /// Continues from another node's cut, which is beyond our last block. Existing blocks stay.
     pub(super) fn stage_cut(
         &self,
-        cut: (Cut, &Scrutiny),
-        (row, terms): (&mut LedgerRow, &Terms),
+        cut: Cut,
+        scrutiny: &Scrutiny,
+        row: &mut LedgerRow,
+        terms: &Terms,
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Result<(), CutError> {
         let ledger = row.tip.ledger;
-        let cut = self.verify_foreign(cut, row, terms)?;
+        let cut = self.verify_foreign(cut, scrutiny, row, terms)?;
         let before = stage.at_or_before(&Key::Certificate(ledger, row.tip.height))?.map(|(_, certificate)| certificate);
         stage.put(&Key::Gap(ledger, cut.tip.tree.size()), &Gap { before, tree: cut.tip.tree.clone() });
         stage.put(&Key::Cut(ledger), &cut);
@@ -233,7 +236,8 @@ impl GlobalLedger {
     /// Verifies another node's cut.
     fn verify_foreign(
         &self,
-        (cut, scrutiny): (Cut, &Scrutiny),
+        cut: Cut,
+        scrutiny: &Scrutiny,
         row: &LedgerRow,
         terms: &Terms,
     ) -> Result<Cut, SnapshotError> {

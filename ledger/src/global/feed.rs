@@ -4,7 +4,7 @@
 //! none of its own work waits for a majority of the Raft group. Its copy of a ledger can therefore be ahead of the
 //! blocks that commands have [shared](super::sharing) with all nodes.
 
-use super::anchor::Change;
+use super::anchor::{BlockChecks, Change, OfferedBlocks};
 use super::command::{Anchor, Reason, Rejected};
 use super::keys::Key;
 use super::rows::{KnownTopic, LedgerRow};
@@ -48,13 +48,9 @@ impl GlobalLedger {
         let mut stage = Stage::new(&self.archive);
         let mut change = Change::default();
         row.headers = Some(row.shared());
-        if let Err(reason) = self.append(
-            (blocks, &new.certificate),
-            (rules, &self.scrutiny),
-            (&mut row, &terms),
-            &mut stage,
-            &mut change,
-        )? {
+        let offered = OfferedBlocks { blocks, certificate: &new.certificate };
+        let checks = BlockChecks { rules, scrutiny: &self.scrutiny };
+        if let Err(reason) = self.append(offered, checks, &mut row, &terms, &mut stage, &mut change)? {
             return rejected(reason);
         }
         // Store the headers separately, so that they survive a cut. The other nodes may not have them yet.
@@ -90,7 +86,7 @@ impl GlobalLedger {
             let mut stage = Stage::new(&self.archive);
             let mut change = Change::default();
             let mut row = LedgerRow { headers: Some(row.shared()), ..row };
-            self.stage_cut((cut, &self.scrutiny), (&mut row, &terms), &mut stage, &mut change)?;
+            self.stage_cut(cut, &self.scrutiny, &mut row, &terms, &mut stage, &mut change)?;
             self.commit_locally(row, stage, change);
         }
         Ok(())

@@ -49,7 +49,8 @@ impl GlobalLedger {
     pub(super) fn add_headers(
         &self,
         new: &Headers,
-        (row, terms): (&mut LedgerRow, &Terms),
+        row: &mut LedgerRow,
+        terms: &Terms,
         stage: &mut Stage<'_>,
     ) -> Decided {
         let headers: Vec<&Header> = new.headers.iter().collect();
@@ -84,7 +85,8 @@ impl GlobalLedger {
     pub(super) fn succeed(
         &self,
         new: &Succession,
-        (row, terms): (&LedgerRow, &Terms),
+        row: &LedgerRow,
+        terms: &Terms,
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Decided {

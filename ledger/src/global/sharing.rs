@@ -103,7 +103,7 @@ impl GlobalLedger {
         let Some((row, terms)) = self.known_to_core(succession.ledger) else { return Ok(()) };
         let mut stage = Stage::new(&self.archive);
         let mut change = Change::default();
-        if self.succeed(succession, (&row, &terms), &mut stage, &mut change)?.is_ok() {
+        if self.succeed(succession, &row, &terms, &mut stage, &mut change)?.is_ok() {
             self.commit_locally(row, stage, change);
         }
         Ok(())

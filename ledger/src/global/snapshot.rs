@@ -223,7 +223,7 @@ impl GlobalLedger {
                 let (mut row, terms) = self.known_to_all(part.ledger).ok_or(unknown)?;
                 let mut stage = Stage::new(&self.archive);
                 let mut change = Change::default();
-                self.share_cut(cut, (&mut row, &terms), &mut stage, &mut change)?;
+                self.share_cut(cut, &mut row, &terms, &mut stage, &mut change)?;
                 self.commit_locally(row, stage, change);
                 continue;
             }

@@ -126,7 +126,8 @@ fn farthest(archive: &Archive, prefix: &[u8], half: Half) -> Result<Option<u64>,
 pub(super) fn stored(
     archive: &Archive,
     ledger: LedgerId,
-    (kind, by): (DeliveryKind, Option<&OrgId>),
+    kind: DeliveryKind,
+    by: Option<&OrgId>,
     offset: u64,
     end: u64,
 ) -> Result<Option<BTreeMap<OrgId, u64>>, TableError> {
@@ -186,7 +187,7 @@ mod tests {
     }
 
     fn found(archive: &Archive, by: Option<&str>, offset: u64, end: u64) -> BTreeMap<OrgId, u64> {
-        stored(archive, LEDGER, (KIND, by.map(org).as_ref()), offset, end).unwrap().unwrap()
+        stored(archive, LEDGER, KIND, by.map(org).as_ref(), offset, end).unwrap().unwrap()
     }
 
     #[test]

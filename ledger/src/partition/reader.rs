@@ -705,8 +705,7 @@ impl Reader {
             overlay.next_offset
         };
         // Archived deliveries are older than those in memory, so they take precedence.
-        let stored =
-            deliveries::stored(&self.shared.archive, self.shared.ledger, (kind, by), offset as u64, end as u64)?;
+        let stored = deliveries::stored(&self.shared.archive, self.shared.ledger, kind, by, offset as u64, end as u64)?;
         leaves.extend(stored.ok_or(ReadError::Corrupt("a delivery"))?);
         Ok(leaves)
     }

@@ -68,7 +68,7 @@ impl Stocked {
     pub fn export(&self, offsets: RangeInclusive<Offset>, extent: Extent) -> Result<Vec<u8>, ExportError> {
         let selection = Selection { topic: "orders".into(), partition: Some(0), offsets, receiver: None, only: None };
         let mut io = (self, Vec::new());
-        export_content(&self.global, (ORDERS, &selection), extent, read, &mut io).map(|_| io.1)
+        export_content(&self.global, ORDERS, &selection, extent, read, &mut io).map(|_| io.1)
     }
 }
 

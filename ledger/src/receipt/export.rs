@@ -185,7 +185,7 @@ fn prove_deliveries(
             delivered.sent_ms = leaf.time_ms;
         }
         if signed_batches(&leaf.entry).is_some() {
-            let Some(inclusion) = received::prove(partition, (index, &leaf.entry), &batch)? else { continue };
+            let Some(inclusion) = received::prove(partition, index, &leaf.entry, &batch)? else { continue };
             delivered.inclusions.push(inclusion);
         }
         carried.add_leaf(&leaf);

@@ -25,7 +25,7 @@ use waybill_types::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNod
 use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::request::{PullRequest, Request};
 use waybill_types::txn::{Marker, TxnId, TxnOutcome};
-use waybill_types::vote::{Kind, preimage};
+use waybill_types::vote::{Kind, Scope, preimage};
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Commitment, Digest, Envelope, Epoch, Equivocation, Header,
     Height, Leaf, LedgerEntry, LedgerId, Member, Membership, NodeId, Offset, OrgId, Origins, Outcome, PublicKey, Rules,
@@ -602,7 +602,7 @@ pub(crate) fn erased(genesis: &Genesis) -> (Chain, Chain) {
 /// Proof that the replica with this index has prepared two contents for sequence 2 of the chain.
 pub(crate) fn equivocation(chain: &Chain, replica: u8) -> LedgerEntry {
     let node = chain.membership.members[usize::from(replica)].node;
-    let scope = (chain.genesis.network_id(), chain.cluster, chain.membership.epoch);
+    let scope = Scope { network: chain.genesis.network_id(), cluster: chain.cluster, epoch: chain.membership.epoch };
     let vote = |byte| {
         let digest = Digest([byte; 32]);
         (digest, sign(node, &preimage(Kind::Prepare, scope, 0, 2, &digest)))

@@ -59,7 +59,7 @@ pub(crate) fn check(
     north: &GlobalLedger,
     (listing, proofs): (Listing, Vec<Bytes>),
 ) -> Result<CheckedListing, ExtractError> {
-    north.check_listing(&org(NORTH), (&north.listing_wanted(), listing), &proofs)
+    north.check_listing(&org(NORTH), &north.listing_wanted(), listing, &proofs)
 }
 
 /// Makes these nodes sign that north's list is complete.

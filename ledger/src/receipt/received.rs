@@ -26,7 +26,8 @@ pub enum SignedFor {
 /// root, or if its root does not match this ledger's batches. Such a leaf is not evidence about their content.
 pub(super) fn prove(
     source: &(impl Deliveries + ?Sized),
-    (leaf_index, entry): (u64, &LedgerEntry),
+    leaf_index: u64,
+    entry: &LedgerEntry,
     wanted: &BTreeSet<Offset>,
 ) -> Result<Option<Inclusion>, SourceError> {
     let Some((offsets, signed)) = signed_batches(entry) else { return Ok(None) };

@@ -158,13 +158,13 @@ pub(super) fn verify_with(text: &str, genesis: &Genesis, changes: &[NetworkChang
         let error = |reason| evidence_error(evidence.level.into(), &evidence.org, reason);
         let (leaf, actor) = trusted.proved(&evidence.proof, &partition).map_err(error)?;
         trusted.check_request(&leaf, &actor).map_err(error)?;
-        let event = event((evidence.proof.index, leaf), actor, events.first(), &offsets).map_err(error)?;
+        let event = event(evidence.proof.index, leaf, actor, events.first(), &offsets).map_err(error)?;
         if (event.level, &event.org) != (evidence.level, &evidence.org) {
             return Err(error("the entry is of another kind, or about another organisation"));
         }
         events.push(event);
     }
-    let mut story = created.story(&trusted, (&partition, &receipt.countersignatures), offsets, events)?;
+    let mut story = created.story(&trusted, &partition, &receipt.countersignatures, offsets, events)?;
     received::check(std::slice::from_mut(&mut story), &receipt.inclusions)?;
     Ok(story)
 }
@@ -225,7 +225,8 @@ impl Created {
     pub(super) fn story(
         &self,
         partition: &Trusted,
-        (certificate, countersignatures): (&Certificate, &[Countersignature]),
+        certificate: &Certificate,
+        countersignatures: &[Countersignature],
         offsets: RangeInclusive<Offset>,
         mut events: Vec<Event>,
     ) -> Result<Story, VerifyError> {
@@ -369,7 +370,8 @@ fn check_topic(receipt: &Receipt, topic: &Topic) -> Result<(), &'static str> {
 
 /// The event that a verified entry proves for all of these offsets. The first event must be the send.
 pub(super) fn event(
-    (leaf_index, leaf): (u64, Leaf),
+    leaf_index: u64,
+    leaf: Leaf,
     actor: Member,
     sent: Option<&Event>,
     asked: &RangeInclusive<Offset>,

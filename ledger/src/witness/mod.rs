@@ -125,7 +125,7 @@ codec_struct!(Extension { leaf, path });
 
 impl Extension {
     /// Whether the tree of `new` begins with the tree of this size and root.
-    pub fn proves(&self, (old_size, old_root): (u64, Digest), new: &Checkpoint) -> bool {
+    pub fn proves(&self, old_size: u64, old_root: Digest, new: &Checkpoint) -> bool {
         let Some(mut index) = old_size.checked_sub(1) else { return false };
         if !verify_inclusion(&self.leaf, index, new.tree_size, &self.path, &new.tree_root) {
             return false;
@@ -162,11 +162,11 @@ mod tests {
             let checkpoint = Checkpoint { tree_size, tree_root, ..sample_certificate().checkpoint };
             for old in 1..=new {
                 let proof = Extension { leaf: leaves[old - 1], path: path(&leaves[..new], old - 1) };
-                assert!(proof.proves((old as u64, root(&leaves[..old])), &checkpoint), "{old} of {new}");
+                assert!(proof.proves(old as u64, root(&leaves[..old]), &checkpoint), "{old} of {new}");
                 for changed in 0..old {
                     let mut other = leaves[..old].to_vec();
                     other[changed] = Digest::ZERO;
-                    assert!(!proof.proves((old as u64, root(&other)), &checkpoint), "{changed} of {old} of {new}");
+                    assert!(!proof.proves(old as u64, root(&other), &checkpoint), "{changed} of {old} of {new}");
                 }
             }
         }

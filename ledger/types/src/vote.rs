@@ -26,21 +26,27 @@ pub enum Kind {
 }
 codec_enum!(Kind as u8);
 
+/// The group of replicas in which a vote counts. A vote's signature covers it, so the vote cannot be replayed in
+/// another network, cluster or epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scope {
+    /// The network to which the cluster belongs.
+    pub network: NetworkId,
+    /// The cluster that sequences the ledger.
+    pub cluster: ClusterId,
+    /// The epoch of the cluster's membership.
+    pub epoch: Epoch,
+}
+
 /// The bytes that a vote signs: `"WAYBILL-PBFT-v1\0" | kind | network | cluster | epoch | view | sequence | digest`.
 /// View changes and new views use sequence 0, because their digest covers their whole content.
-pub fn preimage(
-    kind: Kind,
-    (network, cluster, epoch): (NetworkId, ClusterId, Epoch),
-    view: u64,
-    sequence: u64,
-    digest: &Digest,
-) -> Vec<u8> {
+pub fn preimage(kind: Kind, scope: Scope, view: u64, sequence: u64, digest: &Digest) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(160);
     bytes.extend_from_slice(b"WAYBILL-PBFT-v1\0");
     kind.encode(&mut bytes);
-    network.encode(&mut bytes);
-    cluster.encode(&mut bytes);
-    epoch.encode(&mut bytes);
+    scope.network.encode(&mut bytes);
+    scope.cluster.encode(&mut bytes);
+    scope.epoch.encode(&mut bytes);
     view.encode(&mut bytes);
     sequence.encode(&mut bytes);
     digest.encode(&mut bytes);
@@ -82,7 +88,7 @@ impl Equivocation {
     #[must_use]
     pub fn verifies(&self, network: NetworkId, cluster: ClusterId, key: &PublicKey) -> bool {
         let signed = |(digest, signature): &(Digest, Signature)| {
-            let scope = (network, cluster, self.epoch);
+            let scope = Scope { network, cluster, epoch: self.epoch };
             key.verifies(&preimage(self.kind, scope, self.view, self.sequence, digest), signature)
         };
         self.first.0 < self.second.0 && signed(&self.first) && signed(&self.second)
@@ -97,7 +103,7 @@ mod tests {
     use bytes::Bytes;
     use ring::signature::{Ed25519KeyPair, KeyPair};
 
-    const SCOPE: (NetworkId, ClusterId, Epoch) = (NetworkId(Digest([1; 32])), ClusterId(Digest([2; 32])), 3);
+    const SCOPE: Scope = Scope { network: NetworkId(Digest([1; 32])), cluster: ClusterId(Digest([2; 32])), epoch: 3 };
 
     fn key() -> (Ed25519KeyPair, PublicKey) {
         let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
@@ -164,9 +170,9 @@ mod tests {
     fn two_votes_for_one_place_prove_it_in_one_order_only() {
         let (pair, key) = key();
         let proof = equivocation(signed(&pair, 8), signed(&pair, 9));
-        assert!(proof.verifies(SCOPE.0, SCOPE.1, &key));
+        assert!(proof.verifies(SCOPE.network, SCOPE.cluster, &key));
         let swapped = equivocation(signed(&pair, 9), signed(&pair, 8));
-        assert!(!swapped.verifies(SCOPE.0, SCOPE.1, &key));
+        assert!(!swapped.verifies(SCOPE.network, SCOPE.cluster, &key));
         assert_eq!(swapped.in_order(), proof);
         assert_eq!(proof.clone().in_order(), proof);
     }
@@ -184,9 +190,9 @@ mod tests {
             Equivocation { second: (Digest([10; 32]), proof.second.1), ..proof.clone() },
             Equivocation { second: proof.first, ..proof.clone() },
         ];
-        assert!(others.iter().all(|other| !other.verifies(SCOPE.0, SCOPE.1, &key)));
-        assert!(!proof.verifies(NetworkId(Digest([9; 32])), SCOPE.1, &key));
-        assert!(!proof.verifies(SCOPE.0, ClusterId(Digest([9; 32])), &key));
-        assert!(!proof.verifies(SCOPE.0, SCOPE.1, &PublicKey([9; 32])));
+        assert!(others.iter().all(|other| !other.verifies(SCOPE.network, SCOPE.cluster, &key)));
+        assert!(!proof.verifies(NetworkId(Digest([9; 32])), SCOPE.cluster, &key));
+        assert!(!proof.verifies(SCOPE.network, ClusterId(Digest([9; 32])), &key));
+        assert!(!proof.verifies(SCOPE.network, SCOPE.cluster, &PublicKey([9; 32])));
     }
 }

@@ -161,7 +161,7 @@ impl Topic {
         let ends = Arc::new((Mutex::new(vec![(0, 0)]), Condvar::new()));
         let primary = Replica::start(setup.replicas())?;
         let topic = Topic { name, partitions, queue, file: store.file.clone(), ends: ends.clone() };
-        thread::spawn(move || keep_all(&produced, store, (copiers, siblings / 2), &stored));
+        thread::spawn(move || keep_all(&produced, store, copiers, siblings / 2, &stored));
         thread::spawn(move || order_all(&to_order, primary, &ends));
         Ok(topic)
     }
@@ -219,7 +219,8 @@ impl Topic {
 fn keep_all(
     produced: &mpsc::Receiver<Produced>,
     mut store: Store,
-    (mut copiers, awaited): (Vec<Copier>, usize),
+    mut copiers: Vec<Copier>,
+    awaited: usize,
     stored: &mpsc::Sender<Vec<Produced>>,
 ) -> Result<()> {
     loop {

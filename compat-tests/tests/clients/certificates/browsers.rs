@@ -230,7 +230,7 @@ impl Reader {
         let headers =
             vec![(marked("h"), Some(marked("w").into())), ("binary".into(), Some(vec![0, 255])), (String::new(), None)];
         let value = format!("v{MARKUP}\r\n\u{202e}😀\r{}", "é".repeat(2000));
-        self.companies.send("markup", (&[], &[]), &[Record { headers, ..keyed(&marked("k"), Some(&value)) }]);
+        self.companies.send("markup", &[], &[], &[Record { headers, ..keyed(&marked("k"), Some(&value)) }]);
         self.companies.export("receipt export --topic markup", "markup.html", BOTH_SIGNED);
         let all = ["n", "a", "r", "k", "v", "h", "w"].map(marked);
         self.both_say("markup.html", &all.each_ref().map(String::as_str));
@@ -275,7 +275,7 @@ impl Reader {
         let has_zstd =
             self.browser.run("try { return !!new DecompressionStream('zstd') } catch { return false }") == true;
         for codec in ["gzip", "snappy", "lz4", "zstd"] {
-            self.companies.send(codec, (&[], &[("compression.type", codec)]), &[keyed("k", Some(&value))]);
+            self.companies.send(codec, &[], &[("compression.type", codec)], &[keyed("k", Some(&value))]);
             let page = self.companies.export(&format!("receipt export --topic {codec}"), "packed.html", BOTH_SIGNED);
             assert!(edits::block(&page, "receipt").len() < value.len() / 4, "{codec} is not in use");
             if codec == "zstd" && !has_zstd {
@@ -290,7 +290,7 @@ impl Reader {
             }
         }
         let large = [("compression.type", "gzip"), ("message.max.bytes", "50000000")];
-        self.companies.send("bomb", (&[], &large), &[keyed("k", Some(&"0".repeat(33 << 20)))]);
+        self.companies.send("bomb", &[], &large, &[keyed("k", Some(&"0".repeat(33 << 20)))]);
         self.companies.export("receipt export --topic bomb", "bomb.html", BOTH_SIGNED);
         self.both_say("bomb.html", &[RESERVED, "decompresses no more than 32 MiB"]);
     }
@@ -304,12 +304,12 @@ impl Reader {
             self.both_say("reserved.html", texts);
         };
         let records = [keyed("4711", Some("40 bolts")), keyed("4712", Some("a person's address"))];
-        companies.send("sealed", (&[("waybill.sealing", "key-on-receipt")], &[]), &records);
+        companies.send("sealed", &[("waybill.sealing", "key-on-receipt")], &[], &records);
         says("sealed", &[RESERVED, "40 bolts", "in encrypted form", "globex signed only for the ciphertext"]);
-        companies.send("unread", (&[("waybill.pull", "lazy")], &[]), &records);
+        companies.send("unread", &[("waybill.pull", "lazy")], &[], &records);
         says("unread", &[RESERVED, "No receiver has signed"]);
 
-        companies.send("erased", (&[], &[]), &records);
+        companies.send("erased", &[], &[], &records);
         says("erased", &[BOTH_SIGNED]);
         acme.says("payload erase --topic erased --partition 0 --offsets 1 --reason asked");
         companies.export("receipt export --topic erased", "reserved.html", "globex had compared the rewritten batch");

@@ -37,7 +37,7 @@ impl Companies {
     }
 
     /// Sends records from acme to globex, as the first batch of a new topic.
-    fn send(&self, topic: &str, (of_topic, of_producer): (&Settings, &Settings), records: &[Record]) {
+    fn send(&self, topic: &str, of_topic: &Settings, of_producer: &Settings, records: &[Record]) {
         self.share(topic, of_topic);
         produce_together(&self.acme.kafka(), topic, of_producer, records);
     }
@@ -50,7 +50,7 @@ impl Companies {
     /// Order 4711 is the second of five in its batch.
     fn send_orders(&self) {
         let order = |number| keyed(&format!("47{number}"), Some(&format!("{} bolts", 10 * (number - 7))));
-        self.send("orders", (&[], &[]), &Vec::from_iter((10..15).map(order)));
+        self.send("orders", &[], &[], &Vec::from_iter((10..15).map(order)));
     }
 
     /// Runs an export at acme until its page has this text, and returns the page.

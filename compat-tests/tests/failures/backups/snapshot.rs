@@ -32,8 +32,8 @@ fn wait_for_receipt(machine: &Machine, topic: &str, offset: i64) {
 fn a_node_that_was_reset_stops_and_is_recovered_with_its_revocations_and_erasures() {
     let mut acme = Machine::founder("acme");
     let globex = Machine::guest(&acme.invite("globex"), true);
-    acme.trade(("globex", &globex), "orders");
-    acme.trade(("globex", &globex), "prices");
+    acme.trade("globex", &globex, "orders");
+    acme.trade("globex", &globex, "prices");
     acme.says("backup backup");
     take_snapshot(&acme);
 
@@ -42,7 +42,7 @@ fn a_node_that_was_reset_stops_and_is_recovered_with_its_revocations_and_erasure
     wait_for_receipt(&acme, "orders", 1);
     commit(&globex.kafka(), "billing", "orders", &[2]);
     operator::erase(&acme.http(), "orders", 0, "0");
-    acme.revoke(("globex", &globex), "prices");
+    acme.revoke("globex", &globex, "prices");
     produce_texts(&acme.kafka(), "notes", &["private"]);
     acme.says("backup backup");
 
@@ -72,7 +72,7 @@ fn a_node_that_was_reset_stops_and_is_recovered_with_its_revocations_and_erasure
 fn a_member_keeps_what_it_signed_for_until_it_follows_a_founder_that_was_restored_without_it() {
     let mut acme = Machine::founder("acme");
     let mut globex = Machine::guest(&acme.invite("globex"), true);
-    acme.trade(("globex", &globex), "orders");
+    acme.trade("globex", &globex, "orders");
     acme.says("backup backup");
     produce_texts(&acme.kafka(), "orders", &["two pens"]);
     assert_eq!(read_all(&globex.kafka(), "orders", &[0], 2).len(), 2);

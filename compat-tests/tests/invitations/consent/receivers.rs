@@ -26,7 +26,7 @@ fn a_default_reader_gets_nothing_until_it_accepts_and_resumes_after_a_decline() 
     produce_texts(&broker, "orders", &["KEPT-MARK"]);
     produce_texts(&broker, "secrets", &["one"]);
     produce(&broker, "stock", &[], &[keyed("bolts", Some("old")), keyed("nuts", Some("deleted"))]);
-    acme.trade(("initech", &initech), "news");
+    acme.trade("initech", &initech, "news");
     assert_eq!(Vec::from_iter(topics(&initech.kafka()).into_keys()), ["news"]);
     assert!(!stores(&initech, "MARK") && !links(&initech, "globex") && !links(&globex, "initech"));
 
@@ -115,7 +115,7 @@ fn a_voter_that_declines_stops_pulling_while_the_owner_is_away() {
     initech.says("partner decline hooli");
     produce_texts(&globex.kafka(), "hooli.orders", &["LATER-MARK"]);
     await_receipt(&globex, "hooli.orders", 1, "acme");
-    globex.trade(("initech", &initech), "news");
+    globex.trade("initech", &initech, "news");
     events::first(&initech.http(), "globex.news", "delivered");
     assert!(!stores(&initech, "LATER-MARK") && !has_receipt(&globex, "hooli.orders", 1, "initech"));
     let is_of_later = |event: &Value| event["data"]["last_offset"] == 1;

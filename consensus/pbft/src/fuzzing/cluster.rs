@@ -191,7 +191,7 @@ impl World {
                 if self.config.primary(view) == self.byzantine
                     && Body::digest(&body) == digest
                     && Body::from_bytes(&body).is_ok()
-                    && signature == sign(&self.config, self.byzantine, (Kind::PrePrepare, view, sequence, &digest)) =>
+                    && signature == sign(&self.config, self.byzantine, Kind::PrePrepare, view, sequence, &digest) =>
             {
                 self.correct.bodies.insert(digest, body);
                 // They check a proposal as the replica does. The input decides whether they saw it first.
@@ -210,8 +210,8 @@ impl World {
     /// learn of it from its prepare.
     fn heard(&mut self, view: View, sequence: Sequence, digest: Digest) {
         if self.promises.get(&(KIND_PREPARE, view, sequence)) == Some(&digest) {
-            let proposal = sign(&self.config, self.byzantine, (Kind::PrePrepare, view, sequence, &digest));
-            self.correct.learn((view, sequence), digest, proposal);
+            let proposal = sign(&self.config, self.byzantine, Kind::PrePrepare, view, sequence, &digest);
+            self.correct.learn(view, sequence, digest, proposal);
         }
     }
 
@@ -249,11 +249,11 @@ impl World {
         let promise = match &message {
             Message::PrePrepare(said) if self.config.primary(said.view) == me => {
                 self.correct.bodies.insert(said.digest, said.body.clone());
-                self.correct.learn((said.view, said.sequence), said.digest, said.signature);
+                self.correct.learn(said.view, said.sequence, said.digest, said.signature);
                 ((KIND_PRE_PREPARE, said.view, said.sequence), said.digest)
             }
             Message::Prepare(said) => {
-                self.correct.learn((said.view, said.sequence), said.digest, said.proposal);
+                self.correct.learn(said.view, said.sequence, said.digest, said.proposal);
                 ((KIND_PREPARE, said.view, said.sequence), said.digest)
             }
             Message::Commit(said) => ((KIND_COMMIT, said.view, said.sequence), said.digest),
@@ -387,7 +387,7 @@ impl World {
         let view = near(self.correct.view, choices.byte());
         let sequence = near(self.ledger.height() + 1, choices.byte());
         let (body, digest) = self.some_body(choices);
-        let signed = |kind: Kind, digest: &Digest| sign(config, me, (kind, view, sequence, digest));
+        let signed = |kind: Kind, digest: &Digest| sign(config, me, kind, view, sequence, digest);
         match kind {
             0 | 1 => {
                 let origin = choices.below(4);
@@ -416,7 +416,7 @@ impl World {
                 let prepared = vec![Prepared { view: view.saturating_sub(1), sequence, digest, proposal, prepares }];
                 let prepared = if choices.below(2) == 0 { Vec::new() } else { prepared };
                 let content = ViewChangeContent { stable: self.some_certificate(choices), prepared }.to_bytes();
-                let signature = sign(config, me, (Kind::ViewChange, view, 0, &ViewChange::digest(&content)));
+                let signature = sign(config, me, Kind::ViewChange, view, 0, &ViewChange::digest(&content));
                 Message::ViewChange(ViewChange { replica: me, view, content, signature })
             }
             7 => {
@@ -431,7 +431,7 @@ impl World {
                 view_changes.truncate(usize::from(choices.below(5)));
                 let proposals = if choices.below(2) == 0 { Vec::new() } else { proposals };
                 let content = NewViewContent { view_changes, proposals }.to_bytes();
-                let signature = sign(config, me, (Kind::NewView, view, 0, &NewView::digest(&content)));
+                let signature = sign(config, me, Kind::NewView, view, 0, &NewView::digest(&content));
                 Message::NewView(NewView { view, content, signature })
             }
             8 => Message::Status(Status {
@@ -445,7 +445,7 @@ impl World {
             // What the replica has said itself must never stop it.
             9 => match self.promises.get(&(KIND_PREPARE, view, sequence)) {
                 Some(said) if digest.0[0] % 2 == 0 => {
-                    let signature = sign(config, config.me, (Kind::Prepare, view, sequence, said));
+                    let signature = sign(config, config.me, Kind::Prepare, view, sequence, said);
                     Message::Reminder(Reminder { view, sequence, digest: *said, signature })
                 }
                 _ => Message::Fetch(Fetch { sequence, digest }),

@@ -83,9 +83,16 @@ pub(super) fn config(me: ReplicaIndex) -> Config {
     }
 }
 
-pub(super) fn sign(config: &Config, index: ReplicaIndex, vote: (Kind, View, Sequence, &Digest)) -> Signature {
-    let scope = (config.network, config.cluster, config.membership.epoch);
-    Key::of(index).sign(&preimage(vote.0, scope, vote.1, vote.2, vote.3))
+pub(super) fn sign(
+    config: &Config,
+    index: ReplicaIndex,
+    kind: Kind,
+    view: View,
+    sequence: Sequence,
+    digest: &Digest,
+) -> Signature {
+    let scope = config.vote_scope();
+    Key::of(index).sign(&preimage(kind, scope, view, sequence, digest))
 }
 
 /// An envelope of a member's node with one entry.
@@ -200,9 +207,9 @@ impl Correct {
 
     /// The replica under test has proposed or agreed to something, or the Byzantine primary has proposed it to them
     /// too.
-    pub(super) fn learn(&mut self, place: (View, Sequence), digest: Digest, proposal: Signature) {
-        if place.0 == self.view && !self.changing {
-            self.offered.entry(place).or_insert((digest, proposal));
+    pub(super) fn learn(&mut self, view: View, sequence: Sequence, digest: Digest, proposal: Signature) {
+        if view == self.view && !self.changing {
+            self.offered.entry((view, sequence)).or_insert((digest, proposal));
         }
     }
 
@@ -210,9 +217,8 @@ impl Correct {
     pub(super) fn on_view_change(&mut self, message: &ViewChange) {
         let mut keys = Keys::new(Key::of(self.pair[0]), &self.config);
         let digest = ViewChange::digest(&message.content);
-        let vote = (Kind::ViewChange, message.view, 0, &digest);
         if message.view == self.view
-            && keys.verifies(message.replica, vote, &message.signature)
+            && keys.verifies(message.replica, Kind::ViewChange, message.view, 0, &digest, &message.signature)
             && prove(&self.config, &mut keys, message).is_some()
         {
             self.asked.insert(message.replica, message.clone());
@@ -242,8 +248,8 @@ impl Correct {
         };
         let digest = Body::digest(&body);
         self.bodies.insert(digest, body.clone());
-        let signature = sign(&self.config, primary, (Kind::PrePrepare, self.view, sequence, &digest));
-        self.learn((self.view, sequence), digest, signature);
+        let signature = sign(&self.config, primary, Kind::PrePrepare, self.view, sequence, &digest);
+        self.learn(self.view, sequence, digest, signature);
         vec![(primary, Message::PrePrepare(PrePrepare { view: self.view, sequence, digest, signature, body }))]
     }
 
@@ -260,7 +266,7 @@ impl Correct {
         if self.decided.get(&sequence).is_some_and(|decided| *decided != digest) || !self.bodies.contains_key(&digest) {
             return Vec::new();
         }
-        let signed = |index| (index, sign(&self.config, index, (Kind::Prepare, view, sequence, &digest)));
+        let signed = |index| (index, sign(&self.config, index, Kind::Prepare, view, sequence, &digest));
         // Their own first, then the Byzantine member's, if one of them is the primary.
         let voters = self.pair.into_iter().chain([self.byzantine]).filter(|index| *index != primary);
         let mut prepares: Vec<_> = voters.map(signed).take(self.config.quorum() - 1).collect();
@@ -351,7 +357,7 @@ impl Correct {
         let prepared = self.prepared.values().filter(|prepared| prepared.sequence > stable).cloned().collect();
         let content = ViewChangeContent { stable: self.stable.clone(), prepared }.to_bytes();
         for replica in self.pair {
-            let signature = sign(&self.config, replica, (Kind::ViewChange, view, 0, &ViewChange::digest(&content)));
+            let signature = sign(&self.config, replica, Kind::ViewChange, view, 0, &ViewChange::digest(&content));
             self.asked.insert(replica, ViewChange { replica, view, content: content.clone(), signature });
         }
         self.pair
@@ -371,12 +377,12 @@ impl Correct {
         let claims: Vec<_> =
             view_changes.iter().filter_map(|message| prove(&self.config, &mut keys, message)).collect();
         let propose = |(sequence, digest): (Sequence, Digest)| {
-            let signature = sign(&self.config, primary, (Kind::PrePrepare, self.view, sequence, &digest));
+            let signature = sign(&self.config, primary, Kind::PrePrepare, self.view, sequence, &digest);
             Proposal { sequence, digest, signature }
         };
         let proposals: Vec<_> = choose(&self.config, &claims).1.into_iter().map(propose).collect();
         let content = NewViewContent { view_changes, proposals }.to_bytes();
-        let signature = sign(&self.config, primary, (Kind::NewView, self.view, 0, &NewView::digest(&content)));
+        let signature = sign(&self.config, primary, Kind::NewView, self.view, 0, &NewView::digest(&content));
         let message = NewView { view: self.view, content, signature };
         self.enter(&message);
         vec![(primary, Message::NewView(message))]
@@ -392,7 +398,7 @@ impl Correct {
         self.view = message.view;
         self.changing = false;
         for Proposal { sequence, digest, signature } in opening.proposals {
-            self.learn((message.view, sequence), digest, signature);
+            self.learn(message.view, sequence, digest, signature);
         }
     }
 }

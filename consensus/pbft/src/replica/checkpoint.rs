@@ -265,7 +265,8 @@ impl<S: Signatures> Replica<S> {
     pub(crate) fn handle_synced(
         &mut self,
         certificate: Certificate,
-        (executed, origins): (Sequence, Origins),
+        executed: Sequence,
+        origins: Origins,
         ends_epoch: bool,
         out: &mut Vec<Output>,
     ) {

@@ -62,7 +62,7 @@ impl<S: Signatures> Replica<S> {
         if !self.log.contains(sequence) || view < self.view {
             return;
         }
-        if !self.keys.verifies(self.config.me, (Kind::Prepare, view, sequence, &digest), &signature) {
+        if !self.keys.verifies(self.config.me, Kind::Prepare, view, sequence, &digest, &signature) {
             return self.blame(from, "a reminder of what we have not signed", out);
         }
         let accepted = self.log.get(sequence).and_then(|slot| slot.accepted.as_ref());

@@ -113,7 +113,7 @@ impl<S: Signatures> Replica<S> {
             }
             Input::Reconnected { peer } => self.handle_reconnected(peer, out),
             Input::Synced { certificate, origins, executed, ends_epoch } => {
-                self.handle_synced(certificate, (executed, origins), ends_epoch, out)
+                self.handle_synced(certificate, executed, origins, ends_epoch, out)
             }
             Input::Rejected(_) if !self.config.rules.let_origins_wait() => {}
             Input::Rejected(wasted) => {

@@ -39,7 +39,7 @@ impl<S: Signatures> Replica<S> {
         }
         let limits = self.config.limits;
         let bytes_limit = limits.body_bytes.saturating_sub(BODY_FRAME_BYTES);
-        let envelopes = self.submissions.next_batch(&self.tip.origins, self.now, (bytes_limit, limits.body_envelopes));
+        let envelopes = self.submissions.next_batch(&self.tip.origins, self.now, bytes_limit, limits.body_envelopes);
         if envelopes.is_empty() && !self.idle_checkpoint_due() {
             return None;
         }
@@ -116,7 +116,7 @@ impl<S: Signatures> Replica<S> {
         }
         let primary = self.config.primary(view);
         if Body::digest(&body) != digest
-            || !self.keys.verifies(primary, (Kind::PrePrepare, view, sequence, &digest), &signature)
+            || !self.keys.verifies(primary, Kind::PrePrepare, view, sequence, &digest, &signature)
         {
             return self.blame(from, "a proposal that its primary has not signed", out);
         }
@@ -281,7 +281,7 @@ impl<S: Signatures> Replica<S> {
             _ if done && known.is_none_or(|known| known.0 < view) => return,
             _ => {}
         }
-        if !self.keys.verifies(from, (Kind::Prepare, view, sequence, &digest), &signature) {
+        if !self.keys.verifies(from, Kind::Prepare, view, sequence, &digest, &signature) {
             return self.blame(from, "a prepare that it has not signed", out);
         }
         if let Some((known_view, known_digest, known_signature)) = known
@@ -294,7 +294,7 @@ impl<S: Signatures> Replica<S> {
         let primary = self.config.primary(view);
         let ours = primary == self.config.me;
         let differs = self.log.get(sequence).and_then(|slot| slot.proposal(view)).map_or(ours, |own| own.0 != digest);
-        if differs && self.keys.verifies(primary, (Kind::PrePrepare, view, sequence, &digest), &proposal) {
+        if differs && self.keys.verifies(primary, Kind::PrePrepare, view, sequence, &digest, &proposal) {
             if ours && !self.remembers_vote(view, sequence, out) {
                 return;
             }

@@ -23,19 +23,19 @@ impl<S: Signatures> Replica<S> {
             self.keys.trust_envelope(&own.key, &envelope);
         }
         let bytes = envelope.to_bytes().len();
-        if self.take_envelope(&envelope, bytes, (true, false), out) {
+        if self.take_envelope(&envelope, bytes, true, false, out) {
             self.forward(envelope, out);
         }
     }
 
     /// Handles an envelope sent to us as primary. We keep it even if we are not the primary, since we may soon be.
     pub(crate) fn on_submit(&mut self, envelope: Envelope, bytes: usize, out: &mut Vec<Output>) {
-        self.take_envelope(&envelope, bytes, (false, false), out);
+        self.take_envelope(&envelope, bytes, false, false, out);
     }
 
     /// Handles an envelope that the primary has not sequenced in time.
     pub(crate) fn on_complain(&mut self, envelope: Envelope, bytes: usize, out: &mut Vec<Output>) {
-        if self.take_envelope(&envelope, bytes, (false, true), out) && self.is_voting() {
+        if self.take_envelope(&envelope, bytes, false, true, out) && self.is_voting() {
             self.forward(envelope, out);
         }
     }
@@ -45,7 +45,8 @@ impl<S: Signatures> Replica<S> {
         &mut self,
         envelope: &Envelope,
         bytes: usize,
-        (ours, complained): (bool, bool),
+        ours: bool,
+        complained: bool,
         out: &mut Vec<Output>,
     ) -> bool {
         let header = &envelope.header;

@@ -150,12 +150,12 @@ impl<S: Signatures> Replica<S> {
         {
             if known.view == message.view {
                 let votes = [(known.content.clone(), known.signature), (message.content, message.signature)];
-                self.compare((from, Kind::ViewChange, message.view), ViewChange::digest, votes, out);
+                self.compare(from, Kind::ViewChange, message.view, ViewChange::digest, votes, out);
             }
             return;
         }
         let digest = ViewChange::digest(&message.content);
-        if !self.keys.verifies(from, (Kind::ViewChange, message.view, 0, &digest), &message.signature) {
+        if !self.keys.verifies(from, Kind::ViewChange, message.view, 0, &digest, &message.signature) {
             return self.blame(from, "a view change that it has not signed", out);
         }
         self.count_view_change(message, out);
@@ -234,7 +234,7 @@ impl<S: Signatures> Replica<S> {
         if !awaited {
             if let Some(Opening { message: known, .. }) = self.opening.as_ref().filter(|_| message.view == self.view) {
                 let votes = [(known.content.clone(), known.signature), (message.content, message.signature)];
-                self.compare((self.primary(), Kind::NewView, message.view), NewView::digest, votes, out);
+                self.compare(self.primary(), Kind::NewView, message.view, NewView::digest, votes, out);
             }
             return;
         }
@@ -250,7 +250,9 @@ impl<S: Signatures> Replica<S> {
     /// Reports two conflicting votes about one view, if the second one's signature is valid too.
     fn compare(
         &mut self,
-        (replica, kind, view): (ReplicaIndex, Kind, View),
+        replica: ReplicaIndex,
+        kind: Kind,
+        view: View,
         digest: fn(&[u8]) -> Digest,
         votes: [(Bytes, Signature); 2],
         out: &mut Vec<Output>,
@@ -259,7 +261,7 @@ impl<S: Signatures> Replica<S> {
             return;
         }
         let [first, second] = votes.map(|(content, signature)| (digest(&content), signature));
-        if self.keys.verifies(replica, (kind, view, 0, &second.0), &second.1) {
+        if self.keys.verifies(replica, kind, view, 0, &second.0, &second.1) {
             self.report(Evidence { replica, kind, view, sequence: 0, first, second }, out);
         }
     }

@@ -209,7 +209,7 @@ impl Oracle {
         if self.plan.is_correct(accused.node.0 as u8) {
             return Err(format!("evidence against correct replica {}", evidence.replica));
         }
-        let scope = (config.network, config.cluster, config.membership.epoch);
+        let scope = config.vote_scope();
         let signed = [&evidence.first, &evidence.second].into_iter().all(|(digest, signature)| {
             let bytes = preimage(evidence.kind, scope, evidence.view, evidence.sequence, digest);
             self.keys.verify(&accused.key, &bytes, signature)

@@ -30,7 +30,7 @@ fn assert_never_contradicts_itself(cluster: &Cluster, index: usize, what: &str) 
 }
 
 /// Runs a story with a crash of `victim` before its n-th output; false if it makes fewer.
-fn crash_at(story: fn(&mut Cluster), (victim, output): (usize, usize), keeps_all: bool) -> bool {
+fn crash_at(story: fn(&mut Cluster), victim: usize, output: usize, keeps_all: bool) -> bool {
     let what = alloc::format!("replica {victim} before output {output}, keeps all: {keeps_all}");
     let mut cluster = Cluster::with(4, |config| config.checkpoint_interval = 4);
     cluster.crash_keeps_all = keeps_all;
@@ -67,7 +67,7 @@ fn crash_at(story: fn(&mut Cluster), (victim, output): (usize, usize), keeps_all
 
 fn crash_everywhere(story: fn(&mut Cluster), victim: usize) {
     for keeps_all in [false, true] {
-        let boundaries = (0..).take_while(|output| crash_at(story, (victim, *output), keeps_all)).count();
+        let boundaries = (0..).take_while(|output| crash_at(story, victim, *output, keeps_all)).count();
         assert!(boundaries > 8, "{boundaries} outputs of {victim} in the story");
     }
 }

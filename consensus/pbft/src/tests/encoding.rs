@@ -5,7 +5,7 @@ use crate::message::{
 };
 use crate::record::{Accepted, Learned, Record};
 use crate::simulator::Plan;
-use crate::vote::{Kind, preimage};
+use crate::vote::{Kind, Scope, preimage};
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -23,7 +23,7 @@ const S: Signature = Signature([0x55; 64]);
 
 #[test]
 fn golden_preimage() {
-    let scope = (NetworkId(Digest([1; 32])), ClusterId(Digest([2; 32])), 3);
+    let scope = Scope { network: NetworkId(Digest([1; 32])), cluster: ClusterId(Digest([2; 32])), epoch: 3 };
     let bytes = preimage(Kind::Prepare, scope, 4, 5, &D);
     let expected = [
         hex::encode(b"WAYBILL-PBFT-v1\0"),
@@ -40,15 +40,15 @@ fn golden_preimage() {
 
 #[test]
 fn every_field_of_a_vote_is_under_its_signature() {
-    let scope = (NetworkId(Digest([1; 32])), ClusterId(Digest([2; 32])), 3);
+    let scope = Scope { network: NetworkId(Digest([1; 32])), cluster: ClusterId(Digest([2; 32])), epoch: 3 };
     let vote = preimage(Kind::Prepare, scope, 4, 5, &D);
     let others: Vec<Vec<u8>> = vec![
         preimage(Kind::PrePrepare, scope, 4, 5, &D),
         preimage(Kind::ViewChange, scope, 4, 5, &D),
         preimage(Kind::NewView, scope, 4, 5, &D),
-        preimage(Kind::Prepare, (NetworkId(D), scope.1, 3), 4, 5, &D),
-        preimage(Kind::Prepare, (scope.0, ClusterId(D), 3), 4, 5, &D),
-        preimage(Kind::Prepare, (scope.0, scope.1, 4), 4, 5, &D),
+        preimage(Kind::Prepare, Scope { network: NetworkId(D), epoch: 3, ..scope }, 4, 5, &D),
+        preimage(Kind::Prepare, Scope { cluster: ClusterId(D), epoch: 3, ..scope }, 4, 5, &D),
+        preimage(Kind::Prepare, Scope { epoch: 4, ..scope }, 4, 5, &D),
         preimage(Kind::Prepare, scope, 5, 5, &D),
         preimage(Kind::Prepare, scope, 4, 4, &D),
         preimage(Kind::Prepare, scope, 4, 5, &Digest::ZERO),

@@ -153,7 +153,7 @@ fn flooded(name: &str) -> (Cluster, usize, usize) {
     (cluster, bad, me)
 }
 
-fn send(cluster: &mut Cluster, flood: Flood, (bad, me): (usize, usize), numbers: core::ops::Range<u64>) {
+fn send(cluster: &mut Cluster, flood: Flood, bad: usize, me: usize, numbers: core::ops::Range<u64>) {
     let at = cluster.nodes[me].ledger.height() + 1;
     for n in numbers {
         let message = flood(&Attack { cluster, bad, at }, n);
@@ -165,9 +165,9 @@ fn send(cluster: &mut Cluster, flood: Flood, (bad, me): (usize, usize), numbers:
 fn no_flood_of_one_peer_takes_more_memory_than_the_limits_allow() {
     for (name, flood) in FLOODS {
         let (mut cluster, bad, me) = flooded(name);
-        send(&mut cluster, flood, (bad, me), 0..150);
+        send(&mut cluster, flood, bad, me, 0..150);
         let before = weight(&cluster, me);
-        send(&mut cluster, flood, (bad, me), 150..1_200);
+        send(&mut cluster, flood, bad, me, 150..1_200);
         let after = weight(&cluster, me);
         assert!(after <= before + before / 10, "{name}: {before} grew to {after}");
     }
@@ -180,7 +180,7 @@ fn no_flood_of_one_peer_makes_a_replica_talk_without_end() {
         cluster.nodes[me].sent.clear();
         let said = |cluster: &Cluster| cluster.nodes[me].sent.len() + cluster.nodes[me].evidence.len();
         let records = cluster.nodes[me].records.len();
-        send(&mut cluster, flood, (bad, me), 0..1_000);
+        send(&mut cluster, flood, bad, me, 0..1_000);
         assert!(said(&cluster) < 60, "{name}: {} answers", said(&cluster));
         let records = cluster.nodes[me].records.len() - records;
         assert!(records < 20, "{name}: {records} records");
@@ -205,7 +205,7 @@ fn no_message_that_comes_a_thousand_times_is_worked_on_a_thousand_times() {
 fn after_a_flood_the_others_go_on_without_its_sender() {
     for (name, flood) in FLOODS {
         let (mut cluster, bad, me) = flooded(name);
-        send(&mut cluster, flood, (bad, me), 0..300);
+        send(&mut cluster, flood, bad, me, 0..300);
         cluster.fetches_blocks = true;
         cluster.cut_off(&[bad]);
         let other = (0..4).find(|index| ![bad, me].contains(index)).unwrap();
@@ -253,7 +253,7 @@ fn an_origin_may_fill_its_own_quota_and_nobody_elses() {
     let bad = cluster.primary_of(2);
     let me = cluster.primary_of(3);
     cluster.pass_only(|_, _, _| false);
-    send(&mut cluster, |its, n| its.submission(its.bad, 1, n), (bad, me), 0..200);
+    send(&mut cluster, |its, n| its.submission(its.bad, 1, n), bad, me, 0..200);
     let held = |cluster: &Cluster, origin: usize| cluster.replica(me).submissions.count(NodeId(origin as u32));
     assert!((5..40).contains(&held(&cluster, bad)), "{} envelopes within 4,000 bytes", held(&cluster, bad));
     cluster.submit(me);

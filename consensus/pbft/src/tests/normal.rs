@@ -20,7 +20,7 @@ pub(super) fn signed(
     digest: &Digest,
 ) -> Signature {
     let node = &cluster.nodes[index];
-    let scope = (node.config.network, node.config.cluster, node.config.membership.epoch);
+    let scope = node.config.vote_scope();
     node.keys.sign(&preimage(kind, scope, view, at, digest))
 }
 

@@ -33,7 +33,7 @@ pub(super) fn sign(
     sequence: Sequence,
     digest: &Digest,
 ) -> Signature {
-    let scope = (config.network, config.cluster, config.membership.epoch);
+    let scope = config.vote_scope();
     Node::of(index, false).sign(&preimage(kind, scope, view, sequence, digest))
 }
 

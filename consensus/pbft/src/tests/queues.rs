@@ -28,7 +28,7 @@ impl Queues {
     }
 
     /// Brings an envelope; whether it is held now.
-    fn take(&mut self, envelope: &Envelope, (ours, complained): (bool, bool)) -> Taken {
+    fn take(&mut self, envelope: &Envelope, ours: bool, complained: bool) -> Taken {
         let bytes = envelope.to_bytes().len();
         let taken = self.held.judge(&envelope.header, bytes, &self.done, &self.limits);
         if matches!(taken, Taken::New | Taken::Known) {
@@ -39,7 +39,7 @@ impl Queues {
 
     fn bring(&mut self, origin: u32, incarnation: u64, number: u64) -> Taken {
         let envelope = self.envelope(origin, incarnation, number);
-        self.take(&envelope, (false, false))
+        self.take(&envelope, false, false)
     }
 
     fn execute(&mut self, origin: u32, incarnation: u64, number: u64) {
@@ -50,7 +50,7 @@ impl Queues {
 
     /// What a body after `tip` would hold.
     fn batch(&mut self, tip: &Origins, bytes: usize, count: usize) -> Vec<(u32, u64, u64)> {
-        let batch = self.held.next_batch(tip, 0, (bytes, count));
+        let batch = self.held.next_batch(tip, 0, bytes, count);
         let name =
             |envelope: &Envelope| (envelope.header.origin.0, envelope.header.incarnation, envelope.header.number);
         batch.iter().map(name).collect()
@@ -85,12 +85,9 @@ fn two_contents_of_one_number_are_not_both_held() {
     let first = queues.envelope(1, 1, 0);
     let mut second = first.clone();
     second.header.root.0[0] ^= 1;
-    assert_eq!(queues.take(&first, (false, false)), Taken::New);
-    assert_eq!(queues.take(&first, (false, false)), Taken::Known);
-    assert_eq!(
-        queues.take(&second, (false, false)),
-        Taken::Refused("its origin has signed another one of this number")
-    );
+    assert_eq!(queues.take(&first, false, false), Taken::New);
+    assert_eq!(queues.take(&first, false, false), Taken::Known);
+    assert_eq!(queues.take(&second, false, false), Taken::Refused("its origin has signed another one of this number"));
 }
 
 #[test]
@@ -145,7 +142,7 @@ fn what_was_executed_is_forgotten_with_its_timers() {
     let mut queues = Queues::new();
     for number in 0..3 {
         let envelope = queues.envelope(1, 1, number);
-        queues.take(&envelope, (true, true));
+        queues.take(&envelope, true, true);
     }
     let arm = |queues: &mut Queues| {
         for (_, queue) in queues.held.queues_mut() {
@@ -171,9 +168,9 @@ fn a_complaint_is_about_a_limited_number_and_starts_time_for_the_next_to_execute
     let mut queues = Queues::new();
     for number in 0..5 {
         let envelope = queues.envelope(1, 1, number);
-        queues.take(&envelope, (true, false));
+        queues.take(&envelope, true, false);
         let of_another = queues.envelope(2, 1, number);
-        queues.take(&of_another, (false, number == 1));
+        queues.take(&of_another, false, number == 1);
     }
     let done = queues.done.clone();
     let complained = |queues: &mut Queues| {
@@ -197,5 +194,5 @@ fn what_waits_of_a_paused_origin_is_not_proposed_and_keeps_no_queue_from_running
     let over = queues.held.next_timeout(0).expect("the end of the pause");
     assert!(queues.held.is_empty_after(&queues.done, over - 1));
     assert!(!queues.held.is_empty_after(&queues.done, over));
-    assert_eq!(queues.held.next_batch(&queues.done, over, (usize::MAX, usize::MAX)).len(), 1);
+    assert_eq!(queues.held.next_batch(&queues.done, over, usize::MAX, usize::MAX).len(), 1);
 }

@@ -11,7 +11,7 @@ use crate::message::{
     CheckpointVote, Commit, Message, NewView, NewViewContent, PrePrepare, Prepare, Prepared, Proposal, ViewChange,
     ViewChangeContent,
 };
-use crate::vote::{Kind, preimage};
+use crate::vote::{Kind, Scope, preimage};
 use crate::{Sequence, View};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -138,10 +138,10 @@ impl Replay {
         place
     }
 
-    fn vote(&self, part: Part, from: usize, (kind, view, at): (Kind, View, Sequence), digest: &Digest) -> Signature {
+    fn vote(&self, part: Part, from: usize, kind: Kind, view: View, at: Sequence, digest: &Digest) -> Signature {
         let place = self.place(part, Some(kind), view, at);
         let kind = place.kind.unwrap_or(kind);
-        let scope = (place.network, place.cluster, place.epoch);
+        let scope = Scope { network: place.network, cluster: place.cluster, epoch: place.epoch };
         self.cluster.nodes[from].keys.sign(&preimage(kind, scope, place.view, place.sequence, digest))
     }
 
@@ -162,7 +162,7 @@ impl Replay {
             None => keys.sign(signed.text().as_bytes()),
             Some(kind) => {
                 let digest = Digest(signed.head.0);
-                let scope = (place.network, place.cluster, place.epoch);
+                let scope = Scope { network: place.network, cluster: place.cluster, epoch: place.epoch };
                 keys.sign(&preimage(kind, scope, 0, height, &digest))
             }
         };
@@ -196,8 +196,8 @@ impl Replay {
         let view = 1;
         let primary = self.cluster.primary_of(old);
         let certified =
-            |from: usize| (from as u8, self.vote(Part::CertifiedPrepare, from, (Kind::Prepare, old, at), &null));
-        let proposal = self.vote(Part::CertifiedProposal, primary, (Kind::PrePrepare, old, at), &null);
+            |from: usize| (from as u8, self.vote(Part::CertifiedPrepare, from, Kind::Prepare, old, at, &null));
+        let proposal = self.vote(Part::CertifiedProposal, primary, Kind::PrePrepare, old, at, &null);
         let prepares = self.others().filter(|from| *from != primary).map(certified).collect();
         let prepared = vec![Prepared { view: old, sequence: at, digest: null, proposal, prepares }];
         let stable = Some(self.certificate(Part::ShownStable, stable, whole));
@@ -207,14 +207,14 @@ impl Replay {
             replica: from as u8,
             view,
             content: content.clone(),
-            signature: self.vote(Part::ShownViewChange, from, (Kind::ViewChange, view, 0), &digest),
+            signature: self.vote(Part::ShownViewChange, from, Kind::ViewChange, view, 0, &digest),
         };
         let view_changes = self.others().map(view_change).collect();
         let next = self.cluster.primary_of(view);
-        let signature = self.vote(Part::Reproposal, next, (Kind::PrePrepare, view, at), &null);
+        let signature = self.vote(Part::Reproposal, next, Kind::PrePrepare, view, at, &null);
         let proposals = vec![Proposal { sequence: at, digest: null, signature }];
         let content = NewViewContent { view_changes, proposals }.to_bytes();
-        let signature = self.vote(Part::NewView, next, (Kind::NewView, view, 0), &NewView::digest(&content));
+        let signature = self.vote(Part::NewView, next, Kind::NewView, view, 0, &NewView::digest(&content));
         NewView { view, content, signature }
     }
 
@@ -236,14 +236,14 @@ impl Replay {
         };
         match self.part {
             Part::PrePrepare => {
-                let signature = self.vote(self.part, primary, (Kind::PrePrepare, 0, at), &digest);
+                let signature = self.vote(self.part, primary, Kind::PrePrepare, 0, at, &digest);
                 let message = PrePrepare { view: 0, sequence: at, digest, signature, body: batch };
                 show(&mut self.cluster, primary, Message::PrePrepare(message));
                 self.has_sent(me, |message| matches!(message, Message::Prepare(_)))
             }
             Part::Prepare => {
                 self.cluster.inject(primary, me, &proposed);
-                let signature = self.vote(self.part, other, (Kind::Prepare, 0, at), &digest);
+                let signature = self.vote(self.part, other, Kind::Prepare, 0, at, &digest);
                 let message = Prepare { view: 0, sequence: at, digest, proposal, signature };
                 show(&mut self.cluster, other, Message::Prepare(message));
                 self.has_sent(me, |message| matches!(message, Message::Commit(_)))
@@ -283,7 +283,7 @@ impl Replay {
             }
             Part::ViewChange => {
                 let content = ViewChangeContent { stable: None, prepared: vec![] }.to_bytes();
-                let signature = self.vote(self.part, other, (Kind::ViewChange, 1, 0), &ViewChange::digest(&content));
+                let signature = self.vote(self.part, other, Kind::ViewChange, 1, 0, &ViewChange::digest(&content));
                 let message = ViewChange { replica: other as u8, view: 1, content, signature };
                 show(&mut self.cluster, other, Message::ViewChange(message));
                 self.cluster.replica(me).view_changes.contains_key(&(other as u8))

@@ -31,31 +31,30 @@ fn a_valid_signature_is_verified_once_and_a_forged_one_is_never_remembered() {
     let verified = Cell::new(0);
     let mut keys = Keys::new(Counting(Node::of(0, false), &verified), &config);
     let digest = Digest([7; 32]);
-    let vote = |at| (Kind::Prepare, 3, at, &digest);
     let signed = |at| sign(&config, 1, Kind::Prepare, 3, at, &digest);
     for _ in 0..3 {
-        assert!(keys.verifies(1, vote(1), &signed(1)));
+        assert!(keys.verifies(1, Kind::Prepare, 3, 1, &digest, &signed(1)));
     }
     assert_eq!(verified.get(), 1);
     for forged in [Signature([1; 64]), signed(2)] {
         for _ in 0..3 {
-            assert!(!keys.verifies(1, vote(1), &forged));
+            assert!(!keys.verifies(1, Kind::Prepare, 3, 1, &digest, &forged));
         }
     }
-    assert!(!keys.verifies(2, vote(1), &signed(1)), "another's key");
-    assert!(!keys.verifies(1, vote(2), &signed(1)), "other bytes");
-    assert!(!keys.verifies(9, vote(1), &signed(1)), "nobody's key");
+    assert!(!keys.verifies(2, Kind::Prepare, 3, 1, &digest, &signed(1)), "another's key");
+    assert!(!keys.verifies(1, Kind::Prepare, 3, 2, &digest, &signed(1)), "other bytes");
+    assert!(!keys.verifies(9, Kind::Prepare, 3, 1, &digest, &signed(1)), "nobody's key");
     let before = verified.get();
     for at in 2..6 {
-        assert!(keys.verifies(1, vote(at), &signed(at)));
+        assert!(keys.verifies(1, Kind::Prepare, 3, at, &digest, &signed(at)));
     }
-    assert!(keys.verifies(1, vote(1), &signed(1)), "it is of the older generation");
+    assert!(keys.verifies(1, Kind::Prepare, 3, 1, &digest, &signed(1)), "it is of the older generation");
     assert_eq!(verified.get(), before + 4);
     for at in 6..20 {
-        assert!(keys.verifies(1, vote(at), &signed(at)));
+        assert!(keys.verifies(1, Kind::Prepare, 3, at, &digest, &signed(at)));
     }
     let before = verified.get();
-    assert!(keys.verifies(1, vote(1), &signed(1)));
+    assert!(keys.verifies(1, Kind::Prepare, 3, 1, &digest, &signed(1)));
     assert_eq!(verified.get(), before + 1, "it is forgotten by now");
 }
 
@@ -153,8 +152,8 @@ fn only_up_to_three_replicas_of_one_organisation_leave_proposals_and_prepares_un
             [(Kind::PrePrepare, signs), (Kind::Prepare, signs), (Kind::ViewChange, true), (Kind::NewView, true)]
         {
             assert_eq!(keys.sign(kind, 0, 1, &digest) != none, is_signed, "{n} {kind:?}");
-            assert_eq!(keys.verifies(0, (kind, 0, 1, &digest), &none), !is_signed, "{n} {kind:?}");
-            assert!(!keys.verifies(4, (kind, 0, 1, &digest), &none), "not a member");
+            assert_eq!(keys.verifies(0, kind, 0, 1, &digest, &none), !is_signed, "{n} {kind:?}");
+            assert!(!keys.verifies(4, kind, 0, 1, &digest, &none), "not a member");
         }
         assert!(!keys.verifies_bytes(0, b"a checkpoint", &none));
     }

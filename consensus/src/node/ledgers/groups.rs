@@ -24,16 +24,27 @@ pub(crate) struct Groups {
     pub(crate) organisation: Group,
 }
 
+/// The logs of the two groups, as recovered from the journal.
+pub(crate) struct RecoveredLogs {
+    /// The journal to which both groups continue to append.
+    pub(crate) journal: Arc<Journal>,
+    /// The log of the group that replicates the global ledger.
+    pub(crate) global: LogRecovery,
+    /// The log of the group that replicates the organisation's ledger.
+    pub(crate) organisation: LogRecovery,
+}
+
 impl Groups {
     pub(crate) async fn start(
         network: &Network,
         organisation: &Arc<Organisation>,
         dir: &Path,
-        (journal, global_log, organisation_log): (Arc<Journal>, LogRecovery, LogRecovery),
+        logs: RecoveredLogs,
         metadata_log_bytes: u64,
         peers: &Peers,
         tasks: &Tasks,
     ) -> Result<Self, NodeError> {
+        let RecoveredLogs { journal, global: global_log, organisation: organisation_log } = logs;
         let id = u64::from(network.me().0);
         let org = network.org();
         let snapshots = dir.join("snapshots");

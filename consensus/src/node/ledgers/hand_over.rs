@@ -45,8 +45,7 @@ impl HandOver {
             let nodes: Vec<_> = members.members.iter().map(|member| member.node).collect();
             // Distance counts only within one organisation. In a cluster of several, the owner would ask for the view
             // back.
-            let is_farther =
-                |next| members.is_of_one_organisation() && load.is_farther_than((peers.me(), next), &nodes);
+            let is_farther = |next| members.is_of_one_organisation() && load.is_farther_than(peers.me(), next, &nodes);
             let Some(next) = next.map(|next| next.node).filter(|next| load.is_busier_than(*next) || is_farther(*next))
             else {
                 continue;

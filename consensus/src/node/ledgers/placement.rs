@@ -11,7 +11,7 @@
 
 use super::following::Following;
 use super::replicas::Replicas;
-use super::starter::Starter;
+use super::starter::{FirstEpoch, Starter};
 use crate::events::Changed;
 use crate::node::NodeError;
 use crate::node::network::gateways::{learners, sources};
@@ -32,7 +32,7 @@ use waybill_raft::StatusWatch;
 use waybill_storage::hint::Hint;
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::access::PartnerOperation;
-use waybill_types::{Body, ClusterId, Height, LedgerId, Membership, NodeId, OrgId, TopicId};
+use waybill_types::{Height, LedgerId, Membership, NodeId, OrgId, TopicId};
 
 /// How many replicas can be waiting for their first block at a time.
 const BEGINNING_MAX: usize = 64;
@@ -188,8 +188,12 @@ impl Placer {
         if is_hidden && !self.starter.recovered.needs_journal(LedgerId::SYSTEM) {
             return Ok(());
         }
-        let origin = (self.genesis.system_cluster(), self.genesis.system_membership(), self.genesis.system_body());
-        let Some(replica) = self.start(LedgerId::SYSTEM, origin, learners.clone())? else { return Ok(()) };
+        let first_epoch = FirstEpoch {
+            cluster: self.genesis.system_cluster(),
+            membership: self.genesis.system_membership(),
+            first_body: self.genesis.system_body(),
+        };
+        let Some(replica) = self.start(LedgerId::SYSTEM, first_epoch, learners.clone())? else { return Ok(()) };
         tell(&replica, learners);
         let newer = replica.reader.rules().filter(|rules| replica.progress.borrow().halted && !rules.are_known());
         newer.map_or(Ok(()), |newer| Err(NodeError::Outdated(newer)))
@@ -198,11 +202,11 @@ impl Placer {
     fn start(
         &self,
         ledger: LedgerId,
-        origin: (ClusterId, Membership, Body),
+        first_epoch: FirstEpoch,
         learners: BTreeSet<NodeId>,
     ) -> Result<Option<ReplicaHandle>, NodeError> {
         let tasks = self.tasks.group_in_span(self.network.span_of(self.tasks.span(), ledger));
-        let started = tasks.span().in_scope(|| self.starter.start(ledger, origin, learners, tasks.clone()));
+        let started = tasks.span().in_scope(|| self.starter.start(ledger, first_epoch, learners, tasks.clone()));
         let Some(replica) = started? else { return Ok(None) };
         let erase_own = || replica.reader.erase_own(self.network.global().own_erasures().ranges(ledger));
         erase_own();
@@ -361,12 +365,12 @@ impl Placer {
 
     fn start_partition(&self, system: &SystemState, placed: Placed) -> Result<Option<ReplicaHandle>, NodeError> {
         let ledger = placed.ledger;
-        let (Some(cluster), Some(membership), Some(body)) =
+        let (Some(cluster), Some(membership), Some(first_body)) =
             (system.cluster(self.network.id(), ledger), system.membership(ledger), system.first_body(ledger))
         else {
             return Ok(None);
         };
-        let started = self.start(ledger, (cluster, membership, body), placed.learners.clone())?;
+        let started = self.start(ledger, FirstEpoch { cluster, membership, first_body }, placed.learners.clone())?;
         if let Some(replica) = &started {
             self.kept.lock().entry(ledger).and_modify(|is_due| *is_due = false);
             self.tell(replica, placed);

@@ -51,16 +51,27 @@ pub(crate) struct Starter {
     pub(crate) stable: mpsc::UnboundedSender<LedgerId>,
 }
 
+/// How a ledger begins. The genesis fixes this for the system ledger, and the system ledger for every partition.
+pub(crate) struct FirstEpoch {
+    /// The cluster that sequences the ledger.
+    pub(crate) cluster: ClusterId,
+    /// The ledger's first replicas. Later epochs may have others.
+    pub(crate) membership: Membership,
+    /// The body of the ledger's first block.
+    pub(crate) first_body: Body,
+}
+
 impl Starter {
     /// Starts a replica, and blocks while its ledger is replayed. Returns `None` after a panic, and if an earlier start
     /// has already taken the ledger's journal records.
     pub(crate) fn start(
         &self,
         ledger: LedgerId,
-        (cluster, membership, first_body): (ClusterId, Membership, Body),
+        first_epoch: FirstEpoch,
         learners: BTreeSet<NodeId>,
         tasks: Tasks,
     ) -> Result<Option<ReplicaHandle>, StartError> {
+        let FirstEpoch { cluster, membership, first_body } = first_epoch;
         let first_origins = first_body.config.iter().flat_map(|config| &config.origins);
         let config = pbft::Config {
             network: self.network.id(),

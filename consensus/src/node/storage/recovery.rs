@@ -223,7 +223,8 @@ fn digest_of(note: &[u8]) -> Digest {
 pub(crate) fn open_journal(
     dir: &Path,
     identity: &Identity,
-    (applied, deleted): (&Applied, &HashSet<StreamId>),
+    applied: &Applied,
+    deleted: &HashSet<StreamId>,
     segment_bytes: u64,
     preallocate: bool,
 ) -> Result<(Arc<Journal>, Recovery), NodeError> {

@@ -38,8 +38,8 @@ impl Task {
             return self.fetch(target, candidates);
         }
         if self.fetching.begin() {
-            let certified_by = (self.participants.current(), self.voting.config().checkpoint_interval);
-            self.fetching.fetch_snapshot(certified_by, least, target, candidates);
+            let checkpoint_interval = self.voting.config().checkpoint_interval;
+            self.fetching.fetch_snapshot(self.participants.current(), checkpoint_interval, least, target, candidates);
         }
     }
 
@@ -90,7 +90,8 @@ impl Task {
             // Blocks of the next epoch cannot be verified until this epoch's end is certified. We cannot help to
             // certify it, because our key has changed.
             return self.fetching.fetch_end(
-                (ended.membership.clone(), ledger.epoch_base()),
+                ended.membership.clone(),
+                ledger.epoch_base(),
                 candidates,
                 self.scrutiny.clone(),
             );

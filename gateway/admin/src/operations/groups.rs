@@ -205,7 +205,8 @@ pub(super) async fn find_coordinator(
 pub(super) async fn reset(Call { broker, session, .. }: Call, asked: Reset) -> Result<Moves, Refused> {
     let Reset { group, topic, partition, to, is_applied } = asked;
     let before = broker.ledgers.organisation().committed_all(&group);
-    let located = direct::reset(&broker, &session, (group.clone(), (topic.clone(), partition), to), is_applied).await?;
+    let reset = direct::OffsetReset { group: group.clone(), topic: topic.clone(), partition, to };
+    let located = direct::reset(&broker, &session, reset, is_applied).await?;
     let id = session.visible_name(&topic).map(|named| named.topic.id);
     let before = before.into_iter().filter(|(topic, _, committed)| Some(*topic) == id && committed.offset >= 0);
     let before: BTreeMap<_, _> = before.map(|(_, index, committed)| (index as i32, committed.offset)).collect();

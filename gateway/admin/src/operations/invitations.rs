@@ -213,7 +213,7 @@ fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) 
     }
     let pin = Pin::new(ledgers.consensus.network(), &key);
     let outlook = is_newcomer.then(|| what_it_will_see(broker, &invitation));
-    let has_replaced = broker.invitations.issue((invitation, is_signed), &pin, is_newcomer, ledgers.now_ms())?;
+    let has_replaced = broker.invitations.issue(invitation, is_signed, &pin, is_newcomer, ledgers.now_ms())?;
     let replaced = has_replaced.then(|| format!("The earlier code for {org} is withdrawn."));
     Ok(Vec::from_iter(outlook.into_iter().chain(replaced)).join("\n"))
 }

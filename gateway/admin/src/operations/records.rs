@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use waybill_broker::exchange::deliver::Isolation;
-use waybill_kafka::api::direct::records::{Outcomes, Readable, Writable, is_transient, why_unread};
+use waybill_kafka::api::direct::records::{OpenedTopic, Outcomes, Readable, Writable, is_transient, why_unread};
 use waybill_kafka::api::direct::{Located, Position, records};
 use waybill_ledger::state_machine::system::PARTITIONS_PER_TOPIC_MAX;
 use waybill_node::names::NamedTopic;
@@ -204,7 +204,8 @@ pub(super) async fn write(mut call: Call) -> Reply {
     let batches =
         batches.into_iter().map(|(index, bytes)| (bytes <= rest.len()).then(|| (index, rest.split_to(bytes))));
     let batches = batches.collect::<Option<_>>().ok_or_else(malformed)?;
-    let written = records::write(&call.broker, &call.session, (&topic.name, topic.id.0), batches).await;
+    let topic = OpenedTopic { name: &topic.name, id: topic.id.0 };
+    let written = records::write(&call.broker, &call.session, topic, batches).await;
     let Outcomes { partitions: offsets, partition_count } = written.map_err(refused)?;
     let obstacle = |failure| match refused(failure) {
         Refused(StatusCode::SERVICE_UNAVAILABLE, reason) => Obstacle::Transient(reason),
@@ -215,9 +216,10 @@ pub(super) async fn write(mut call: Call) -> Reply {
 
 pub(super) async fn open_to_read(call: Call, asked: OpenToRead) -> Result<Option<Reading>, Refused> {
     check_count(asked.partitions.len())?;
-    let place = (&*asked.topic, &*asked.partitions);
     let isolation = isolation(asked.is_read_committed);
-    let opened = records::open_to_read(&call.broker, &call.session, place, asked.from, isolation).await;
+    let opened =
+        records::open_to_read(&call.broker, &call.session, &asked.topic, &asked.partitions, asked.from, isolation)
+            .await;
     let explained = |Failure { refusal, reason }| {
         let reason = reason.unwrap_or_else(|| format!("the records cannot be read: {}", why_unread(refusal)));
         refused(Failure::new(refusal, reason))
@@ -234,12 +236,13 @@ pub(super) async fn read(mut call: Call) -> Reply {
         serde_json::from_slice(&call.read_from_user(HEAD_BYTES_MAX).await?).map_err(Refused::bad_request)?;
     check_count(offsets.len())?;
     let isolation = isolation(is_read_committed);
-    let limits = (isolation, if is_one_batch { 1 } else { RESPONSE_BYTES_MAX });
+    let bytes_max = if is_one_batch { 1 } else { RESPONSE_BYTES_MAX };
     let login = call.login()?;
-    let node = (&*call.broker, &login.stop);
-    let topic = (&*topic.name, topic.id.0);
+    let topic = OpenedTopic { name: &topic.name, id: topic.id.0 };
     let Outcomes { partitions: fetched, partition_count } =
-        records::read(node, &call.session, topic, &offsets, limits).await.map_err(refused)?;
+        records::read(&call.broker, &login.stop, &call.session, topic, &offsets, isolation, bytes_max)
+            .await
+            .map_err(refused)?;
     // Only an entirely empty response proves anything. In any other, a partition may be empty because the response is
     // full.
     let is_empty = fetched.iter().all(|partition| partition.batches.is_empty());

@@ -11,7 +11,7 @@ impl Question for Search {
 }
 
 pub(super) async fn step(call: Call, search: Search) -> Result<Step, SearchError> {
-    let step = search.step((&call.broker.exchange, &call.broker.quotas), &call.session).await?;
+    let step = search.step(&call.broker.exchange, &call.broker.quotas, &call.session).await?;
     tokio::time::sleep(step.throttle_time).await;
     Ok(step)
 }

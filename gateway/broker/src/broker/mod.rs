@@ -10,7 +10,7 @@ use crate::audit::Audit;
 use crate::exchange::Exchange;
 use crate::files::Files;
 use crate::groups::commits::Commits;
-use crate::groups::coordinator::Coordinator;
+use crate::groups::coordinator::{Candidate, Coordinator};
 use crate::groups::key::GroupKey;
 use crate::leaders::Policy;
 use crate::producer_ids::ProducerIds;
@@ -289,11 +289,11 @@ impl Broker {
         let group_key = GroupKey::of(&dir);
         let failed = |source| BrokerError::File { path: group_key.path().display().to_string(), source };
         let secret = group_key.load().map_err(failed)?;
-        let who = (ledgers.node, !settings.listeners.is_empty());
+        let me = Candidate { node: ledgers.node, is_reachable: !settings.listeners.is_empty() };
         let commits = Arc::new(Commits::default());
         let timeout_ms_max = settings.txn_timeout_ms_max;
         let groups =
-            Arc::new(Coordinator::start(consensus.clone(), who, settings.groups, commits.clone(), tasks.clone()));
+            Arc::new(Coordinator::start(consensus.clone(), me, settings.groups, commits.clone(), tasks.clone()));
         if settings.load_policy != Policy::Fixed {
             consensus.balance_load();
         }

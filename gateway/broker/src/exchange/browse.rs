@@ -68,7 +68,8 @@ impl Window {
     pub fn plan(
         exchange: &Exchange,
         session: &Session,
-        (topic, index): (&str, i32),
+        topic: &str,
+        index: i32,
         start: Start,
     ) -> Result<Self, Failure> {
         let partition = exchange.partition(&session.topic(topic, AclOperation::Read)?, index)?;
@@ -108,7 +109,8 @@ impl Window {
     /// Reads the window, and returns the result of `keep` for each record. The read is written to the audit log.
     pub fn read<'a, T: Send + 'static>(
         &'a self,
-        (exchange, quotas): (&'a Exchange, &'a Quotas),
+        exchange: &'a Exchange,
+        quotas: &'a Quotas,
         session: &'a Session,
         keep: fn(Record) -> T,
     ) -> BoxFuture<'a, Result<Shown<T>, Failure>> {

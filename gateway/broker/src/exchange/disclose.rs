@@ -156,7 +156,8 @@ async fn copies_of(
 pub async fn own_file(
     exchange: &Exchange,
     ledger: LedgerId,
-    (name, version): (Option<&str>, Option<Offset>),
+    name: Option<&str>,
+    version: Option<Offset>,
     is_senders: bool,
     timeout: Duration,
 ) -> Result<Option<(Arc<BatchEntry>, Manifest)>, Refusal> {

@@ -235,7 +235,7 @@ impl FileTopic {
             let since = Instant::now();
             let deadline = Instant::now() + TIMEOUT;
             let replica = &partition.replica;
-            let executed = exchange.quorums.wait(&partition, (since, deadline), publication.executed()).await;
+            let executed = exchange.quorums.wait(&partition, since, deadline, publication.executed()).await;
             let (executed, commitment) = executed.map_err(|error| FileError::Unavailable(error.to_string()))??;
             let offset = match executed.outcome {
                 Outcome::Rejected(Rejection::ContractDenied) => {

@@ -144,19 +144,21 @@ type Deleted = Result<Result<bool, GroupError>, Refusal>;
 /// A placeholder until the task assigns the request a token.
 pub const NO_TOKEN: Token = Token(0);
 
+/// This node, as a candidate for coordinating its organisation's groups.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate {
+    /// This node's id.
+    pub node: NodeId,
+    /// Whether the node has a listener for clients. A node without one does not choose itself as the coordinator.
+    pub is_reachable: bool,
+}
+
 impl Coordinator {
-    /// Starts the coordinator, which serves groups whenever this node is appointed. `reached` says whether clients can
-    /// reach this node.
-    pub fn start(
-        node: Node,
-        (me, reached): (NodeId, bool),
-        limits: Limits,
-        commits: Arc<Commits>,
-        tasks: Tasks,
-    ) -> Self {
+    /// Starts the coordinator, which serves groups whenever this node is appointed.
+    pub fn start(node: Node, me: Candidate, limits: Limits, commits: Arc<Commits>, tasks: Tasks) -> Self {
         let (taken, state) = watch::channel(CoordinatorState::Loading);
         let changed_at = Arc::new(Mutex::new(Instant::now()));
-        tasks.essential("appointment", appointment::run(node.clone(), (me, reached), taken, changed_at.clone()));
+        tasks.essential("appointment", appointment::run(node.clone(), me, taken, changed_at.clone()));
         Coordinator {
             clock: node.clock(),
             node,

@@ -235,7 +235,7 @@ impl Log {
         let room = exchange.room_for_batch(size_bytes).await?;
         let batch = Batch { canonical, acks, txn_number: None, declaration: None, piece: None, in_place: None };
         let ordering = exchange.publisher(&partition)?.publish(batch, room)?.executed();
-        let executed = exchange.quorums.wait(&partition, (since, since + APPEND_TIMEOUT), ordering).await;
+        let executed = exchange.quorums.wait(&partition, since, since + APPEND_TIMEOUT, ordering).await;
         let (executed, _) = executed.map_err(|reason| Failure::new(Refusal::QuorumUnavailable, reason))??;
         let offset = acknowledge(executed.outcome)?;
         let mut progress = partition.replica.progress();

@@ -261,7 +261,7 @@ async fn publish(exchange: &Exchange, partition: &Partition, bytes: Bytes) -> Re
     let acks = Acks::All(min_insync(&partition.topic.policy.settings));
     let batch = Batch { canonical, acks, txn_number: None, declaration: None, piece: None, in_place: None };
     let ordering = exchange.publisher(partition)?.publish(batch, room)?.executed();
-    let executed = exchange.quorums.wait(partition, (since, since + TIMEOUT), ordering).await;
+    let executed = exchange.quorums.wait(partition, since, since + TIMEOUT, ordering).await;
     let (executed, _) = executed.map_err(|reason| Failure::new(Refusal::QuorumUnavailable, reason))??;
     Ok(acknowledge(executed.outcome).map(drop)?)
 }

@@ -331,7 +331,7 @@ impl<'a> Session<'a> {
         loop {
             let global = node.global().clone();
             let us = org.clone();
-            let stepping = blocking(move || cursor.step(&global, (ledger, &us), mark).map(|due| (cursor, due)));
+            let stepping = blocking(move || cursor.step(&global, ledger, &us, mark).map(|due| (cursor, due)));
             let (next, due) = stepping.await.map_err(Setback::unavailable)?;
             cursor = next;
             let is_done = due.is_none();

@@ -157,7 +157,7 @@ impl Receipt<'_> {
         let extent = if self.place.topic.has_files() { Extent::File } else { Extent::Exact };
         let global = ledgers.consensus.global().clone();
         let id = self.place.topic.id;
-        blocking(move || export(&global, (id, &selection), extent, openings)).await
+        blocking(move || export(&global, id, &selection, extent, openings)).await
     }
 
     /// Whether to keep waiting for a node that knows what was erased. We wait without limit while the topic exists. The
@@ -283,7 +283,8 @@ pub(super) async fn read_first_own(
 /// evidence only.
 fn export(
     global: &GlobalLedger,
-    (id, selection): (TopicId, &Selection),
+    id: TopicId,
+    selection: &Selection,
     extent: Extent,
     mut openings: Openings,
 ) -> Result<(Vec<u8>, Exported, Openings), ExportError> {

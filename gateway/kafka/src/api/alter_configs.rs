@@ -41,11 +41,11 @@ pub async fn replace(session: &Session, topics: &Topics, request: AlterConfigsRe
         let given: Vec<_> =
             resource.configs.iter().map(|config| (config.name.as_str(), SET, config.value.as_deref())).collect();
         let wanted = |_: &[(String, String)]| changed(&[], &given);
-        let place = (resource.resource_type, resource.resource_name.as_str());
+        let name = resource.resource_name.as_str();
         let (code, reason) =
             parts(match repeated.contains(&(resource.resource_type, resource.resource_name.clone())) {
                 true => Err(named_twice()),
-                false => alter(session, topics, place, wanted, request.validate_only).await,
+                false => alter(session, topics, resource.resource_type, name, wanted, request.validate_only).await,
             });
         responses.push(
             alter_configs_response::AlterConfigsResourceResponse::default()
@@ -70,12 +70,12 @@ pub async fn change(
         let changes = resource.configs.iter();
         let changes: Vec<_> =
             changes.map(|config| (config.name.as_str(), config.config_operation, config.value.as_deref())).collect();
-        let place = (resource.resource_type, resource.resource_name.as_str());
         let wanted = |now: &[(String, String)]| changed(now, &changes);
+        let name = resource.resource_name.as_str();
         let (code, reason) =
             parts(match repeated.contains(&(resource.resource_type, resource.resource_name.clone())) {
                 true => Err(named_twice()),
-                false => alter(session, topics, place, wanted, request.validate_only).await,
+                false => alter(session, topics, resource.resource_type, name, wanted, request.validate_only).await,
             });
         responses.push(
             incremental_alter_configs_response::AlterConfigsResourceResponse::default()
@@ -118,7 +118,8 @@ fn invalid(reason: impl ToString) -> Failure {
 async fn alter(
     session: &Session,
     topics: &Topics,
-    (kind, name): (i8, &str),
+    kind: i8,
+    name: &str,
     wanted: impl Fn(&[(String, String)]) -> Result<Settings, Failure>,
     validate_only: bool,
 ) -> Result<(), Failure> {

@@ -25,7 +25,8 @@ const ERROR_SINCE: i16 = 3;
 /// Describes the requested partitions, or all on this node.
 pub fn handle(
     session: &Session,
-    (ledgers, dir): (&Ledgers, &Path),
+    ledgers: &Ledgers,
+    dir: &Path,
     request: &DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     let version = session.context.version;

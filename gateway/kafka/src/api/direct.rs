@@ -62,6 +62,18 @@ pub enum AdminChange {
     DeleteAcl(Acl),
 }
 
+/// A request to move a group's offsets in one topic.
+pub struct OffsetReset {
+    /// The group, which must have no members.
+    pub group: String,
+    /// The topic's name, as the session's clients know it.
+    pub topic: String,
+    /// The only partition to reset, or `None` for all of them.
+    pub partition: Option<i32>,
+    /// Where the group is to continue.
+    pub to: Position,
+}
+
 /// Why a change was not made.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
@@ -86,10 +98,10 @@ pub fn apply<'a>(
 pub fn reset<'a>(
     broker: &'a Broker,
     session: &'a Session,
-    (group, place, to): (String, (String, Option<i32>), Position),
+    reset: OffsetReset,
     is_applied: bool,
 ) -> BoxFuture<'a, Result<Vec<Located>, ChangeError>> {
-    let resetting = reset_offsets(broker, session, (group, place, to), is_applied);
+    let resetting = reset_offsets(broker, session, reset, is_applied);
     Box::pin(async move { resetting.await.map_err(|failure| explained(broker, failure)) })
 }
 
@@ -130,8 +142,8 @@ async fn dispatch(broker: &Broker, session: &Session, change: AdminChange) -> Re
         AdminChange::DeleteTopic(name) => {
             topics.delete(session, &session.topic(&name, AclOperation::Delete)?, TIMEOUT).await
         }
-        AdminChange::ResetOffsets(group, place, to) => {
-            reset_offsets(broker, session, (group, place, to), true).await.map(drop)
+        AdminChange::ResetOffsets(group, (topic, partition), to) => {
+            reset_offsets(broker, session, OffsetReset { group, topic, partition, to }, true).await.map(drop)
         }
         AdminChange::DeleteGroup(name) => {
             session.known_group(&name, AclOperation::Delete)?;
@@ -160,12 +172,13 @@ async fn alter_acls(session: &Session, removed: Vec<Rule>, added: Vec<Rule>) -> 
 async fn reset_offsets(
     broker: &Broker,
     session: &Session,
-    (group, (topic, only), to): (String, (String, Option<i32>), Position),
+    reset: OffsetReset,
     is_applied: bool,
 ) -> Result<Vec<Located>, Failure> {
+    let OffsetReset { group, topic, partition: only, to } = reset;
     session.known_group(&group, AclOperation::Read)?;
     let named = session.topic(&topic, AclOperation::Read)?;
-    let located = positions::locate(broker, session, (&named, only.as_slice()), to, Isolation::ReadUncommitted).await?;
+    let located = positions::locate(broker, session, &named, only.as_slice(), to, Isolation::ReadUncommitted).await?;
     if !is_applied {
         return Ok(located);
     }

@@ -70,7 +70,7 @@ pub async fn handle(
                 Ok(_) if repeated.contains(&(topic.name.clone(), wanted.partition_index)) => {
                     Err(Refusal::InvalidRequest)
                 }
-                Ok(topic) => of_partition(context, (events, exchange), topic, wanted, isolation, deadline).await,
+                Ok(topic) => of_partition(context, events, exchange, topic, wanted, isolation, deadline).await,
                 Err(failure) => Err(failure.refusal),
             };
             let response = ListOffsetsPartitionResponse::default().with_partition_index(wanted.partition_index);
@@ -94,7 +94,8 @@ pub async fn handle(
 /// log.
 pub(super) async fn of_partition(
     context: &Context,
-    (events, exchange): (&Events, &Exchange),
+    events: &Events,
+    exchange: &Exchange,
     topic: &Authorised<NamedTopic>,
     wanted: &ListOffsetsPartition,
     isolation: Isolation,

@@ -102,9 +102,7 @@ pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> 
         _ => {}
     }
     if let Request::Produce(request) = request {
-        return Begun::Produce(
-            produce::begin(session, &broker.topics, (&broker.exchange, &broker.schemas), &broker.txns, request).await,
-        );
+        return Begun::Produce(produce::begin(session, &produce::ProducePath::of(broker), request).await);
     }
     let broker = broker.clone();
     Begun::Other(Box::new(move |stop| Box::pin(async move { handle(&broker, &session, request, &stop).await })))
@@ -158,7 +156,7 @@ async fn handle(
             context.answer(api, &delete_records::handle(session, exchange, request).await)
         }
         Request::DescribeLogDirs(request) => {
-            context.answer(api, &describe_log_dirs::handle(session, (ledgers, dir), &request))
+            context.answer(api, &describe_log_dirs::handle(session, ledgers, dir, &request))
         }
         Request::Fetch(request) => {
             return fetch::handle(session, &broker.events, exchange, quotas, request, stop).await;
@@ -188,7 +186,7 @@ async fn handle(
         Request::DescribeAcls(request) => context.answer(api, &describe_acls::handle(session, request)),
         Request::CreateAcls(request) => context.answer(api, &create_acls::handle(session, request).await),
         Request::DeleteAcls(request) => context.answer(api, &delete_acls::handle(session, request).await),
-        Request::DescribeConfigs(request) => describe_configs::handle(session, (ledgers, settings), request),
+        Request::DescribeConfigs(request) => describe_configs::handle(session, ledgers, settings, request),
         Request::AlterConfigs(request) => context.answer(api, &alter_configs::replace(session, topics, request).await),
         Request::IncrementalAlterConfigs(request) => {
             context.answer(api, &alter_configs::change(session, topics, request).await)

@@ -120,7 +120,8 @@ fn committed_topic(asked: &OffsetCommitRequestTopic) -> OffsetCommitResponseTopi
 
 fn resolve(
     session: &Session,
-    (name, id): (&str, Uuid),
+    name: &str,
+    id: Uuid,
     is_by_id: bool,
     operation: AclOperation,
 ) -> Result<Authorised<NamedTopic>, Refusal> {
@@ -135,7 +136,7 @@ pub(super) fn entries(session: &Session, now_ms: i64, topics: &[OffsetCommitRequ
     let mut placed = Vec::new();
     let mut names = Vec::new();
     for topic in topics {
-        let known = resolve(session, (&topic.name, topic.topic_id), is_by_id, AclOperation::Read);
+        let known = resolve(session, &topic.name, topic.topic_id, is_by_id, AclOperation::Read);
         names.push(known.as_ref().map_or_else(|_| topic.name.to_string(), |known| known.name.clone()));
         let mut places = Vec::new();
         for partition in &topic.partitions {
@@ -358,7 +359,7 @@ fn positions(
         let unread = |offset| CommittedOffset { offset, leader_epoch: -1, metadata: String::new(), time_ms: 0 };
         let read = |((name, id), indexes): (NameAndId, Vec<i32>)| {
             let is_by_id = session.context.version >= BY_ID_SINCE;
-            let topic = resolve(session, (&name, id), is_by_id, AclOperation::Describe);
+            let topic = resolve(session, &name, id, is_by_id, AclOperation::Describe);
             // Report a denial as an error. If the group were told that it has no position, it would start over when
             // access returns. The same hazard applies to a topic id that this node does not know yet.
             let refusal = topic.as_ref().err().copied().filter(|refusal| is_by_id || *refusal == Refusal::TopicDenied);

@@ -70,15 +70,18 @@ pub fn serve(broker: &Arc<Broker>, listeners: Vec<BoundListener>, commands: &Han
     let budget = Budget::new(broker.settings.queued_requests_bytes_max);
     broker.ledgers.consensus.open();
     for bound in listeners {
-        let limits = (slots.clone(), budget.clone());
-        tasks.graceful("kafka", run_listener(broker.clone(), bound, limits, commands.clone(), tasks.clone()));
+        tasks.graceful(
+            "kafka",
+            run_listener(broker.clone(), bound, slots.clone(), budget.clone(), commands.clone(), tasks.clone()),
+        );
     }
 }
 
 async fn run_listener(
     broker: Arc<Broker>,
     bound: BoundListener,
-    (slots, budget): (Arc<Semaphore>, Arc<Budget>),
+    slots: Arc<Semaphore>,
+    budget: Arc<Budget>,
     commands: Handler,
     stop: Tasks,
 ) {

@@ -284,7 +284,7 @@ async fn end_txns(node: &Node, state: &RestoreState, may_abort: bool) -> bool {
         for (txn, first) in lost.map(|(txn, first)| (txn.clone(), first)).collect::<Vec<_>>() {
             let marker = match state.behind.contains(&replica.ledger) {
                 true => Ok(None),
-                false => marker(&replicas, &replica.reader, (&txn, first), state),
+                false => marker(&replicas, &replica.reader, &txn, first, state),
             };
             let marker = marker.unwrap_or_else(|error| {
                 tracing::warn!(parent: &replica.span(), ledger = %replica.ledger, %error, "cannot find out how a lost node's transaction ended");
@@ -305,7 +305,8 @@ async fn end_txns(node: &Node, state: &RestoreState, may_abort: bool) -> bool {
 fn marker(
     replicas: &[ReplicaHandle],
     reader: &Reader,
-    (txn, first): (&TxnId, Offset),
+    txn: &TxnId,
+    first: Offset,
     state: &RestoreState,
 ) -> Result<Option<Marker>, ReadError> {
     let mut is_committed = state.committed.contains(&(txn.producer_id, txn.number));

@@ -126,7 +126,8 @@ impl Controller {
                     let deleted = global.deleted_ledgers(before.as_deref());
                     deleted.iter().for_each(|ledger| _ = heights.remove(ledger));
                     if !deleted.is_empty() {
-                        self.tasks.restarting_job(reconcile::TASK, (self.clone(), deleted), Self::reconcile_deleted);
+                        let job = |(this, deleted)| Self::reconcile_deleted(this, deleted);
+                        self.tasks.restarting_job(reconcile::TASK, (self.clone(), deleted), job);
                     }
                 }
                 _ = looks.tick() => {
@@ -145,11 +146,11 @@ impl Controller {
 
     /// Starts workers for the deleted partitions that still need one. At a start, the list has every partition that was
     /// ever deleted, and most are done with.
-    async fn reconcile_deleted((this, deleted): (Self, Vec<LedgerId>)) {
-        let Some(reconciler) = &this.reconciler else { return };
+    async fn reconcile_deleted(self, deleted: Vec<LedgerId>) {
+        let Some(reconciler) = &self.reconciler else { return };
         for ledger in deleted {
             if !reconciler.is_done_with(ledger).await {
-                this.reconcile(ledger);
+                self.reconcile(ledger);
             }
             tokio::task::coop::consume_budget().await;
         }

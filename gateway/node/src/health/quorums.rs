@@ -140,7 +140,8 @@ impl Quorums {
     pub async fn wait<F: Future>(
         &self,
         partition: &Partition,
-        (since, deadline): (Instant, Instant),
+        since: Instant,
+        deadline: Instant,
         batch: F,
     ) -> Result<F::Output, WaitError> {
         let mut batch = pin!(batch);

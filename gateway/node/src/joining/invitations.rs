@@ -95,7 +95,8 @@ impl Invitations {
     /// any.
     pub fn issue(
         &self,
-        (invitation, is_signed): (Invitation, bool),
+        invitation: Invitation,
+        is_signed: bool,
         pin: &Pin,
         replaces: bool,
         now_ms: u64,

@@ -122,10 +122,9 @@ impl Proposals {
                 proposal.change = change;
                 proposal
             }
-            None => {
-                let made = (ledgers.node, ledgers.now_ms());
-                Proposal::new(&roster, made, change, admission, |bytes| self.identity.sign(bytes))
-            }
+            None => Proposal::new(&roster, ledgers.node, ledgers.now_ms(), change, admission, |bytes| {
+                self.identity.sign(bytes)
+            }),
         };
         self.merge(proposal, true)
     }
@@ -148,7 +147,7 @@ impl Proposals {
     pub fn decline(&self, id: &Digest) -> Result<(), ProposalError> {
         let mut proposal = self.alive(id)?.proposal;
         let ledgers = &self.ledgers;
-        proposal.decline(&self.roster(), (ledgers.org.clone(), ledgers.node), |bytes| self.identity.sign(bytes));
+        proposal.decline(&self.roster(), ledgers.org.clone(), ledgers.node, |bytes| self.identity.sign(bytes));
         self.merge(proposal, true).map(drop)
     }
 

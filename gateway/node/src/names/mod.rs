@@ -219,7 +219,8 @@ impl<'a> Names<'a> {
     pub fn new(
         system: Arc<SystemState>,
         organisation: &'a Organisation,
-        (org, plain): (&'a OrgId, &'a PlainNames),
+        org: &'a OrgId,
+        plain: &'a PlainNames,
         now_ms: u64,
         shown_ids: &'a ShownIds,
     ) -> Self {

@@ -49,8 +49,14 @@ impl Naming {
 
     /// A snapshot of what topic names mean to this organisation's clients.
     pub fn names(&self) -> Names<'_> {
-        let clients = (&self.ledgers.org, &*self.plain);
-        Names::new(self.ledgers.system(), self.ledgers.organisation(), clients, self.ledgers.now_ms(), &self.shown_ids)
+        Names::new(
+            self.ledgers.system(),
+            self.ledgers.organisation(),
+            &self.ledgers.org,
+            &self.plain,
+            self.ledgers.now_ms(),
+            &self.shown_ids,
+        )
     }
 
     /// The setting `plain.names.of.partners`.

@@ -206,7 +206,7 @@ impl Case<'_> {
         let examination = Examination::begin(self, backup.as_ref(), &mut plan).await?;
         match examination.copy {
             Some(copy) if !examination.needs_successor => mending::mend(self, copy, backup.as_ref(), plan).await,
-            _ => succession::replace(self, examination, (address, backup), plan).await,
+            _ => succession::replace(self, examination, address, backup, plan).await,
         }
     }
 

@@ -69,7 +69,8 @@ codec_struct!(Handover { predecessor, kept, state, time_ms, backup, unusable, ga
 pub(super) async fn replace(
     case: Case<'_>,
     examination: Examination,
-    (address, backup): (Option<String>, Option<Source>),
+    address: Option<String>,
+    backup: Option<Source>,
     mut plan: Plan,
 ) -> Result<(), Failure> {
     let Case { asked, directory, say } = case;

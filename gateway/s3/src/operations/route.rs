@@ -57,7 +57,7 @@ fn check_access<'a>(door: &'a Door, request: &'a mut S3Request<Body>) -> Answer<
         let visit = attached(&request.extensions)?;
         let operation = attached::<Operation>(&request.extensions)?.to_string();
         let call =
-            door.admit(visit, request.credentials.as_ref(), (&request.method, &operation), &request.headers).await?;
+            door.admit(visit, request.credentials.as_ref(), &request.method, &operation, &request.headers).await?;
         request.extensions.insert(Arc::new(call));
         Ok(())
     })
@@ -71,16 +71,19 @@ fn handle(request: S3Request<Body>) -> Answer<'static, S3Response<Body>> {
             call.visit.object.clone().ok_or_else(|| s3_error!(InvalidArgument, "the path is not /BUCKET/KEY"))?;
         match operation {
             Operation::PutObject => write::put(&call, target, request).await,
-            Operation::CreateMultipartUpload => respond(uploads::begin(&call, target, &request.headers).await?),
-            Operation::CopyObject => respond((copy::to_file(&call, target, &request.headers).await?, HeaderMap::new())),
+            Operation::CreateMultipartUpload => {
+                let (result, headers) = uploads::begin(&call, target, &request.headers).await?;
+                respond(result, headers)
+            }
+            Operation::CopyObject => respond(copy::to_file(&call, target, &request.headers).await?, HeaderMap::new()),
             Operation::UploadPartCopy => {
-                respond((copy::to_part(&call, target, &request.headers).await?, HeaderMap::new()))
+                respond(copy::to_part(&call, target, &request.headers).await?, HeaderMap::new())
             }
         }
     })
 }
 
-fn respond((result, headers): (impl xml::Serialize, HeaderMap)) -> S3Result<S3Response<Body>> {
+fn respond(result: impl xml::Serialize, headers: HeaderMap) -> S3Result<S3Response<Body>> {
     let mut body = Vec::new();
     let mut serializer = xml::Serializer::new(&mut body);
     serializer.decl().and_then(|()| result.serialize(&mut serializer)).map_err(S3Error::internal_error)?;

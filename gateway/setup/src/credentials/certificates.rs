@@ -40,9 +40,15 @@ pub struct Certificates {
     consensus: Node,
     identity: Arc<Identity>,
     directory: Arc<Directory>,
-    listeners: Option<Keystore>,
-    /// Whether the node issues its listeners' certificate itself.
-    issues_own: bool,
+    listeners: ListenerCertificate,
+}
+
+/// The certificate that a node presents to clients.
+pub struct ListenerCertificate {
+    /// The certificate and its key, or `None` if the node has no certificate for clients.
+    pub keystore: Option<Keystore>,
+    /// Whether the node issues the certificate itself, and must therefore renew it.
+    pub is_self_issued: bool,
 }
 
 impl Certificates {
@@ -54,9 +60,9 @@ impl Certificates {
         consensus: Node,
         identity: Arc<Identity>,
         directory: Arc<Directory>,
-        (listeners, issues_own): (Option<Keystore>, bool),
+        listeners: ListenerCertificate,
     ) -> Self {
-        Certificates { genesis, root, notices, consensus, identity, directory, listeners, issues_own }
+        Certificates { genesis, root, notices, consensus, identity, directory, listeners }
     }
 
     /// Reloads both certificates, which affects only new connections. An unusable certificate is ignored.
@@ -81,7 +87,7 @@ impl Certificates {
 
     /// Reloads only the certificate of the listeners for clients.
     pub fn reload_listeners(&self) {
-        if let Some(listeners) = &self.listeners {
+        if let Some(listeners) = &self.listeners.keystore {
             tell("listeners", listeners.reload());
         }
         self.measure();
@@ -122,7 +128,12 @@ impl Certificates {
     }
 
     fn issue_if_due(&self) {
-        let expiry = self.listeners.as_ref().filter(|_| self.issues_own).and_then(Keystore::expiry_unix_s);
+        let expiry = self
+            .listeners
+            .keystore
+            .as_ref()
+            .filter(|_| self.listeners.is_self_issued)
+            .and_then(Keystore::expiry_unix_s);
         if expiry.is_some_and(|expiry| expiry < wall_ms() / 1000 + listeners::RENEWAL_DAYS * DAY_S) {
             self.reload_listeners();
         }
@@ -157,7 +168,7 @@ impl Certificates {
 
     /// Returns each certificate's purpose and its expiry, in seconds since 1970.
     fn expiries(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let of_listeners = self.listeners.as_ref().and_then(Keystore::expiry_unix_s);
+        let of_listeners = self.listeners.keystore.as_ref().and_then(Keystore::expiry_unix_s);
         [("links", expiry_unix_s(&self.identity.certificate())), ("listeners", of_listeners)]
             .into_iter()
             .filter_map(|(of, expiry)| Some((of, expiry?)))
@@ -176,7 +187,9 @@ impl Certificates {
                 "links" => {
                     (WARNING_DAYS, "the node cannot renew it, so stop it, and run `waybill recover --yes --root DIR`")
                 }
-                _ if self.issues_own => (LISTENER_WARNING_DAYS, "the log says why ssl.issuer.location cannot be used"),
+                _ if self.listeners.is_self_issued => {
+                    (LISTENER_WARNING_DAYS, "the log says why ssl.issuer.location cannot be used")
+                }
                 _ => (LISTENER_WARNING_DAYS, "renew ssl.keystore.location"),
             };
             (expiry < wall_ms() / 1000 + days * DAY_S)

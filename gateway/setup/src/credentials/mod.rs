@@ -159,17 +159,19 @@ impl Authority {
     /// replaced.
     pub fn certify(
         &self,
-        who: (&OrgId, NodeId),
+        org: &OrgId,
+        node: NodeId,
         signing_key: &PublicKey,
         tls_key: &TlsKey,
     ) -> Result<Vec<u8>, CredentialsError> {
-        self.certify_for(from_now(NODE_DAYS), who, signing_key, tls_key)
+        self.certify_for(from_now(NODE_DAYS), org, node, signing_key, tls_key)
     }
 
     fn certify_for(
         &self,
         validity: Range<Duration>,
-        (org, node): (&OrgId, NodeId),
+        org: &OrgId,
+        node: NodeId,
         signing_key: &PublicKey,
         tls_key: &TlsKey,
     ) -> Result<Vec<u8>, CredentialsError> {

@@ -41,7 +41,8 @@ impl Request {
     /// A request for a node with these `host:port` addresses.
     pub fn new(
         keys: &NodeKeys,
-        (org, id): (OrgId, NodeId),
+        org: OrgId,
+        id: NodeId,
         peer_address: String,
         connector_address: Option<String>,
     ) -> Self {
@@ -185,7 +186,7 @@ impl Root {
             let reason = format!("it belongs to {}, but this is the root of {}", node.org, self.part.org.id);
             return Err(CredentialsError::Request { path: request.to_owned(), reason });
         }
-        let certificate = self.authority.certify((&node.org, node.id), &node.key, &TlsKey(tls_key.to_vec()))?;
+        let certificate = self.authority.certify(&node.org, node.id, &node.key, &TlsKey(tls_key.to_vec()))?;
         self.part.nodes.retain(|known| known.id != node.id);
         self.part.nodes.push(node);
         self.part.nodes.sort_by_key(|node| node.id);
@@ -195,7 +196,7 @@ impl Root {
 
     /// Issues a node's certificate, and leaves the public description as it is.
     pub fn certify(&self, Request { node, tls_key }: &Request) -> Result<Vec<u8>, CredentialsError> {
-        self.authority.certify((&self.part.org.id, node.id), &node.key, &TlsKey(tls_key.to_vec()))
+        self.authority.certify(&self.part.org.id, node.id, &node.key, &TlsKey(tls_key.to_vec()))
     }
 
     /// Replaces the nodes in the public description with those that the network lists in `part`.
@@ -273,10 +274,10 @@ mod tests {
     use waybill_ledger::genesis::Genesis;
 
     fn request(dir: &Path, org: &str, id: u32) -> PathBuf {
-        let who = (OrgId::new(org).unwrap(), NodeId(id));
-        let keys = NodeKeys::make(&dir.join(format!("node-{id}")), who.0.clone(), who.1).unwrap();
+        let org = OrgId::new(org).unwrap();
+        let keys = NodeKeys::make(&dir.join(format!("node-{id}")), org.clone(), NodeId(id)).unwrap();
         let path = dir.join(format!("node-{id}.json"));
-        Request::new(&keys, who, format!("127.0.0.1:{id}"), None).save(&keys, &path).unwrap();
+        Request::new(&keys, org, NodeId(id), format!("127.0.0.1:{id}"), None).save(&keys, &path).unwrap();
         path
     }
 

@@ -74,7 +74,8 @@ impl<'a> Current<'a> {
         let validity = Duration::ZERO..from_now(days).end;
         self.keys.certify(&root.authority.certify_for(
             validity,
-            (&org, node),
+            &org,
+            node,
             &self.keys.public_key(),
             self.keys.tls_key(),
         )?)

@@ -30,7 +30,8 @@ impl NodeDir {
     pub fn finish_further(
         &self,
         agreement: &Agreement,
-        (listening, ports): (&Listening, &Ports),
+        listening: &Listening,
+        ports: &Ports,
         host: Option<&str>,
         inherited: Inherited,
     ) -> Result<Further, SetupError> {

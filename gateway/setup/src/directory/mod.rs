@@ -238,7 +238,7 @@ impl NodeDir {
         };
         let keys = NodeKeys::make(&self.keys(), org.clone(), id)?;
         let address = listening.address.clone().unwrap_or_default();
-        let request = Request::new(&keys, (org.clone(), id), address.clone(), Some(address));
+        let request = Request::new(&keys, org.clone(), id, address.clone(), Some(address));
         Ok((keys, request))
     }
 

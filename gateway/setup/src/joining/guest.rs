@@ -295,7 +295,7 @@ impl Guest {
         if let Some(heritage) = heritage {
             let unusable = |reason: String| format!("the inviter's settings cannot be used: {}", plain(&reason));
             let inherited = heritage.accept().map_err(|reason| JoinError::Refused(unusable(reason)))?;
-            let further = self.dir.finish_further(&agreement, (&listening, &ports), self.host.as_deref(), inherited)?;
+            let further = self.dir.finish_further(&agreement, &listening, &ports, self.host.as_deref(), inherited)?;
             return Ok(Joined { agreement, node, ports, further: Some(further) });
         }
         let roster = agreement.roster();

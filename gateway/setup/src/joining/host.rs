@@ -75,8 +75,14 @@ impl Host {
         let answer = self.status(&issued, has_key).await;
         let may_apply = matches!(answer, Answer::Open { .. });
         let heritage = self.heritage(&issued, &answer).await;
-        let proof = (&*self.identity, ledgers.consensus.network(), &session);
-        let welcome = Welcome::new(proof, ledgers.now_ms(), issued.invitation.clone(), answer);
+        let welcome = Welcome::new(
+            &self.identity,
+            ledgers.consensus.network(),
+            &session,
+            ledgers.now_ms(),
+            issued.invitation.clone(),
+            answer,
+        );
         wire::send(&mut stream, &Greeting::Known(Box::new(welcome))).await?;
         if !may_apply {
             return send_heritage(&mut stream, heritage).await;

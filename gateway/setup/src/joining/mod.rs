@@ -28,7 +28,8 @@ use waybill_tasks::Tasks;
 pub fn start(
     config: &ProcessConfig,
     agreement: &Agreement,
-    (broker, identity): (Arc<Broker>, Arc<Identity>),
+    broker: Arc<Broker>,
+    identity: Arc<Identity>,
     tasks: &Tasks,
 ) {
     let current = Arc::new(Current::new(agreement, broker.ledgers.consensus.clone()));

@@ -26,7 +26,7 @@ impl Plan {
             history.logs.iter().filter(is_traded).filter(stays).flat_map(|it| samples(sim, it)).collect();
 
         sim.note("globex is removed");
-        sim.propose("acme", ("leave", "globex"), &["acme", "notary", "observer"]);
+        sim.propose("acme", "leave", "globex", &["acme", "notary", "observer"]);
         sim.submit("acme", "");
         for name in &ours {
             sim.shows(name, "/readyz", "has been removed from the network");

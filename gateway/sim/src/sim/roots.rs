@@ -10,7 +10,7 @@ impl Sim {
     /// Prepares `waybill network COMMAND` on the network as the node `via` knows it, and has these organisations' roots
     /// sign it until enough have.
     #[track_caller]
-    pub fn propose(&mut self, via: &str, (command, arguments): (&str, &str), signers: &[&str]) {
+    pub fn propose(&mut self, via: &str, command: &str, arguments: &str, signers: &[&str]) {
         fs::copy("genesis.json", "change.json").expect("the genesis");
         self.waybill(via, "network sync change.json");
         self.offline(&format!("network {command} change.json {arguments}"));
@@ -24,7 +24,7 @@ impl Sim {
     /// Proposes the nodes and keys that an organisation's root has admitted and not dismissed.
     #[track_caller]
     pub fn propose_nodes(&mut self, organisation: &str, via: &str) {
-        self.propose(via, ("join", &format!("{organisation}.root/organisation.json")), &[organisation]);
+        self.propose(via, "join", &format!("{organisation}.root/organisation.json"), &[organisation]);
     }
 
     /// Repeats `waybill network sync` until the proposed change is in force.
@@ -83,7 +83,7 @@ impl Sim {
         // A further node needs the approval of the core.
         let signers = self.hosts.iter().filter(|host| host.is_core).map(|host| organisation_of(host.machine.name));
         let signers = Vec::from_iter(signers.chain([organisation]).collect::<BTreeSet<_>>());
-        self.propose(organisation, ("join", &format!("{organisation}.root/organisation.json")), &signers);
+        self.propose(organisation, "join", &format!("{organisation}.root/organisation.json"), &signers);
         self.submit_with_new_node(gateway, organisation);
         let config = fs::read_to_string(format!("{organisation}/node.toml")).expect("a node's directory");
         fs::write(format!("{gateway}/node.toml"), config).expect("a node's directory");

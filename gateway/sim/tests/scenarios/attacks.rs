@@ -149,7 +149,7 @@ fn each_reader_chooses_whether_to_wait_for_an_unserved_batch_until_its_sender_le
         assert_has(&status, &["partition 0: globex has made claims within offsets 1-1"]);
         assert_eq!(sim.waybill(GATEWAY, "delivery status --topic shared"), status);
 
-        sim.propose("acme", ("leave", "initech"), &["acme", "globex", "notary"]);
+        sim.propose("acme", "leave", "initech", &["acme", "globex", "notary"]);
         sim.submit("acme", "");
         sim.retire("initech");
         sim.reads("acme", "shared", "0:a=before 2:b=after");

@@ -44,7 +44,7 @@ fn an_organisation_gets_another_root() {
         sim.renew_keys("globex", "acme");
         sim.offline("org init globex --root next.root");
         sim.offline("org admit request.json --root next.root -o globex/keys/next/tls.crt.der");
-        sim.propose("acme", ("join", "next.root/organisation.json"), &[]);
+        sim.propose("acme", "join", "next.root/organisation.json", &[]);
         sim.offline("network sign change.json --root globex.root --hand-over");
         sim.submit("acme", "");
         sim.copy("next.root", "globex.root");
@@ -90,7 +90,7 @@ fn a_newcomer_takes_the_place_of_who_leaves_but_not_among_a_topics_parties() {
 
         sim.share("initech", "invoices", &[BY_NETWORK], &["acme"]);
         sim.keep_writing("initech", "invoices", &["acme"]);
-        sim.propose("acme", ("leave", "observer"), &["acme", "globex", "initech"]);
+        sim.propose("acme", "leave", "observer", &["acme", "globex", "initech"]);
         sim.submit("acme", "");
         sim.shows("observer", "/readyz", "has been removed from the network");
         assert_eq!(sim.try_get("observer", "/readyz").expect("an answer").0, 200);

@@ -176,7 +176,7 @@ fn the_system_ledger_and_auto_topics_follow_the_core_to_seven_and_back_to_four()
 }
 
 fn set_role(sim: &mut Sim, name: &str, role: &str, approvers: &[&str]) {
-    sim.propose("acme", ("role", &format!("{name} {role}")), &[&[name], approvers].concat());
+    sim.propose("acme", "role", &format!("{name} {role}"), &[&[name], approvers].concat());
     sim.submit("acme", "");
 }
 

@@ -76,7 +76,7 @@ fn three_nodes_of_the_core_that_were_removed_while_they_were_down_go_on_together
         partners(sim);
         let ours = sim.machines_of("globex");
         ours.iter().for_each(|name| sim.stop(name));
-        sim.propose("acme", ("leave", "globex"), &["acme", "notary", "observer"]);
+        sim.propose("acme", "leave", "globex", &["acme", "notary", "observer"]);
         sim.submit("acme", "");
         // Only one of them hears it from the network.
         sim.start(&["globex"]);
@@ -243,7 +243,7 @@ fn an_erasure_goes_on_the_ledger_where_that_outlives_the_removal() {
         sim.send("acme", "invoices", "b=of-acme");
         sim.reads("notary", "invoices", "0:a=of-globex 1:b=of-acme");
         sim.has_signed("acme", "invoices", 0, "received acme");
-        sim.propose("acme", ("leave", "globex"), &["acme", "notary", "observer"]);
+        sim.propose("acme", "leave", "globex", &["acme", "notary", "observer"]);
         sim.submit("acme", "");
         is_alone(sim, "globex");
         assert_has(&content(sim, "acme", "invoices", "--offset 0"), &["of-globex"]);

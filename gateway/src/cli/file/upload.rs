@@ -78,9 +78,9 @@ impl Uploader<'_> {
         if input.size.is_some() {
             return remote.retrying(async |remote| self.attempt(remote, input, &mut meter, turn).await).await;
         }
-        let opened = pipe::open(&input.path, self.command)?;
+        let (pipe, producer) = pipe::open(&input.path, self.command)?;
         remote.insist(&self.begin(input, None)).await?;
-        self.piped(remote, input, opened, &mut meter, turn).await.map_err(|error| match error {
+        self.piped(remote, input, pipe, producer, &mut meter, turn).await.map_err(|error| match error {
             RemoteError::Unavailable(reason) => {
                 RemoteError::Unavailable(format!("{reason}; a pipe cannot be resumed, so send it again"))
             }
@@ -130,7 +130,8 @@ impl Uploader<'_> {
         &self,
         remote: &mut Remote,
         input: &Input,
-        (pipe, producer): (File, Option<Producer>),
+        pipe: File,
+        producer: Option<Producer>,
         meter: &mut Meter<'_>,
         turn: &Turn<'_>,
     ) -> Result<(u64, Sent), RemoteError> {

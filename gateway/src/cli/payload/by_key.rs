@@ -13,7 +13,8 @@ use waybill_types::Offset;
 use waybill_types::plural::{agreeing, count};
 
 pub(super) async fn erase(
-    (topic, by_key): (&str, &ByKeyArguments),
+    topic: &str,
+    by_key: &ByKeyArguments,
     reason: &str,
     is_confirmed: bool,
     node: &NodeArguments,

@@ -64,10 +64,8 @@ impl Config {
             None => Default::default(),
         };
         let list = arguments.bootstrap_server.as_deref().or(file.any(&["bootstrap.servers", "metadata.broker.list"]));
-        let list = list.map_or_else(
-            || default_server(dir, (tls.is_some(), login.is_some()), purpose),
-            |list| Ok(list.to_owned()),
-        )?;
+        let list = list
+            .map_or_else(|| default_server(dir, tls.is_some(), login.is_some(), purpose), |list| Ok(list.to_owned()))?;
         let servers = list.trim_end_matches(',').split(',').map(address);
         let route = match file.any(&["proxy.enable"]) {
             Some("true") => Route::Environment,
@@ -89,11 +87,7 @@ fn administrator_file(dir: Option<&Path>) -> Result<Option<PathBuf>, CliError> {
 
 /// Chooses a listener by finding the node as other commands do, since the default port may belong to another
 /// organisation's node.
-fn default_server(
-    dir: Option<&Path>,
-    (uses_tls, uses_sasl): (bool, bool),
-    purpose: Purpose,
-) -> Result<String, CliError> {
+fn default_server(dir: Option<&Path>, uses_tls: bool, uses_sasl: bool, purpose: Purpose) -> Result<String, CliError> {
     if let (None, Ok(dev)) = (dir, Endpoints::load(Path::new(DEV_DATA_DIR)))
         && let Some(trader) = dev.organisations.iter().find(|endpoint| endpoint.trades)
     {

@@ -35,7 +35,8 @@ fn files_of_every_size_arrive_whole_and_consumers_get_one_record_for_each() {
 
 #[test]
 fn a_topic_of_files_takes_no_records_no_compaction_and_no_second_partition() {
-    let (_, mut client) = (topic("files-only", &[]), Client::connect(acme()));
+    topic("files-only", &[]);
+    let mut client = Client::connect(acme());
     assert_eq!(produce(&mut client, "files-only", batch(&["a"])).error_code, ResponseError::InvalidRecord.code());
     let of_files = || config("waybill.content", "files");
     let wide = creatable("files-wide").with_num_partitions(2).with_configs(vec![of_files()]);

@@ -74,10 +74,10 @@ fn every_command_leaves_its_line() {
     for route in routes().iter().filter(|route| route.method == "POST" && !IN_STORIES.contains(&route.path)) {
         assert!(commands.iter().any(|(path, ..)| *path == route.path), "{} needs a case here", route.path);
     }
-    for (path, command, change) in commands {
+    for (path, command, (resource, action)) in commands {
         let request = format!("POST {path}");
         let response = ask(network().acme.http, &request, &command.to_string());
-        let line = expect_change(&request, change);
+        let line = expect_change(&request, resource, action);
         let (status, outcome) = if HARMLESS.contains(&path) { (200, "done") } else { (409, "failed") };
         assert_eq!(
             (response.status, &line["outcome"], &line["via"]),

@@ -73,7 +73,7 @@ fn a_user_signs_in_acts_and_signs_out() {
     let form = format!("partner=globex&topics=http-*&access=read&next=/ui/access&token={token}");
     assert_eq!(page.ask("POST /ui/access/approve", &cookie, &form).header("location"), Some("/ui/access"));
     assert!(page.ask("GET /ui/access", &cookie, "").body.contains("globex has not asked to read http-*"));
-    let line = audit::expect_change("POST /ui/access/approve", ("access", "approve"));
+    let line = audit::expect_change("POST /ui/access/approve", "access", "approve");
     assert_eq!([&line["user"], &line["via"], &line["outcome"]], ["User:alice", "web", "failed"]);
     for outcome in ["failed", "done"] {
         assert!(

@@ -30,13 +30,13 @@ fn anonymous_gets_no_password_and_a_stored_one_is_only_good_for_deleting() {
         let answer = log_in(&mut Client::connect(secured().sasl_plaintext), mechanism, "ANONYMOUS", "secret");
         assert_eq!(answer.error_code, code::SASL_AUTHENTICATION_FAILED, "{mechanism}");
     }
-    assert_eq!(over_http(("ANONYMOUS", "secret")), None);
+    assert_eq!(over_http("ANONYMOUS", "secret"), None);
     assert_eq!(set(None), Ok(()));
 }
 
 #[test]
 fn a_super_users_first_password_is_set_by_a_super_user_or_the_nodes_machine() {
-    let [alice, bob] = USERS.map(|user| over_http(user).expect("a user"));
+    let [alice, bob] = USERS.map(|(user, password)| over_http(user, password).expect("a user"));
     let set = |by, password| set_password(&["alice", "root"], by, "root", password);
     for by in [(bob.clone(), HERE), (bob, ELSEWHERE), (Principal::Anonymous, ELSEWHERE)] {
         assert!(set(by, Some("first")).unwrap_err().contains("only super users"));
@@ -48,7 +48,7 @@ fn a_super_users_first_password_is_set_by_a_super_user_or_the_nodes_machine() {
     }
 }
 
-fn over_http((user, password): (&str, &str)) -> Option<Principal> {
+fn over_http(user: &str, password: &str) -> Option<Principal> {
     let login = network().brokers[0].log_in(Door::Registry, HERE.into(), Proof::Password(user, password));
     network().runtime.block_on(login).map(Principal::User)
 }

@@ -128,7 +128,7 @@ pub fn write(
     read: ReadBatch,
 ) -> Result<String, CertificateError> {
     let signatures = agreement.signatures().map(|(org, signature)| (org.clone(), *signature)).collect();
-    assemble(receipt, (&agreement.genesis, signatures), marks, read)
+    assemble(receipt, &agreement.genesis, signatures, marks, read)
 }
 
 /// Checks that a page has not been edited since its export. Line ends and empty lines do not count.
@@ -139,7 +139,7 @@ pub fn compare(page: &Page, genesis: &Genesis, read: ReadBatch) -> Result<Wordin
     let receipt = page.block(Page::RECEIPT)?;
     let is_intact = page.block(Context::BLOCK).is_ok_and(|context| {
         Context::from_bytes(&context).is_ok_and(|Context { signatures, marks, .. }| {
-            assemble(&receipt, (genesis, signatures), &marks, read).is_ok_and(|own| lines(&own).eq(lines(page.text())))
+            assemble(&receipt, genesis, signatures, &marks, read).is_ok_and(|own| lines(&own).eq(lines(page.text())))
         })
     });
     match page.text().lines().find_map(document::release_in) {
@@ -151,7 +151,8 @@ pub fn compare(page: &Page, genesis: &Genesis, read: ReadBatch) -> Result<Wordin
 
 fn assemble(
     receipt: &[u8],
-    (genesis, signatures): (&Genesis, Vec<(OrgId, Signature)>),
+    genesis: &Genesis,
+    signatures: Vec<(OrgId, Signature)>,
     marks: &[Mark],
     read: ReadBatch,
 ) -> Result<String, CertificateError> {

@@ -76,7 +76,7 @@ pub(crate) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -
         viewer.may_read_evidence(&named).inspect_err(|reason| viewer.note_refusal("topic", &named.name, reason))?;
     let partition: u32 = query.number("partition")?;
     let offset: Offset = query.number("offset")?;
-    let bytes = export_own_batch(broker, session, (topic, partition, offset)).await.map_err(files::unavailable)?;
+    let bytes = export_own_batch(broker, session, topic, partition, offset).await.map_err(files::unavailable)?;
     // This is safe in a header, since a topic's name has only letters, digits and `._-`.
     let stem = format!("{}-{partition}-{offset}", named.name);
     let mark = Mark { partition: Some(partition), first: offset, last: offset };

@@ -46,7 +46,7 @@ pub(super) fn page(visit: &Visit, log: Result<FileLog, String>) -> Result<Page, 
     visit.viewer.may_see_file_log(&named).map_err(Unavailable::Forbidden)?;
     let body = html! {
         p.links { "Back to" (topic_link(&named.name)) }
-        (search_form(PATH, &[("topic", &named.name)], ("prefix", visit.query.text("prefix")), "Name begins with"))
+        (search_form(PATH, &[("topic", &named.name)], "prefix", visit.query.text("prefix"), "Name begins with"))
         @match &log {
             Ok(log) => (lists(visit, &named, log)),
             Err(reason) => p.empty { (text(reason)) },

@@ -57,7 +57,7 @@ pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
     let rows = folders.chain(page.files.iter().map(|file| row(visit, name, topic, file)));
     let empty = if prefix.is_empty() { "There are no files." } else { "No file's name begins with that." };
     let body = html! {
-        (search_form("/ui/topic", &[("name", name)], ("prefix", prefix), "Name begins with"))
+        (search_form("/ui/topic", &[("name", name)], "prefix", prefix, "Name begins with"))
         (table(["Name", "Bytes", "Sender", "Sent", "Partners", "Proof", "Content"], rows, empty))
         p.pager data-key="files" {
             @if !prefix.is_empty() { a href=(to("", "")) { "All files" } }
@@ -115,7 +115,7 @@ pub(crate) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fields) ->
         "" => WhichFile::Version(None, query.number("offset")?),
         name => WhichFile::Latest(name),
     };
-    let exported = Box::pin(export_file(broker, session, (topic, which), None)).await;
+    let exported = Box::pin(export_file(broker, session, topic, which, None)).await;
     let FileReceipt { receipt: bytes, entry, missing, .. } = exported.map_err(unavailable)?;
     let offset = entry.base_offset;
     // Name the download after the topic. Unlike a file's name, a topic's has only letters, digits and `._-`, so it is

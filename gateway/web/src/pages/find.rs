@@ -65,7 +65,7 @@ pub(crate) async fn load(
     let step = {
         let _turn = browsing.acquire().await;
         search
-            .step((&broker.exchange, &broker.quotas), session)
+            .step(&broker.exchange, &broker.quotas, session)
             .await
             .map_err(|error| format!("There is no result: {error}."))?
     };

@@ -165,7 +165,7 @@ impl<'a, T> List<'a, T> {
             return html! {};
         }
         let kept: Vec<_> = query.pairs().filter(|(name, _)| *name != field && *name != self.name).collect();
-        search_form(&format!("#{}", self.name), &kept, (&field, query.text(&field)), "Search this list")
+        search_form(&format!("#{}", self.name), &kept, &field, query.text(&field), "Search this list")
     }
 
     fn is_long(&self) -> bool {
@@ -185,10 +185,10 @@ impl<'a, T> List<'a, T> {
 pub(crate) fn search(visit: &Visit, label: &str) -> Markup {
     visit.has_search.set(true);
     let orders: Vec<_> = visit.query.pairs().filter(|(name, _)| name.ends_with("-sort")).collect();
-    search_form(visit.uri.path(), &orders, ("q", visit.query.text("q")), label)
+    search_form(visit.uri.path(), &orders, "q", visit.query.text("q"), label)
 }
 
-pub(crate) fn search_form(action: &str, kept: &[(&str, &str)], (field, typed): (&str, &str), label: &str) -> Markup {
+pub(crate) fn search_form(action: &str, kept: &[(&str, &str)], field: &str, typed: &str, label: &str) -> Markup {
     // In the DOM, a field shadows the form's property of the same name. A crafted link must therefore not be able to
     // add a field such as `childNodes`.
     let is_ours = |name: &str| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');

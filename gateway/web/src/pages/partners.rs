@@ -12,7 +12,7 @@ pub(super) fn unanswered(visit: &Visit) -> Markup {
     let all = partners::unanswered(visit.ledgers());
     let topics =
         all.iter().flat_map(|it| it.topics.iter().map(|topic| [topic.as_str(), it.owner.as_str(), "unanswered"]));
-    single_topics(visit, ("unanswered", "Granted to us, and not accepted"), topics.collect())
+    single_topics(visit, "unanswered", "Granted to us, and not accepted", topics.collect())
 }
 
 pub(super) fn list(visit: &Visit) -> Markup {
@@ -33,11 +33,11 @@ pub(super) fn list(visit: &Visit) -> Markup {
         partner.topics.iter().map(|(topic, state)| [topic.as_str(), partner.organisation.as_str(), state.as_str()])
     });
     let topics = topics.filter(|[.., state]| *state != "unanswered").collect();
-    html! { (section("Partners", list)) (single_topics(visit, ("exceptions", "Single topics of partners"), topics)) }
+    html! { (section("Partners", list)) (single_topics(visit, "exceptions", "Single topics of partners", topics)) }
 }
 
 /// Each topic has its full name, its owner and its state.
-fn single_topics(visit: &Visit, (name, title): (&str, &str), topics: Vec<[&str; 3]>) -> Markup {
+fn single_topics(visit: &Visit, name: &str, title: &str, topics: Vec<[&str; 3]>) -> Markup {
     let list = List::new(visit, name, &topics).text("Topic", |[topic, ..]| topic.to_string());
     let list = list.table(["Topic", "State", "Change"], "", |[topic, owner, state]| {
         (format!("{name} {topic}"), [text(topic), text(state), buttons(visit, owner, topic, state)])

@@ -56,7 +56,7 @@ pub(crate) async fn load(
         _ => return Err(format!("“{from}” is neither an offset, nor a time such as 2027-01-31T12:00Z.")),
     };
     let turn = browsing.acquire().await;
-    let window = Window::plan(&broker.exchange, session, (topic, partition as i32), start).map_err(in_words)?;
+    let window = Window::plan(&broker.exchange, session, topic, partition as i32, start).map_err(in_words)?;
     let log = window.log.clone();
     let offsets = window.offsets.clone();
     // The consent is signed for this session and these offsets, so neither somebody else's link nor a reload can pull
@@ -69,7 +69,7 @@ pub(crate) async fn load(
         return Ok(Browsed { partition, log, offsets, found });
     }
     let Shown { records, offsets, throttle_time } =
-        window.read((&broker.exchange, &broker.quotas), session, cells).await.map_err(in_words)?;
+        window.read(&broker.exchange, &broker.quotas, session, cells).await.map_err(in_words)?;
     drop(turn);
     tokio::time::sleep(throttle_time).await;
     Ok(Browsed { partition, log, offsets, found: Found::Records(records) })

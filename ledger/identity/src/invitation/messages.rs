@@ -98,7 +98,9 @@ codec_struct!(Welcome { network, key, signature, now_ms, invitation, answer });
 impl Welcome {
     /// Signs the session with the node's key.
     pub fn new(
-        (identity, network, session): (&Identity, NetworkId, &Session),
+        identity: &Identity,
+        network: NetworkId,
+        session: &Session,
         now_ms: u64,
         invitation: Invitation,
         answer: Answer,

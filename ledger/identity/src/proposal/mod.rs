@@ -76,7 +76,8 @@ impl Proposal {
     /// Creates a proposal. `sign` must sign with the sponsor's key.
     pub fn new(
         roster: &Roster,
-        (sponsor, made_ms): (NodeId, u64),
+        sponsor: NodeId,
+        made_ms: u64,
         change: NetworkChange,
         admission: Option<Admission>,
         sign: impl FnOnce(&[u8]) -> Signature,
@@ -104,7 +105,7 @@ impl Proposal {
     }
 
     /// Adds a node's refusal for its organisation. The sponsor's organisation withdraws the proposal in this way.
-    pub fn decline(&mut self, roster: &Roster, (org, node): (OrgId, NodeId), sign: impl FnOnce(&[u8]) -> Signature) {
+    pub fn decline(&mut self, roster: &Roster, org: OrgId, node: NodeId, sign: impl FnOnce(&[u8]) -> Signature) {
         self.declines.insert(org, (node, sign(&declined(&self.id(roster)).0)));
     }
 

@@ -29,7 +29,7 @@ fn signed(roster: &Roster, mut change: NetworkChange, names: &[&str]) -> Network
 }
 
 fn proposed(roster: &Roster, node: u32, change: NetworkChange) -> Proposal {
-    Proposal::new(roster, (NodeId(node), START_MS), change, None, |bytes| sign(NodeId(node), bytes))
+    Proposal::new(roster, NodeId(node), START_MS, change, None, |bytes| sign(NodeId(node), bytes))
 }
 
 fn approved(roster: &Roster, proposal: &Proposal, names: &[&str]) -> Proposal {
@@ -38,7 +38,7 @@ fn approved(roster: &Roster, proposal: &Proposal, names: &[&str]) -> Proposal {
 
 fn declined_by(roster: &Roster, proposal: &Proposal, name: &str, node: u32) -> Proposal {
     let mut proposal = proposal.clone();
-    proposal.decline(roster, (org(name), NodeId(node)), |bytes| sign(NodeId(node), bytes));
+    proposal.decline(roster, org(name), NodeId(node), |bytes| sign(NodeId(node), bytes));
     proposal
 }
 
@@ -122,7 +122,7 @@ fn only_an_organisation_itself_proposes_its_nodes_and_only_its_root_certifies_th
 
     let admission = Admission { node: NodeId(60), tls_key: Bytes::from_static(b"key") };
     let proposal =
-        Proposal::new(&roster, (NodeId(2), START_MS), change, Some(admission.clone()), |bytes| sign(NodeId(2), bytes));
+        Proposal::new(&roster, NodeId(2), START_MS, change, Some(admission.clone()), |bytes| sign(NodeId(2), bytes));
     let mut docket = docket(&roster, &[&proposal]);
     let certificate = Bytes::from_static(b"certificate");
     let by = |name| Proposal {

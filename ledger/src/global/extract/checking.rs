@@ -117,7 +117,8 @@ impl GlobalLedger {
     pub fn check_listing(
         &self,
         member: &OrgId,
-        (wanted, listing): (&ListingWanted, Listing),
+        wanted: &ListingWanted,
+        listing: Listing,
         proofs: &[Bytes],
     ) -> Result<CheckedListing, ExtractError> {
         let before = self.extract();
@@ -212,7 +213,7 @@ impl GlobalLedger {
     ) -> Result<Option<Takeover>, ExtractError> {
         let Some(last) = before.certificate().map(|last| &last.checkpoint) else { return Ok(None) };
         let new = &listing.certificate.checkpoint;
-        if listing.extension.as_ref().is_some_and(|proof| proof.proves((last.tree_size, last.tree_root), new)) {
+        if listing.extension.as_ref().is_some_and(|proof| proof.proves(last.tree_size, last.tree_root, new)) {
             let is_newer = new.height > last.height || new.height == last.height && listing.is_new();
             return if is_newer { Ok(None) } else { Err(ExtractError::Outdated) };
         }

@@ -10,7 +10,7 @@ use waybill_storage::archive::Archive;
 use waybill_types::digest::Hasher;
 use waybill_types::entry::{Commit, Config, Producer, Receive, Retrieve, SendEntry};
 use waybill_types::request::Request;
-use waybill_types::vote::{Kind, preimage};
+use waybill_types::vote::{Kind, Scope, preimage};
 use waybill_types::*;
 
 pub const LEDGER: LedgerId = LedgerId { topic: TopicId([7; 16]), partition: 0 };
@@ -131,7 +131,19 @@ pub fn equivocation(replica: u8, sequence: Height) -> LedgerEntry {
     let node = members()[usize::from(replica)].node;
     let vote = |number| {
         let digest = digest_of(number);
-        (digest, sign(node, &preimage(Kind::Prepare, (network(), cluster(), 1), 0, sequence, &digest)))
+        (
+            digest,
+            sign(
+                node,
+                &preimage(
+                    Kind::Prepare,
+                    Scope { network: network(), cluster: cluster(), epoch: 1 },
+                    0,
+                    sequence,
+                    &digest,
+                ),
+            ),
+        )
     };
     let proof =
         Equivocation { epoch: 1, replica, kind: Kind::Prepare, view: 0, sequence, first: vote(4), second: vote(5) };

@@ -47,7 +47,8 @@ pub struct Exported {
 /// used only in error messages.
 pub fn export_content(
     global: &GlobalLedger,
-    (topic, selection): (TopicId, &Selection),
+    topic: TopicId,
+    selection: &Selection,
     extent: Extent,
     read: ReadBatch,
     io: &mut dyn ContentIo,
@@ -104,7 +105,7 @@ pub fn export_content_in_memory(
     openings: &BTreeMap<Offset, Opening>,
 ) -> Result<(Vec<u8>, Exported), ExportError> {
     let mut io = InMemory { openings, receipt: Vec::new() };
-    let exported = export_content(global, (topic, selection), extent, read, &mut io)?;
+    let exported = export_content(global, topic, selection, extent, read, &mut io)?;
     Ok((io.receipt, exported))
 }
 

@@ -310,7 +310,7 @@ impl<'a> Cursor<'a> {
         let mut unproved = BTreeSet::new();
         for (leaf, entry) in section.evidence.entries() {
             let Some(wanted) = batches.get(&leaf) else { continue };
-            match received::prove(&self.view, (leaf, entry), wanted)? {
+            match received::prove(&self.view, leaf, entry, wanted)? {
                 Some(inclusion) => section.inclusions.push(inclusion),
                 None if signed_batches(entry).is_some() || self.is_of_file => _ = unproved.insert(leaf),
                 None => {}

@@ -180,13 +180,13 @@ impl Verifier {
             let mut events: Vec<Event> = Vec::new();
             for index in leaves {
                 let (leaf, actor) = proved.get(index).cloned().ok_or_else(|| error("an entry is missing"))?;
-                let event = event((*index, leaf), actor, events.first(), &(first..=last)).map_err(error)?;
+                let event = event(*index, leaf, actor, events.first(), &(first..=last)).map_err(error)?;
                 if events.last().is_some_and(|before| (before.level, &before.org) >= (event.level, &event.org)) {
                     return Err(ParseError::NotCanonical.into());
                 }
                 events.push(event);
             }
-            stories.push(self.created.story(&trusted, (&certificate, countersignatures), first..=last, events)?);
+            stories.push(self.created.story(&trusted, &certificate, countersignatures, first..=last, events)?);
         }
         received::check(&mut stories, &section.inclusions)?;
         self.partition = Some(trusted);

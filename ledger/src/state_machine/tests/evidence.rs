@@ -4,7 +4,7 @@ use super::super::{Cluster, Snapshot, StateMachine};
 use super::*;
 use Rejection::*;
 use ring::signature::{Ed25519KeyPair, KeyPair};
-use waybill_types::vote::{Kind, preimage};
+use waybill_types::vote::{Kind, Scope, preimage};
 
 const NETWORK: NetworkId = NetworkId(Digest([1; 32]));
 const CLUSTER: ClusterId = ClusterId(Digest([2; 32]));
@@ -40,7 +40,7 @@ fn proof(replica: u8) -> Equivocation {
 fn proof_by(signer: NodeId, replica: u8, epoch: Epoch) -> Equivocation {
     let vote = |byte| {
         let digest = Digest([byte; 32]);
-        let bytes = preimage(Kind::Prepare, (NETWORK, CLUSTER, epoch), 4, 5, &digest);
+        let bytes = preimage(Kind::Prepare, Scope { network: NETWORK, cluster: CLUSTER, epoch }, 4, 5, &digest);
         (digest, Signature(key(signer).sign(&bytes).as_ref().try_into().unwrap()))
     };
     Equivocation { epoch, replica, kind: Kind::Prepare, view: 4, sequence: 5, first: vote(8), second: vote(9) }

@@ -195,7 +195,7 @@ impl Attacker<'_> {
     }
 
     fn sign(&self, kind: Kind, view: View, sequence: Sequence, digest: &Digest) -> Signature {
-        let scope = (self.config.network, self.config.cluster, self.config.membership.epoch);
+        let scope = self.config.vote_scope();
         self.keys.sign(&preimage(kind, scope, view, sequence, digest))
     }
 

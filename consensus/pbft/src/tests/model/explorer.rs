@@ -36,7 +36,7 @@ pub(super) fn explore(rules: &Rules) -> Report {
     while let Some(packed) = states.get(at).copied() {
         let state = State::unpack(packed, faulty);
         if let Some(bad) = report.look(rules, &state) {
-            report.broken = Some(way(faulty, (&states, &parents), at, bad));
+            report.broken = Some(way(faulty, &states, &parents, at, bad));
             break;
         }
         steps.after(&state, |next| {
@@ -72,7 +72,7 @@ impl Report {
 }
 
 /// The steps from the beginning.
-fn way(faulty: ReplicaIndex, (states, parents): (&[u64], &[u32]), at: usize, bad: String) -> Vec<String> {
+fn way(faulty: ReplicaIndex, states: &[u64], parents: &[u32], at: usize, bad: String) -> Vec<String> {
     let mut way = vec![at];
     while let Some(last) = way.last().copied().filter(|last| *last > 0) {
         way.push(parents[last] as usize);

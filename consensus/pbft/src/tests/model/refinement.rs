@@ -81,7 +81,7 @@ fn follow(rules: &Rules, seed: u64) -> Followed {
                 // Below a stable checkpoint certificates are dropped, and the model has no checkpoints.
                 place.over |= covered >= sequence;
                 for (view, change) in changes(rules, *index, message, sequence) {
-                    if let Err(why) = place.follow(&mut steps, *index, (view, change), &mut followed.seen) {
+                    if let Err(why) = place.follow(&mut steps, *index, view, change, &mut followed.seen) {
                         followed.astray = Some(format!("{index} at s{sequence}: {why}"));
                         return followed;
                     }
@@ -161,7 +161,7 @@ const SILENT_MAX: usize = 3;
 
 /// The state after a change, if the model gets there. Steps of the same replica that nobody heard of may come before
 /// it: when it crashes between a record and its message, it goes on after the record.
-fn reach(steps: &mut Steps<'_>, from: State, index: usize, (view, change): (View, Change<Value>)) -> Option<State> {
+fn reach(steps: &mut Steps<'_>, from: State, index: usize, view: View, change: Change<Value>) -> Option<State> {
     let mut sources = alloc::vec![from];
     for _ in 0..=SILENT_MAX {
         let mut silent = Vec::new();
@@ -203,7 +203,8 @@ impl Place {
         &mut self,
         steps: &mut Steps<'_>,
         index: usize,
-        (view, change): (View, Change<Digest>),
+        view: View,
+        change: Change<Digest>,
         seen: &mut BTreeSet<(View, &'static str)>,
     ) -> Result<(), String> {
         let Some(change) = self.name(view, change) else {
@@ -213,7 +214,7 @@ impl Place {
         if self.over {
             return Ok(());
         }
-        let Some(next) = reach(steps, self.state, index, (view, change)) else {
+        let Some(next) = reach(steps, self.state, index, view, change) else {
             return Err(format!("{change:?} in v{view}, in {:?}", self.state.replicas));
         };
         if next != self.state {

@@ -155,7 +155,7 @@ impl Follower {
         }
 
         let member = self.network.org().clone();
-        let mut checked = blocking(move || global.check_listing(&member, (&wanted, listing), &proofs)).await?;
+        let mut checked = blocking(move || global.check_listing(&member, &wanted, listing, &proofs)).await?;
         checked.add_signature(node, signature);
         self.collect_signatures(&mut checked, node).await?;
         self.adopt(checked).await

@@ -81,7 +81,9 @@ impl Oversight {
         witness.register(services);
         tasks.restarting("forks", forks.clone(), Forks::run);
         let hurried = Arc::new(Notify::new());
-        tasks.restarting("countersigning", (context.clone(), hurried.clone()), offering::run);
+        tasks.restarting("countersigning", (context.clone(), hurried.clone()), |(context, hurried)| {
+            offering::run(context, hurried)
+        });
         quorumless::register(&context, services);
         tasks.restarting("orphans", context.clone(), quorumless::run);
         tasks.restarting("unordered", context.clone(), unordered::run);

@@ -63,7 +63,7 @@ struct Offering {
     responding: BTreeSet<NodeId>,
 }
 
-pub(super) async fn run((context, hurried): (Context, Arc<Notify>)) {
+pub(super) async fn run(context: Context, hurried: Arc<Notify>) {
     let movements = Movements::of(&context.replicas).of_upkeep();
     let (ledgers, unsettled, responding) = Default::default();
     let mut offering = Offering { context, ledgers, movements, unsettled, responding };

@@ -81,8 +81,7 @@ pub(crate) mod fuzzing {
 
     fn run(input: &[u8]) -> bool {
         let check = |Offer { certificate, extends }: &Offer| {
-            let proves =
-                |(size, proof): &(u64, Extension)| proof.proves((*size, Digest::ZERO), &certificate.checkpoint);
+            let proves = |(size, proof): &(u64, Extension)| proof.proves(*size, Digest::ZERO, &certificate.checkpoint);
             assert!(!extends.as_ref().is_some_and(proves) || certificate.checkpoint.tree_size > 0);
         };
         match input.split_first() {

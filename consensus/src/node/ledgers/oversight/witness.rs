@@ -118,11 +118,12 @@ impl Witness {
             return Err(Verdict::Refused);
         }
         let extends = offer.extends.as_ref().filter(|_| new.height > last.checkpoint.height);
-        let Some((tree, proof)) = extends.and_then(|(height, proof)| Some((self.tree_at(last, *height)?, proof)))
+        let Some(((old_size, old_root), proof)) =
+            extends.and_then(|(height, proof)| Some((self.tree_at(last, *height)?, proof)))
         else {
             return Err(Verdict::HasSigned(last.clone().into()));
         };
-        if !proof.proves(tree, new) {
+        if !proof.proves(old_size, old_root, new) {
             context.suspect(last);
             return Err(Verdict::Refused);
         }

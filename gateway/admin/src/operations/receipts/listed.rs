@@ -25,7 +25,8 @@ impl Listed {
     pub(super) fn export(
         self,
         global: &GlobalLedger,
-        (topic, selection): (TopicId, Selection),
+        topic: TopicId,
+        selection: Selection,
         io: &mut dyn ContentIo,
     ) -> Result<Exported, ExportError> {
         let mut only = Vec::with_capacity(self.ranges.len());
@@ -39,7 +40,7 @@ impl Listed {
         }
         let selection = Selection { only: Some(only), ..selection };
         if self.with_content {
-            return export_content(global, (topic, &selection), Extent::WholeBatches, read_for_receipt, io);
+            return export_content(global, topic, &selection, Extent::WholeBatches, read_for_receipt, io);
         }
         // Select the topic by its id, since the user's name for it may mean another topic on the ledger.
         let name = selection.topic.clone();

@@ -129,7 +129,7 @@ pub(super) async fn of_file(mut call: Call) -> Reply {
     session.accept_by_use(&topic).await.map_err(FileError::from)?;
     let which = offset.map_or(WhichFile::Latest(&name), |offset| WhichFile::Version(Some(&name), offset));
     let FileReceipt { receipt, exported, entry, missing } =
-        match Box::pin(export_file(&broker, &session, (&topic, which), organisation(&broker, receiver)?)).await {
+        match Box::pin(export_file(&broker, &session, &topic, which, organisation(&broker, receiver)?)).await {
             Err(FileError::NoFile) => return Err(Refused::not_found(NO_FILE)),
             exported => exported?,
         };
@@ -177,8 +177,8 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
         let mut io = Relay(sender);
         let extent = if whole_batches { Extent::WholeBatches } else { Extent::Exact };
         let exported = match only {
-            Some(only) => only.export(&global, (id, selection), &mut io),
-            None => export_content(&global, (id, &selection), extent, read_for_receipt, &mut io),
+            Some(only) => only.export(&global, id, selection, &mut io),
+            None => export_content(&global, id, &selection, extent, read_for_receipt, &mut io),
         };
         let done = exported.map(|exported| ExportOutcome::Done { exported, dropped: None });
         let _ = block_on(io.0.send(Step::Send(ending(done.map_err(|error| explained(&explaining, id, error))))));

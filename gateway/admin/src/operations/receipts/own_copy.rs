@@ -70,7 +70,7 @@ async fn send(
         let org = &broker.ledgers.org;
         FileError::Invalid(format!("{org} has neither sent nor signed for all of it, or it is deleted or erased"))
     };
-    let file = Box::pin(own_file(exchange, ledger, (Some(name.as_str()), *offset), false, TIMEOUT)).await;
+    let file = Box::pin(own_file(exchange, ledger, Some(name.as_str()), *offset, false, TIMEOUT)).await;
     let (entry, manifest) = file.map_err(|refusal| unread_in(broker, ledger, refusal))?.ok_or_else(lacking)?;
     let batch = broker.ledgers.consensus.global().sent_at(ledger, entry.base_offset)?.ok_or_else(lacking)?;
     let mut content = Box::pin(OwnContent::open(exchange, ledger, &batch, &manifest)).await?.ok_or_else(lacking)?;

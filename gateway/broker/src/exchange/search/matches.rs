@@ -103,7 +103,8 @@ impl Matched {
     pub(super) fn sift(
         self,
         payload: &Canonical,
-        (criteria, with_neighbours): (&Criteria, bool),
+        criteria: &Criteria,
+        with_neighbours: bool,
         from: Offset,
         room: Room,
     ) -> Result<Sifted, String> {

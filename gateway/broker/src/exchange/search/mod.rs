@@ -119,7 +119,8 @@ impl Search {
     /// Authorises, searches, and leaves a line in the audit log.
     pub fn step<'a>(
         mut self,
-        (exchange, quotas): (&'a Exchange, &'a Quotas),
+        exchange: &'a Exchange,
+        quotas: &'a Quotas,
         session: &'a Session,
     ) -> BoxFuture<'a, Result<Step, SearchError>> {
         Box::pin(async move {
@@ -278,7 +279,7 @@ impl Scan<'_> {
         let matched = log.describe(entry);
         let from = due.start;
         let room = self.room;
-        let sift = move |payload: &Canonical| matched.sift(payload, (&search.criteria, search.for_erasure), from, room);
+        let sift = move |payload: &Canonical| matched.sift(payload, &search.criteria, search.for_erasure, from, room);
         let sifted = with_records(payload, sift).await.map_err(|_| SearchError::Internal)?;
         let progress = &mut self.progress;
         progress.bytes = progress.bytes.saturating_add(payload.facts().size_bytes.into());

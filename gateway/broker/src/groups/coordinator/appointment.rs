@@ -9,7 +9,7 @@
 //! later writes. So a coordinator that does not yet know that it was replaced can delay clients, but cannot corrupt
 //! anything.
 
-use super::ORGANISATION_TIMEOUT;
+use super::{Candidate, ORGANISATION_TIMEOUT};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +23,10 @@ use waybill_types::{Codec, NodeId};
 /// The pause before a retry when the ledger does not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Tracks the coordinator until the node stops. `reached` says whether clients can reach this node.
+/// Tracks the coordinator until the node stops.
 pub(super) async fn run(
     node: Node,
-    (me, reached): (NodeId, bool),
+    me: Candidate,
     state: watch::Sender<CoordinatorState>,
     changed_at: Arc<Mutex<Instant>>,
 ) {
@@ -43,7 +43,7 @@ pub(super) async fn run(
         }
         let appointed = node.organisation().coordinator().filter(|_| in_contact);
         let next = match (appointed, former) {
-            (Some(appointed), _) if appointed.node != me => CoordinatorState::Elsewhere(appointed.node),
+            (Some(appointed), _) if appointed.node != me.node => CoordinatorState::Elsewhere(appointed.node),
             (Some(appointed), Some(former)) if appointed.epoch > former => CoordinatorState::Active(appointed.epoch),
             (Some(_), _) => CoordinatorState::Loading,
             // The only node of an organisation is sure to be appointed.
@@ -57,10 +57,9 @@ pub(super) async fn run(
         }
         let leads = status.current().leads() && in_contact && former.is_some();
         let wanted = if next == CoordinatorState::Loading && former.is_some() && appointed.is_some() {
-            Some(me)
+            Some(me.node)
         } else if leads {
-            choose(&node, (me, reached), appointed, &there)
-                .filter(|wanted| appointed.map(|now| now.node) != Some(*wanted))
+            choose(&node, me, appointed, &there).filter(|wanted| appointed.map(|now| now.node) != Some(*wanted))
         } else {
             None
         };
@@ -78,17 +77,13 @@ pub(super) async fn run(
 }
 
 /// Keeps the current coordinator for as long as clients can reach it, because each change reloads all groups.
-fn choose(
-    node: &Node,
-    (me, reached): (NodeId, bool),
-    appointed: Option<Coordination>,
-    there: &Siblings,
-) -> Option<NodeId> {
+fn choose(node: &Node, me: Candidate, appointed: Option<Coordination>, there: &Siblings) -> Option<NodeId> {
     let gateways = node.organisation().gateways().into_iter().filter(|gateway| !gateway.listeners.is_empty());
     let reachable: Vec<NodeId> =
-        gateways.map(|gateway| gateway.node).filter(|node| *node != me && there.serving.contains(node)).collect();
-    let stays = appointed.map(|now| now.node).filter(|now| reachable.contains(now) || (*now == me && reached));
-    stays.or(reached.then_some(me)).or(reachable.first().copied())
+        gateways.map(|gateway| gateway.node).filter(|node| *node != me.node && there.serving.contains(node)).collect();
+    let stays =
+        appointed.map(|now| now.node).filter(|now| reachable.contains(now) || (*now == me.node && me.is_reachable));
+    stays.or(me.is_reachable.then_some(me.node)).or(reachable.first().copied())
 }
 
 async fn appoint(node: &Node, wanted: NodeId) {

@@ -43,22 +43,23 @@ pub fn resource(ledgers: &Ledgers, id: &str) -> Result<Configured, Failure> {
 /// set for all brokers.
 pub(super) fn describe(
     session: &Session,
-    (ledgers, node): (&Ledgers, &Settings),
+    ledgers: &Ledgers,
+    node: &Settings,
     id: &str,
 ) -> Result<Vec<Setting>, Refused> {
     session.cluster(AclOperation::DescribeConfigs).map_err(Failure::into_parts)?;
     // Tools ask any listed broker for the cluster's defaults, so we answer for partners' nodes with the settings that
     // apply here.
-    let (resource, named) = match brokers::partner(ledgers, id) {
-        Some(partner) => (Configured::Broker(Some(partner.0)), partner),
-        None => (resource(ledgers, id).map_err(Failure::into_parts)?, (ledgers.node, ledgers.org.clone())),
+    let (resource, node_id, org) = match brokers::partner(ledgers, id) {
+        Some((partner, org)) => (Configured::Broker(Some(partner)), partner, org),
+        None => (resource(ledgers, id).map_err(Failure::into_parts)?, ledgers.node, ledgers.org.clone()),
     };
     let defaults = TOPIC_SETTINGS.iter().filter_map(|setting| {
         let name = setting.broker_name?;
         Some(Setting::fixed(name, setting.kind, setting.default.to_string(), Source::Default, setting.documentation))
     });
     let mut settings: Vec<Setting> =
-        defaults.chain(of_node(ledgers, node, named)).chain(super::group::of_node(&node.groups)).collect();
+        defaults.chain(of_node(ledgers, node, node_id, org)).chain(super::group::of_node(&node.groups)).collect();
     for setting in settings.iter_mut().filter(|setting| WITHOUT_EFFECT.contains(&setting.name)) {
         setting.override_by(&ledgers.organisation().settings(&Configured::Broker(None)), Source::AllBrokers);
         if !id.is_empty() {
@@ -83,7 +84,7 @@ pub(super) fn describe(
     Ok(settings)
 }
 
-fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -> Vec<Setting> {
+fn of_node(ledgers: &Ledgers, settings: &Settings, id: NodeId, org: OrgId) -> Vec<Setting> {
     let groups = &settings.groups;
     let joined = |texts: Vec<String>| texts.join(",");
     let advertised = settings.listeners.iter().map(|listener| format!("{}://{}", listener.name, listener.address));

@@ -12,7 +12,8 @@ use waybill_node::policy::settings::Kind;
 
 pub(super) fn describe(
     session: &Session,
-    (ledgers, node): (&Ledgers, &Settings),
+    ledgers: &Ledgers,
+    node: &Settings,
     group: GroupId,
 ) -> Result<Vec<Setting>, Refused> {
     session.group(&group, AclOperation::DescribeConfigs).map_err(|refusal| (refusal, String::new()))?;

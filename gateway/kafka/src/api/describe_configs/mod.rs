@@ -110,7 +110,8 @@ type Refused = (Refusal, String);
 /// Describes each resource.
 pub fn handle(
     session: &Session,
-    (ledgers, node): (&Ledgers, &Settings),
+    ledgers: &Ledgers,
+    node: &Settings,
     mut request: DescribeConfigsRequest,
 ) -> Result<Response, EncodeError> {
     let resources = once(std::mem::take(&mut request.resources), |it| {
@@ -128,11 +129,11 @@ pub fn handle(
         let name = resource.resource_name.as_str();
         let settings = match resource.resource_type {
             TOPIC => topic::describe(session, name, ledgers.system().rules()),
-            BROKER => broker::describe(session, (ledgers, node), name),
+            BROKER => broker::describe(session, ledgers, node, name),
             GROUP if groups > GROUPS_MAX => {
                 Err((Refusal::InvalidRequest, format!("ask for at most {GROUPS_MAX} groups at a time")))
             }
-            GROUP => group::describe(session, (ledgers, node), GroupId(resource.resource_name.clone())),
+            GROUP => group::describe(session, ledgers, node, GroupId(resource.resource_name.clone())),
             other => Err((Refusal::InvalidRequest, format!("resources of type {other} have no settings"))),
         };
         let result = DescribeConfigsResult::default()

@@ -71,7 +71,8 @@ impl FromStr for Position {
 pub(super) async fn locate(
     broker: &Broker,
     session: &Session,
-    (named, only): (&Authorised<NamedTopic>, &[i32]),
+    named: &Authorised<NamedTopic>,
+    only: &[i32],
     position: Position,
     isolation: Isolation,
 ) -> Result<Vec<Located>, Failure> {
@@ -83,7 +84,7 @@ pub(super) async fn locate(
     let indices: BTreeSet<_> = if only.is_empty() { (0..count).collect() } else { only.iter().copied().collect() };
     let mut located = Vec::new();
     for partition in indices {
-        let list = |timestamp| list(broker, session, (named, partition), timestamp, isolation);
+        let list = |timestamp| list(broker, session, named, partition, timestamp, isolation);
         let first = list(EARLIEST).await?;
         let end = list(LATEST).await?;
         let offset = match position {
@@ -105,13 +106,22 @@ pub(super) async fn locate(
 async fn list(
     broker: &Broker,
     session: &Session,
-    (named, partition): (&Authorised<NamedTopic>, i32),
+    named: &Authorised<NamedTopic>,
+    partition: i32,
     timestamp: i64,
     isolation: Isolation,
 ) -> Result<Offset, Refusal> {
     let wanted = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(timestamp);
-    let sources = (&*broker.events, &*broker.exchange);
     let deadline = Instant::now() + PAYLOAD_TIMEOUT;
-    let found = list_offsets::of_partition(&session.context, sources, named, &wanted, isolation, deadline).await;
+    let found = list_offsets::of_partition(
+        &session.context,
+        &broker.events,
+        &broker.exchange,
+        named,
+        &wanted,
+        isolation,
+        deadline,
+    )
+    .await;
     found.map(|(offset, ..)| offset)
 }

@@ -57,6 +57,15 @@ pub struct Readable {
     pub partitions: Vec<Located>,
 }
 
+/// A topic that a command has opened earlier, and now reads or writes.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenedTopic<'a> {
+    /// The name under which the command opened the topic.
+    pub name: &'a str,
+    /// The topic that the name meant then. A request fails if the name has come to mean another.
+    pub id: TopicId,
+}
+
 /// The results of one request, for each of its partitions.
 pub struct Outcomes<T> {
     /// One result per partition, in the request's order.
@@ -110,22 +119,23 @@ pub fn open_to_write<'a>(
 pub fn write<'a>(
     broker: &'a Broker,
     session: &'a Session,
-    (name, id): (&'a str, TopicId),
+    opened: OpenedTopic<'a>,
     batches: Vec<(i32, Bytes)>,
 ) -> BoxFuture<'a, Result<Outcomes<Result<Offset, Failure>>, Failure>> {
     Box::pin(async move {
         let session = &as_request(session, PRODUCE_VERSION);
         let bytes = batches.iter().map(|(_, batch)| batch.len()).sum();
         let throttle_time = broker.quotas.charge(&session.context, QuotaKey::ProducerByteRate, bytes);
-        let named = same_topic(broker, session, (name, id), AclOperation::Write)?;
+        let named = same_topic(broker, session, opened, AclOperation::Write)?;
         let partitions = batches
             .into_iter()
             .map(|(index, batch)| PartitionProduceData::default().with_index(index).with_records(Some(batch)));
-        let topic = TopicProduceData::default().with_name(topic_name(name)).with_partition_data(partitions.collect());
+        let topic =
+            TopicProduceData::default().with_name(topic_name(opened.name)).with_partition_data(partitions.collect());
         let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(PRODUCE_TIMEOUT_MS);
         let request = request.with_topic_data(vec![topic]);
-        let paths = (&*broker.exchange, &*broker.schemas);
-        let offsets = produce::offsets(session, &broker.topics, paths, &broker.txns, request).await;
+        let path = produce::ProducePath::of(broker);
+        let offsets = produce::offsets(session, &path, request).await;
         sleep(throttle_time).await;
         Ok(Outcomes { partitions: offsets, partition_count: named.topic.partitions.len() })
     })
@@ -139,7 +149,8 @@ pub fn write<'a>(
 pub fn open_to_read<'a>(
     broker: &'a Broker,
     session: &'a Session,
-    (name, only): (&'a str, &'a [i32]),
+    name: &'a str,
+    only: &'a [i32],
     position: Position,
     isolation: Isolation,
 ) -> BoxFuture<'a, Result<Option<Readable>, Failure>> {
@@ -156,7 +167,7 @@ pub fn open_to_read<'a>(
                 return Ok(None);
             }
         };
-        let partitions = locate(broker, session, (&topic, only), position, isolation).await?;
+        let partitions = locate(broker, session, &topic, only, position, isolation).await?;
         Ok(Some(Readable { topic, partitions }))
     };
     Box::pin(once_started(open))
@@ -165,21 +176,25 @@ pub fn open_to_read<'a>(
 /// Fetches from these partitions and offsets, and waits a moment if they have nothing. The first batch may exceed
 /// `bytes_max`.
 pub fn read<'a>(
-    (broker, stop): (&'a Broker, &'a Tasks),
+    broker: &'a Broker,
+    stop: &'a Tasks,
     session: &'a Session,
-    (name, id): (&'a str, TopicId),
+    opened: OpenedTopic<'a>,
     offsets: &'a [(i32, Offset)],
-    (isolation, bytes_max): (Isolation, i32),
+    isolation: Isolation,
+    bytes_max: i32,
 ) -> BoxFuture<'a, Result<Outcomes<FetchedPartition>, Failure>> {
     Box::pin(async move {
         let session = &as_request(session, FETCH_VERSION);
-        same_topic(broker, session, (name, id), AclOperation::Read)?;
+        same_topic(broker, session, opened, AclOperation::Read)?;
         let partitions = offsets.iter().map(|&(index, offset)| {
             let partition = FetchPartition::default().with_partition(index).with_fetch_offset(offset);
             partition.with_partition_max_bytes(PARTITION_BYTES_MAX)
         });
         let request = FetchRequest::default()
-            .with_topics(vec![FetchTopic::default().with_topic(topic_name(name)).with_partitions(partitions.collect())])
+            .with_topics(vec![
+                FetchTopic::default().with_topic(topic_name(opened.name)).with_partitions(partitions.collect()),
+            ])
             .with_isolation_level((isolation == Isolation::ReadCommitted).into())
             .with_min_bytes(1)
             .with_max_bytes(bytes_max)
@@ -187,21 +202,22 @@ pub fn read<'a>(
         let (topics, throttle_time) =
             fetch::gather(session, &broker.events, &broker.exchange, &broker.quotas, request, stop).await;
         // The name may have come to mean another topic during the wait.
-        let named = same_topic(broker, session, (name, id), AclOperation::Read)?;
+        let named = same_topic(broker, session, opened, AclOperation::Read)?;
         sleep(throttle_time).await;
         let partitions = topics.into_iter().flat_map(|topic| topic.partitions).collect();
         Ok(Outcomes { partitions, partition_count: named.topic.partitions.len() })
     })
 }
 
-/// Resolves a name, and checks that it still means the topic `id`. Offsets and sequence numbers belong to one topic, so
-/// a command must not continue with another topic of the same name.
+/// Resolves the name again, and checks that it still means the same topic. Offsets and sequence numbers belong to one
+/// topic, so a command must not continue with another topic of the same name.
 fn same_topic(
     broker: &Broker,
     session: &Session,
-    (name, id): (&str, TopicId),
+    opened: OpenedTopic<'_>,
     operation: AclOperation,
 ) -> Result<Authorised<NamedTopic>, Failure> {
+    let OpenedTopic { name, id } = opened;
     let gone = |what| Err(Failure::new(Refusal::UnknownTopicId, format!("topic '{name}' {what}")));
     match session.topic(name, operation) {
         Ok(named) if named.topic.id == id => Ok(named),

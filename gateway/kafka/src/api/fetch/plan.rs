@@ -130,7 +130,7 @@ impl Plan {
                             let listener = &session.context.listener;
                             exchange.redirects.check(partition.replica.ledger, listener, Traffic::Fetch)?;
                         }
-                        let found = find(session, exchange, partition, wanted, isolation, (left, plan.bytes == 0))?;
+                        let found = find(session, exchange, partition, wanted, isolation, left, plan.bytes == 0)?;
                         if !named.is_unbound() && found.stays_empty(exchange, wanted.fetch_offset) {
                             watched.note_idle(topic, wanted, found.ends);
                         }
@@ -203,7 +203,8 @@ fn find(
     partition: Partition,
     wanted: &FetchPartition,
     isolation: Isolation,
-    (bytes_max, first_whole): (usize, bool),
+    bytes_max: usize,
+    first_whole: bool,
 ) -> Result<Found, Refusal> {
     exchange.check_readable(&partition)?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;

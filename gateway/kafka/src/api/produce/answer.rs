@@ -163,7 +163,7 @@ async fn acknowledged(taken: QueuedBatch, wait: &ProduceWait) -> Result<Partitio
     let QueuedBatch { publication, partition, after } = taken;
     let node = wait.quorums.node();
     let ledger = partition.replica.ledger;
-    let executed = wait.quorums.wait(&partition, (wait.taken_at, wait.deadline), publication.executed()).await;
+    let executed = wait.quorums.wait(&partition, wait.taken_at, wait.deadline, publication.executed()).await;
     node.load().note_use(ledger, Some(wait.taken_at.into_std()));
     let (executed, commitment) =
         executed.map_err(|error| Refused::because(Refusal::RequestTimedOut, error.to_string()))??;

@@ -32,6 +32,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::Instrument;
 use uuid::Uuid;
 use waybill_broker::access::{Authorised, Session};
+use waybill_broker::broker::Broker;
 use waybill_broker::exchange::Exchange;
 use waybill_broker::exchange::publish::Batch;
 use waybill_broker::exchange::starts::{Fate, Start};
@@ -74,20 +75,33 @@ const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
+/// The parts of the broker that a produced batch passes through.
+pub struct ProducePath<'a> {
+    /// Creates an awaited topic and binds its name, when a producer first writes to it.
+    topics: &'a Topics,
+    /// Stores the batch and submits it for sequencing.
+    exchange: &'a Exchange,
+    /// Checks the schemas that the batch's records name.
+    schemas: &'a Schemas,
+    /// Admits a transactional batch to its transaction.
+    txns: &'a Arc<TxnCoordinator>,
+}
+
+impl<'a> ProducePath<'a> {
+    /// Borrows the parts from a broker.
+    pub fn of(broker: &'a Broker) -> Self {
+        ProducePath { topics: &broker.topics, exchange: &broker.exchange, schemas: &broker.schemas, txns: &broker.txns }
+    }
+}
+
 /// Checks each batch of a request and queues it for its partition. Returns a future that waits for the batches'
 /// outcomes and builds the response.
 ///
 /// This function itself waits while the records are checked and while the node's memory budget has no room for a batch,
 /// which applies back-pressure to the client. It does not wait for the queued batches to be sequenced.
-pub async fn begin(
-    session: Session,
-    topics: &Topics,
-    paths: (&Exchange, &Schemas),
-    txns: &Arc<TxnCoordinator>,
-    request: ProduceRequest,
-) -> Answer {
+pub async fn begin(session: Session, path: &ProducePath<'_>, request: ProduceRequest) -> Answer {
     let acks = request.acks;
-    let (answers, wait) = queue(&session, topics, paths, txns, request).await;
+    let (answers, wait) = queue(&session, path, request).await;
     let context = Context { client_id: detached(&session.context.client_id), ..session.context };
     Box::pin(finish(context, acks, answers, wait))
 }
@@ -96,12 +110,10 @@ pub async fn begin(
 /// failure, in the request's order.
 pub(super) async fn offsets(
     session: &Session,
-    topics: &Topics,
-    paths: (&Exchange, &Schemas),
-    txns: &Arc<TxnCoordinator>,
+    path: &ProducePath<'_>,
     request: ProduceRequest,
 ) -> Vec<Result<Offset, Failure>> {
-    let (answers, wait) = queue(session, topics, paths, txns, request).await;
+    let (answers, wait) = queue(session, path, request).await;
     let mut offsets = Vec::new();
     for (_, taken) in answers.into_iter().flat_map(|(_, partitions)| partitions) {
         offsets.push(outcome(taken, &wait).await.map(|appended| appended.base_offset).map_err(Failure::from));
@@ -109,13 +121,8 @@ pub(super) async fn offsets(
     offsets
 }
 
-async fn queue(
-    session: &Session,
-    topics: &Topics,
-    (exchange, schemas): (&Exchange, &Schemas),
-    txns: &Arc<TxnCoordinator>,
-    request: ProduceRequest,
-) -> (Answers, ProduceWait) {
+async fn queue(session: &Session, path: &ProducePath<'_>, request: ProduceRequest) -> (Answers, ProduceWait) {
+    let ProducePath { topics, exchange, txns, .. } = *path;
     let refused = refusal_of_all(&session.context, &request);
     let arrived_at = Instant::now();
     let deadline = arrived_at + answer_within(request.timeout_ms);
@@ -147,16 +154,8 @@ async fn queue(
             let taken = match found {
                 Ok((topic, partition)) => {
                     let span = partition.replica.span();
-                    let taking = take(
-                        session,
-                        (exchange, schemas),
-                        &mut txn,
-                        (topic, partition),
-                        request.acks,
-                        data,
-                        (&mut start, arrived_at),
-                    )
-                    .instrument(span);
+                    let arrived = ArrivedBatch { topic, partition, data, acks: request.acks, arrived_at };
+                    let taking = take(session, path, &mut txn, arrived, &mut start).instrument(span);
                     timeout_at(deadline.max(arrived_at + TAKE_TIMEOUT_MIN), taking).await.unwrap_or_else(|_| {
                         Err(Refused::because(
                             Refusal::QuorumUnavailable,
@@ -276,15 +275,29 @@ pub(super) async fn writable(
     topics.created(session, topic, AclOperation::Write).await
 }
 
+/// One batch of a request, after its topic and partition have been resolved.
+struct ArrivedBatch<'a> {
+    /// The topic, to which the session may write.
+    topic: &'a Authorised<NamedTopic>,
+    /// The partition that the batch is for.
+    partition: Partition,
+    /// The batch as the client sent it, not checked yet.
+    data: PartitionProduceData,
+    /// The request's `acks`: 0, 1, or -1 for all.
+    acks: i16,
+    /// When the request arrived. The limits on the batch's waits count from then.
+    arrived_at: Instant,
+}
+
 async fn take(
     session: &Session,
-    (exchange, schemas): (&Exchange, &Schemas),
+    path: &ProducePath<'_>,
     txn: &mut RequestTxn<'_>,
-    (topic, partition): (&Authorised<NamedTopic>, Partition),
-    acks: i16,
-    data: PartitionProduceData,
-    (start, arrived_at): (&mut Start, Instant),
+    arrived: ArrivedBatch<'_>,
+    start: &mut Start,
 ) -> Result<Box<QueuedBatch>, Refused> {
+    let ProducePath { exchange, schemas, .. } = *path;
+    let ArrivedBatch { topic, partition, data, acks, arrived_at } = arrived;
     let context = &session.context;
     let org = &exchange.ledgers.org;
     let config = partition.config()?;
@@ -320,7 +333,7 @@ async fn take(
         None => return Err(Refused::because(Refusal::InvalidRecord, "a transactional batch needs a producer id")),
     };
     if let (Start::Later(first, key), Some(producer)) = (&*start, facts.producer) {
-        Box::pin(await_first(&partition, first.clone(), (producer.id, org), arrived_at + FIRST_BATCH_TIMEOUT)).await?;
+        Box::pin(await_first(&partition, first.clone(), producer.id, org, arrived_at + FIRST_BATCH_TIMEOUT)).await?;
         exchange.starts.on_known(*key);
     }
     // Run the topic's contract first, because the topic's rules for records apply to the output of its `transform`.
@@ -369,7 +382,8 @@ async fn take(
 async fn await_first(
     partition: &Partition,
     mut fate: watch::Receiver<Fate>,
-    (id, org): (i64, &OrgId),
+    id: i64,
+    org: &OrgId,
     deadline: Instant,
 ) -> Result<(), Refused> {
     let is_known = || {

@@ -26,6 +26,20 @@ use waybill_transport::TcpStream;
 /// How long a graceful close may take.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// An accepted connection whose client has not been authenticated yet, apart from its socket.
+struct Admission<'a> {
+    /// The broker that serves the client's requests.
+    broker: Arc<Broker>,
+    /// The client, which is anonymous until a certificate or a login names it.
+    caller: Caller,
+    /// The time by which the TLS handshake and the login must both be complete.
+    deadline: Instant,
+    /// Takes over the connection if the client asks for a handover.
+    commands: &'a Handler,
+    /// Signals that the node is stopping.
+    stop: Tasks,
+}
+
 /// Serves one client until either side closes. Unless the client closed normally, one log line says why.
 pub(crate) async fn run(
     broker: Arc<Broker>,
@@ -52,12 +66,13 @@ pub(crate) async fn run(
     };
     let share = budget.share_of(caller.host());
     let deadline = Instant::now() + broker.settings.authentication_timeout;
+    let admission = Admission { broker, caller, deadline, commands, stop };
     let served = match acceptor.tls {
         None => {
             let (reader, writer) = stream.into_split();
-            serve(broker, caller, (Incoming::new(reader, share), writer), deadline, commands, stop).await
+            serve(admission, Incoming::new(reader, share), writer).await
         }
-        Some(config) => serve_tls(broker, caller, (stream, config, share), deadline, commands, stop).await,
+        Some(config) => serve_tls(admission, stream, config, share).await,
     };
     if let Err(error) = served {
         error.report(address, &listener);
@@ -67,13 +82,12 @@ pub(crate) async fn run(
 /// Performs the TLS handshake, and then serves the client for as long as its certificate, or the lack of one, remains
 /// acceptable.
 async fn serve_tls(
-    broker: Arc<Broker>,
-    mut caller: Caller,
-    (stream, config, share): (TcpStream, Arc<ServerConfig>, Share),
-    deadline: Instant,
-    commands: &Handler,
-    stop: Tasks,
+    admission: Admission<'_>,
+    stream: TcpStream,
+    config: Arc<ServerConfig>,
+    share: Share,
 ) -> Result<(), ConnectionError> {
+    let Admission { broker, mut caller, deadline, commands, stop } = admission;
     let examination = broker.logins.examination(caller.listener.protocol);
     let config = examination.config(&config).map_err(|error| ConnectionError::Tls(io::Error::other(error)))?;
     let Some(shaken) = within(deadline, stop.clone(), TlsAcceptor::from(config).accept(stream)).await else {
@@ -99,11 +113,12 @@ async fn serve_tls(
         conclude(Ok(&user));
         caller.principal = Principal::User(user);
     }
+    let admission = Admission { broker, caller, deadline, commands, stop };
     let (reader, writer) = tokio::io::split(stream);
     tokio::select! {
         biased;
         reason = examination.withdrawn() => Err(ConnectionError::Withdrawn { reason, subject }),
-        served = serve(broker, caller, (Incoming::new(reader, share), writer), deadline, commands, stop) => served,
+        served = serve(admission, Incoming::new(reader, share), writer) => served,
     }
 }
 
@@ -137,18 +152,12 @@ async fn within<T>(
 }
 
 /// Authenticates the client if the listener uses SASL, then serves its requests.
-async fn serve<R, W>(
-    broker: Arc<Broker>,
-    mut caller: Caller,
-    (mut incoming, mut writer): (Incoming<R>, W),
-    deadline: Instant,
-    commands: &Handler,
-    stop: Tasks,
-) -> Result<(), ConnectionError>
+async fn serve<R, W>(admission: Admission<'_>, mut incoming: Incoming<R>, mut writer: W) -> Result<(), ConnectionError>
 where
     R: AsyncRead + Send + Unpin + 'static,
     W: AsyncWrite + Send + Unpin + 'static,
 {
+    let Admission { broker, mut caller, deadline, commands, stop } = admission;
     let mut dialogue = None;
     if caller.listener.protocol.uses_sasl() {
         let versions = |context: &_, request: &_| versions::handle_before_login(&broker.ledgers, context, request);

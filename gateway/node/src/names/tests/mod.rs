@@ -160,7 +160,7 @@ impl Network {
 
     fn with_names<T>(&self, asked: impl FnOnce(&Names) -> T) -> T {
         let system = Arc::new(self.system.clone().unwrap());
-        asked(&Names::new(system, &self.acme, (&org("acme"), &self.plain), 1, &Default::default()))
+        asked(&Names::new(system, &self.acme, &org("acme"), &self.plain, 1, &Default::default()))
     }
 
     /// The first byte of the id of the topic that a name means to acme.

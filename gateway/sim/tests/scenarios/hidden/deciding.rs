@@ -30,14 +30,14 @@ fn topics_that_bring_members_together_are_listed_and_keep_working() {
         );
         sim.refuses("acme", "network hide-members --withdraw", "cannot be undone");
         sim.join("vandelay", Joining::AsMember);
-        exchange(sim, ("acme", "vandelay"), "turbine-orders", &[]);
+        exchange(sim, "acme", "vandelay", "turbine-orders", &[]);
         sim.refuses("acme", "access grant vandelay prices", "would see each other");
 
         sim.start(&["initech"]);
         sim.send("acme", "prices", "b=2");
         for name in ["globex", "initech"] {
             sim.reads(name, "prices", "0:a=1 1:b=2");
-            exchange(sim, (name, "acme"), "invoices", &[]);
+            exchange(sim, name, "acme", "invoices", &[]);
             sim.kill_and_restart(&[name]);
             sim.says(name, "status", "hides its members");
             is_healthy(sim, name);
@@ -55,22 +55,22 @@ fn topics_that_bring_members_together_are_listed_and_keep_working() {
 fn a_member_sees_everything_in_the_core_and_nothing_new_after_it() {
     scenario(|sim| {
         hub(sim);
-        exchange(sim, ("acme", "globex"), "bolt-orders", &[]);
-        exchange(sim, ("initech", "acme"), "invoices", &[]);
-        sim.propose("acme", ("role", "initech core"), &["initech", "acme"]);
+        exchange(sim, "acme", "globex", "bolt-orders", &[]);
+        exchange(sim, "initech", "acme", "invoices", &[]);
+        sim.propose("acme", "role", "initech core", &["initech", "acme"]);
         sim.submit("acme", "");
         audits_agree(sim, &["initech"], "acme.bolt-orders", 1);
-        exchange(sim, ("initech", "acme"), "stock", &[]);
+        exchange(sim, "initech", "acme", "stock", &[]);
         sim.kill_and_restart(&["initech"]);
 
-        sim.propose("acme", ("role", "initech member"), &["initech", "acme"]);
+        sim.propose("acme", "role", "initech member", &["initech", "acme"]);
         sim.submit("acme", "");
         sim.says("initech", "status", "a member");
         sim.logs("acme", "ReplaceAllNodes({1: Generation(2)})");
         sim.sleep(Duration::from_secs(1));
         sim.join("vandelay", Joining::AsMember);
-        exchange(sim, ("acme", "vandelay"), "turbine-orders", &[]);
-        exchange(sim, ("initech", "acme"), "returns", &[]);
+        exchange(sim, "acme", "vandelay", "turbine-orders", &[]);
+        exchange(sim, "initech", "acme", "returns", &[]);
         is_ignorant(sim, "initech", "vandelay", &["turbine"], &[]);
         sim.settle();
     });

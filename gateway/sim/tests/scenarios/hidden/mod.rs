@@ -22,7 +22,7 @@ fn hub(sim: &mut Sim) {
 
 /// A new topic with one record, which the reader reads under its full name, and signs for.
 #[track_caller]
-fn exchange(sim: &mut Sim, (owner, reader): (&str, &str), topic: &str, settings: &[(&str, &str)]) {
+fn exchange(sim: &mut Sim, owner: &str, reader: &str, topic: &str, settings: &[(&str, &str)]) {
     sim.share(owner, topic, settings, &[reader]);
     sim.send(owner, topic, "a=first");
     sim.reads(reader, &format!("{owner}.{topic}"), "0:a=first");

@@ -18,12 +18,12 @@ fn follow_the_core(sim: &mut Sim, member: &str) {
 fn a_member_that_was_reset_recovers() {
     scenario(|sim| {
         hub(sim);
-        exchange(sim, ("globex", "acme"), "invoices", &[]);
+        exchange(sim, "globex", "acme", "invoices", &[]);
         sim.snapshot("globex");
         sim.sleep(Duration::from_secs(8));
         sim.send("globex", "invoices", "b=2");
         sim.reads("acme", "globex.invoices", "0:a=first 1:b=2");
-        exchange(sim, ("acme", "globex"), "orders", &[]);
+        exchange(sim, "acme", "globex", "orders", &[]);
         sim.roll_back("globex");
         sim.fails_to_start("globex", "was reset");
         sim.recover("globex", "");
@@ -38,17 +38,17 @@ fn a_member_that_was_reset_recovers() {
 fn a_lone_core_is_told_to_back_up_and_is_restored_from_a_current_backup() {
     scenario(|sim| {
         hub(sim);
-        exchange(sim, ("globex", "acme"), "bolt-invoices", &[]);
+        exchange(sim, "globex", "acme", "bolt-invoices", &[]);
         sim.says("acme", "status", "only this node has the system ledger");
         sim.back_up("acme");
-        exchange(sim, ("acme", "initech"), "turbine-orders", &[]);
+        exchange(sim, "acme", "initech", "turbine-orders", &[]);
         sim.says("acme", "status", "CHANGED since the last backup");
         sim.back_up("acme");
         sim.says("acme", "status", "The last backup has all of it");
 
         sim.restore("acme");
-        exchange(sim, ("acme", "globex"), "bolt-orders", &[]);
-        exchange(sim, ("initech", "acme"), "turbine-invoices", &[]);
+        exchange(sim, "acme", "globex", "bolt-orders", &[]);
+        exchange(sim, "initech", "acme", "turbine-invoices", &[]);
         is_ignorant(sim, "globex", "initech", &["turbine"], &[]);
         is_ignorant(sim, "initech", "globex", &["bolt"], &[]);
         sim.settle();
@@ -60,11 +60,11 @@ fn a_lone_core_is_told_to_back_up_and_is_restored_from_a_current_backup() {
 fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
     scenario(|sim| {
         hub(sim);
-        exchange(sim, ("globex", "acme"), "bolt-invoices", &[]);
+        exchange(sim, "globex", "acme", "bolt-invoices", &[]);
         sim.back_up("acme");
         sim.join("vandelay", Joining::BehindFirewall);
         sim.join("hooli", Joining::BehindFirewall);
-        exchange(sim, ("acme", "initech"), "turbine-orders", &[]);
+        exchange(sim, "acme", "initech", "turbine-orders", &[]);
         sim.waybill("globex", "access revoke acme bolt-invoices");
         sim.sleep(Duration::from_secs(5));
         sim.stop("hooli");
@@ -83,7 +83,7 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
             let topics = sim.topics("acme");
             holds(!topics.contains(&"globex.bolt-invoices".to_owned()), topics)
         });
-        exchange(sim, ("acme", "vandelay"), "rivet-orders", &[]);
+        exchange(sim, "acme", "vandelay", "rivet-orders", &[]);
 
         // A member that was off meanwhile needs the operator's consent too.
         sim.spawn("hooli");
@@ -91,7 +91,7 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
         sim.waybill("acme", "invite hooli");
         sim.says("acme", "partner list", "hooli");
         follow_the_core(sim, "hooli");
-        exchange(sim, ("acme", "hooli"), "nail-orders", &[]);
+        exchange(sim, "acme", "hooli", "nail-orders", &[]);
         is_healthy(sim, "initech");
         is_ignorant(sim, "globex", "vandelay", &["turbine", "rivet", "hooli"], &[]);
     });
@@ -104,7 +104,7 @@ fn a_backup_from_before_the_decision_hides_members_again_on_its_operators_word()
         sim.join("globex", Joining::BehindFirewall);
         sim.back_up("acme");
         sim.waybill("acme", "network hide-members");
-        exchange(sim, ("acme", "globex"), "bolt-orders", &[]);
+        exchange(sim, "acme", "globex", "bolt-orders", &[]);
 
         sim.lose_disk("acme");
         sim.try_restore("acme", "").expect_refusal("--lose-changes decides that again");
@@ -113,6 +113,6 @@ fn a_backup_from_before_the_decision_hides_members_again_on_its_operators_word()
         sim.says("acme", "status", "hides its members");
         sim.alert("globex", "longer-history");
         follow_the_core(sim, "globex");
-        exchange(sim, ("acme", "globex"), "nail-orders", &[]);
+        exchange(sim, "acme", "globex", "nail-orders", &[]);
     });
 }

@@ -32,7 +32,7 @@ fn apply(sim: &mut Sim, arguments: &str) -> String {
 fn a_file_is_applied_repeated_exported_and_pruned() {
     scenario(|sim| {
         hub(sim);
-        exchange(sim, ("globex", "acme"), "invoices", &[]);
+        exchange(sim, "globex", "acme", "invoices", &[]);
         write_file("all.toml", &["globex", "initech", "umbrella"]);
         assert_has(&apply(sim, "all.toml --dry-run"), &["invite umbrella", "Nothing was changed"]);
         assert_eq!(sim.topics("acme").iter().filter(|name| name.starts_with("to-")).count(), 0);
@@ -82,9 +82,9 @@ fn a_partner_is_shown_with_what_waits_for_whom() {
     scenario(|sim| {
         hub(sim);
         sim.waybill("globex", "org card --name Globex-GmbH --address Beispielweg --root globex.root");
-        exchange(sim, ("acme", "globex"), "bolt-orders", &[]);
-        exchange(sim, ("globex", "acme"), "invoices", &[]);
-        exchange(sim, ("acme", "initech"), "turbine-orders", &[]);
+        exchange(sim, "acme", "globex", "bolt-orders", &[]);
+        exchange(sim, "globex", "acme", "invoices", &[]);
+        exchange(sim, "acme", "initech", "turbine-orders", &[]);
         sim.says("acme", "partner show globex", "globex: member, connected");
         sim.sleep(Duration::from_secs(15));
         sim.kill("globex");
@@ -107,7 +107,7 @@ fn a_feed_that_falls_silent_raises_an_alert_and_no_hold() {
     scenario(|sim| {
         sim.found_hidden("acme");
         sim.join("globex", Joining::BehindFirewall);
-        exchange(sim, ("globex", "acme"), "invoices", &[]);
+        exchange(sim, "globex", "acme", "invoices", &[]);
         sim.waybill("acme", "feed globex.invoices --every 1m");
         for _ in 0..2 {
             sim.sleep(Duration::from_secs(40));

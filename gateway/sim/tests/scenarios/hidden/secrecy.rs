@@ -10,10 +10,10 @@ fn a_supplier_finds_nothing_of_its_competitor() {
     scenario(|sim| {
         hub(sim);
         sim.waybill("initech", "org card --name Flagstone-Works --address Flagstone-Road --root initech.root");
-        exchange(sim, ("acme", "initech"), "turbine-orders", &[SEALED, LAZY]);
-        exchange(sim, ("initech", "acme"), "turbine-invoices", &[]);
-        exchange(sim, ("acme", "globex"), "bolt-orders", &[SEALED]);
-        exchange(sim, ("globex", "acme"), "bolt-invoices", &[]);
+        exchange(sim, "acme", "initech", "turbine-orders", &[SEALED, LAZY]);
+        exchange(sim, "initech", "acme", "turbine-invoices", &[]);
+        exchange(sim, "acme", "globex", "bolt-orders", &[SEALED]);
+        exchange(sim, "globex", "acme", "bolt-invoices", &[]);
         sim.waybill("acme", "access offer turbine-forecasts --description next-year --to initech");
         sim.waybill("acme", "access offer turbine-plans --description for-the-core");
         sim.says("initech", "access", "acme.turbine-forecasts");
@@ -50,7 +50,7 @@ fn a_supplier_finds_nothing_of_its_competitor() {
 fn a_hidden_name_gets_the_same_answer_as_an_unknown_one() {
     scenario(|sim| {
         hub(sim);
-        exchange(sim, ("acme", "initech"), "turbine-orders", &[]);
+        exchange(sim, "acme", "initech", "turbine-orders", &[]);
         sim.create("globex", "stock", &[]);
         for line in ["access grant NAME stock", "partner accept NAME", "access ask NAME.x --purpose y", "remove NAME"] {
             let [hidden, unknown] = ["initech", "nobody"].map(|name| {
@@ -74,7 +74,7 @@ fn members_meet_only_in_a_topic_that_allows_it() {
     scenario(|sim| {
         hub(sim);
         sim.join("vandelay", Joining::AsMember);
-        exchange(sim, ("acme", "globex"), "prices", &[]);
+        exchange(sim, "acme", "globex", "prices", &[]);
         sim.refuses("acme", "access grant initech prices", "initech and globex would see each other");
         sim.refuses("acme", "access grant initech pri*", "initech and globex would see each other");
         sim.revoke("acme", "globex", "prices");
@@ -91,7 +91,7 @@ fn members_meet_only_in_a_topic_that_allows_it() {
         assert_lacks(&sim.says("globex", "partner list", "initech"), &["vandelay"]);
         // Members that have met can trade with each other.
         sim.waybill("globex", "partner accept initech");
-        exchange(sim, ("initech", "globex"), "parts", &[TOGETHER]);
+        exchange(sim, "initech", "globex", "parts", &[TOGETHER]);
         is_ignorant(sim, "vandelay", "globex", &["prices", "parts"], &[]);
         is_ignorant(sim, "initech", "vandelay", &[], &[]);
     });

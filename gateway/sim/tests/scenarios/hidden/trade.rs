@@ -18,13 +18,13 @@ fn both_orderings_work_beside_a_core_of_four() {
         assert_has(&sim.waybill("notary", "network hide-members"), &["The network hides its members"]);
         sim.record_traffic();
         ["initech", "vandelay"].into_iter().for_each(|name| sim.join(name, Joining::BehindFirewall));
-        exchange(sim, ("acme", "vandelay"), "turbine-orders", &[BY_NETWORK]);
+        exchange(sim, "acme", "vandelay", "turbine-orders", &[BY_NETWORK]);
         // One of the core may be away, whichever it is.
         sim.kill("observer");
-        exchange(sim, ("initech", "acme"), "by-owner", &[BY_OWNER]);
+        exchange(sim, "initech", "acme", "by-owner", &[BY_OWNER]);
         sim.start(&["observer"]);
-        exchange(sim, ("initech", "acme"), "by-network", &[BY_NETWORK]);
-        exchange(sim, ("acme", "initech"), "orders", &[BY_NETWORK]);
+        exchange(sim, "initech", "acme", "by-network", &[BY_NETWORK]);
+        exchange(sim, "acme", "initech", "orders", &[BY_NETWORK]);
         sim.receipt_says("initech", "by-network", 0, "received");
         is_ignorant(sim, "initech", "vandelay", &["turbine"], &["r.receipt"]);
 
@@ -78,7 +78,7 @@ fn a_member_that_was_off_learns_of_a_grant_a_revocation_and_an_erasure() {
         forgets(sim, "globex", "top-secret");
 
         // Without the core it starts, serves what it has, and restricts its own topics.
-        exchange(sim, ("globex", "acme"), "invoices", &[]);
+        exchange(sim, "globex", "acme", "invoices", &[]);
         sim.kill("acme");
         sim.kill_and_restart(&["globex"]);
         sim.reads("globex", "acme.returns", "0:a=1");
@@ -95,7 +95,7 @@ fn a_member_that_was_off_learns_of_a_grant_a_revocation_and_an_erasure() {
 fn a_member_grows_to_three_nodes_replaces_one_and_is_removed() {
     scenario(|sim| {
         hub(sim);
-        exchange(sim, ("acme", "globex"), "bolt-orders", &[]);
+        exchange(sim, "acme", "globex", "bolt-orders", &[]);
         sim.grow_to_three("initech");
         sim.share("initech", "invoices", &[], &["acme"]);
         sim.keep_writing("initech", "invoices", &["acme"]);

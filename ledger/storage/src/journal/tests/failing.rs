@@ -25,7 +25,7 @@ impl Probe for Panicking {
 }
 
 /// What a child does. It says so if it is told that its record is durable.
-fn append_and_fail((case, dir): (String, PathBuf)) {
+fn append_and_fail(case: String, dir: PathBuf) {
     let probe: Option<Arc<dyn Probe>> = match case.as_str() {
         "write" => Some(Arc::new(Refusing(Step::Write))),
         "sync" => Some(Arc::new(Refusing(Step::Sync))),
@@ -46,8 +46,8 @@ fn append_and_fail((case, dir): (String, PathBuf)) {
 
 #[test]
 fn a_write_or_a_sync_that_fails_ends_the_process_before_anybody_is_told() {
-    if let Some(case) = child::case() {
-        return append_and_fail(case);
+    if let Some((case, dir)) = child::case() {
+        return append_and_fail(case, dir);
     }
     for step in ["write", "sync"] {
         let log = child::aborts(step, TempDir::new().unwrap().path());
@@ -57,8 +57,8 @@ fn a_write_or_a_sync_that_fails_ends_the_process_before_anybody_is_told() {
 
 #[test]
 fn a_panic_of_the_writer_ends_the_process_with_its_name_in_the_log() {
-    if let Some(case) = child::case() {
-        return append_and_fail(case);
+    if let Some((case, dir)) = child::case() {
+        return append_and_fail(case, dir);
     }
     let log = child::aborts("panic", TempDir::new().unwrap().path());
     assert!(log.contains("aborting thread=\"journal-test\" reason=\"a bug\"") && !log.contains("told that"), "{log}");
@@ -80,8 +80,8 @@ fn a_segment_that_cannot_be_created_ends_the_process() {
 
 #[test]
 fn what_was_written_is_remembered_after_the_process_and_not_after_a_failure() {
-    if let Some(case) = child::case() {
-        return append_and_fail(case);
+    if let Some((case, dir)) = child::case() {
+        return append_and_fail(case, dir);
     }
     for (case, is_remembered) in [("killed", true), ("write", false), ("sync", false)] {
         let dir = TempDir::new().unwrap();
