@@ -110,12 +110,12 @@ impl SeparateConnector {
     /// connector, and retries for a while if that is unavailable. A batch that fails is on no ledger.
     pub fn keep(&self, parts: Vec<Bytes>, keeping: Keeping) -> BoxFuture<'_, Result<Stored, KeepError>> {
         Box::pin(async move {
-            let (Keeping { ledger, is_sealed, acks, in_place: None }, storage) = (keeping, &self.delivery.storage)
-            else {
+            let Keeping { ledger, is_sealed, acks, in_place: None } = keeping else {
                 return Err(
                     StoreError::Unavailable("a separate connector cannot read a gateway's originals".into()).into()
                 );
             };
+            let storage = &self.delivery.storage;
             let (payload, key, stored) = storage.outbox.commit(parts, is_sealed).await?;
             let label = Label { ledger, origin: Origin::Proposed { node: self.connector, after: 0, from: 0 } };
             self.replicator.carry(Parcel { payload: payload.clone(), key, label, acks }, Urgency::Awaited).await?;

@@ -120,7 +120,8 @@ pub(crate) async fn offer_forged(global: &Group, next: impl FnOnce() -> Option<C
         return;
     }
     let Some(Command::Anchor(mut anchor)) = next() else { return };
-    let (Some(last), checkpoint) = (anchor.blocks.last_mut(), &mut anchor.certificate.checkpoint) else { return };
+    let Some(last) = anchor.blocks.last_mut() else { return };
+    let checkpoint = &mut anchor.certificate.checkpoint;
     let Ok(body) = Body::from_bytes(&last.body) else { return };
     last.body = Body { envelopes: Vec::new(), ..body }.to_bytes();
     last.header.body = Body::digest(&last.body);

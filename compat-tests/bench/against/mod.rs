@@ -181,7 +181,8 @@ impl Run<'_> {
     }
 
     fn take_turn(&mut self, Series { system, topics, figures }: &mut Series, workload: &Workload, is_last: bool) {
-        let (name, Some(mut earlier)) = (system.name(), figures.take()) else { return };
+        let name = system.name();
+        let Some(mut earlier) = figures.take() else { return };
         let outcome = caught(|| {
             if system.pids().is_empty() {
                 self.start(*system);

@@ -92,8 +92,13 @@ impl Puller {
         ledgers: &Arc<dyn NodeLedgers>,
     ) -> Option<Awaited> {
         let start = || {
-            let (state, look, changed) = Default::default();
-            let open = Arc::new(OpenPulls { node, state, room: ByteBudget::new(ASIDE_BYTES), look, changed });
+            let open = Arc::new(OpenPulls {
+                node,
+                state: Mutex::default(),
+                room: ByteBudget::new(ASIDE_BYTES),
+                look: Notify::default(),
+                changed: watch::Sender::default(),
+            });
             let parts = (open.clone(), self.clone(), ledgers.clone());
             self.context.tasks.restarting_job("open-pulls", parts, |(open, puller, ledgers)| async move {
                 open.run(&puller, &*ledgers).await;

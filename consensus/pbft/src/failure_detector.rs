@@ -55,8 +55,14 @@ pub struct FailureDetector {
 impl FailureDetector {
     /// `base_ms` is the timeout on an idle machine.
     pub fn new(base_ms: u64) -> Self {
-        let (heard, executions, round_trips_ms) = Default::default();
-        FailureDetector { base_ms, delays: Samples::default(), probe_due: None, heard, executions, round_trips_ms }
+        FailureDetector {
+            base_ms,
+            delays: Samples::default(),
+            probe_due: None,
+            heard: BTreeMap::new(),
+            executions: BTreeMap::new(),
+            round_trips_ms: BTreeMap::new(),
+        }
     }
 
     /// Records that a probe has passed through this node's CPU and disk queues. The next is due `pause_ms` later.

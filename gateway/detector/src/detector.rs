@@ -54,8 +54,13 @@ impl Detector {
     /// Creates a detector without any history. A higher threshold gives fewer alerts: see
     /// [`THRESHOLD`](crate::THRESHOLD).
     pub fn new(threshold: f64, now_ms: u64) -> Self {
-        let (gathered_hours, watches) = Default::default();
-        Detector { threshold, hour: now_ms / HOUR_MS, hours_learned: 0, gathered_hours, watches }
+        Detector {
+            threshold,
+            hour: now_ms / HOUR_MS,
+            hours_learned: 0,
+            gathered_hours: BTreeMap::new(),
+            watches: BTreeMap::new(),
+        }
     }
 
     /// Creates a detector from past values, given as `(time_ms, series, value)` with one value per hour.

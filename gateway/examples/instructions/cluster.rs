@@ -127,9 +127,15 @@ fn config() -> Config {
     let member = |node: u8| Member { node: NodeId(node.into()), org: org(node), key: Key::of(node).public() };
     let founders = Founders { nodes: (0..NODES).map(member).collect(), rules: Rules::NEWEST };
     let partitions = vec![founders.nodes.iter().map(|member| member.node).collect()];
-    let (readers, writers, settings, beginnings) = Default::default();
-    let create =
-        CreateTopic { name: "orders".into(), id: TopicId([1; 16]), partitions, readers, writers, settings, beginnings };
+    let create = CreateTopic {
+        name: "orders".into(),
+        id: TopicId([1; 16]),
+        partitions,
+        readers: Default::default(),
+        writers: Default::default(),
+        settings: Default::default(),
+        beginnings: Default::default(),
+    };
     let topic = Topic::new(org(0), &create, NOW_MS, 1);
     let network = NetworkId(Digest::ZERO);
     Config {

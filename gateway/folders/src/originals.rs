@@ -54,8 +54,13 @@ impl Sources {
         let mut origins = self.0.lock();
         origins.retain(|origin| settings.contains(&origin.settings));
         let origin = |settings| {
-            let (topic, suspects, changed, is_readable) = Default::default();
-            Arc::new(Origin { settings, topic, suspects, changed, is_readable })
+            Arc::new(Origin {
+                settings,
+                topic: Mutex::default(),
+                suspects: Mutex::default(),
+                changed: Notify::default(),
+                is_readable: AtomicBool::default(),
+            })
         };
         let is_new = |settings: &&SourceSettings| origins.iter().all(|origin| origin.settings != **settings);
         let new: Vec<_> = settings.iter().filter(is_new).cloned().map(origin).collect();

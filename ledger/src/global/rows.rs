@@ -29,8 +29,15 @@ codec_struct!(LedgerRow { tip, headers, rejected, log_start, cut, sifted, remove
 impl LedgerRow {
     /// A ledger without blocks.
     pub fn new(tip: Tip) -> Self {
-        let (cut, sifted) = Default::default();
-        LedgerRow { tip, headers: None, rejected: 0, log_start: None, cut, sifted, removed: 0 }
+        LedgerRow {
+            tip,
+            headers: None,
+            rejected: 0,
+            log_start: None,
+            cut: Boundary::default(),
+            sifted: Boundary::default(),
+            removed: 0,
+        }
     }
 
     /// Returns the end of the part of the chain that all nodes get from commands.

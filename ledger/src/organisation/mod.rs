@@ -106,8 +106,11 @@ impl Organisation {
         if prefix > PRODUCER_PREFIX_MAX {
             return Err(DecodeError::Invalid("an organisation's prefix has at most 15 bits"));
         }
-        let (assignments_revision, access_revision) = Default::default();
-        Ok(Organisation { state: RwLock::new(State::new(prefix, limits)), assignments_revision, access_revision })
+        Ok(Organisation {
+            state: RwLock::new(State::new(prefix, limits)),
+            assignments_revision: AtomicU64::default(),
+            access_revision: AtomicU64::default(),
+        })
     }
 
     /// Applies an encoded [`Command`] and returns the encoded [`Answer`]. Bytes that do not decode change nothing.

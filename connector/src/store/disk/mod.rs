@@ -150,8 +150,15 @@ impl DiskStore {
         let queue = Arc::new(Semaphore::new(queue_bytes_limit));
         let medium = Arc::new(medium);
         let reserve = Reserve::new(dir, options.reserved_bytes);
-        let (reclaiming, flushes) = Default::default();
-        Ok(DiskStore { medium, queue, queue_bytes_limit, reserve, lost_payloads, reclaiming, flushes })
+        Ok(DiskStore {
+            medium,
+            queue,
+            queue_bytes_limit,
+            reserve,
+            lost_payloads,
+            reclaiming: Mutex::default(),
+            flushes: Writes::default(),
+        })
     }
 
     /// How many stored payloads were found missing when the store was opened.

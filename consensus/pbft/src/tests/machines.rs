@@ -61,8 +61,8 @@ impl Machines {
             silent_peers: 0,
         };
         let machines = (0..MACHINES).map(machine).collect();
-        let (holds_back, links) = Default::default();
-        let mut world = Machines { machines, holds_back, are_patient: true, links, now: NOW_MS };
+        let mut world =
+            Machines { machines, holds_back: BTreeMap::new(), are_patient: true, links: BTreeMap::new(), now: NOW_MS };
         for at in 0..MACHINES {
             let config = Plan::from_seed(0, MACHINES).config(at as u8);
             (0..partitions).for_each(|partition| world.start(at, partition, config.clone()));

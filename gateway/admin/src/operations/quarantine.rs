@@ -135,7 +135,8 @@ fn describe(ruling: Ruling, decided: &[Decided]) -> String {
 pub(super) async fn decide_as_named_user(mut call: Call) -> Reply {
     let wanted: Deciding = call.command().await?;
     let broker = call.broker.clone();
-    let (Some(user), address) = (&wanted.user, call.connection.address) else { return call.execute(wanted).await };
+    let Some(user) = &wanted.user else { return call.execute(wanted).await };
+    let address = call.connection.address;
     if !call.session.is_operator() {
         return Err(Refused::bad_request("the decision is made as the logged-in user: leave out --user"));
     }

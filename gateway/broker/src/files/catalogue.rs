@@ -215,9 +215,20 @@ mod tests {
         let name = name.to_owned();
         let zero = Digest::ZERO;
         catalogue.add(Version { file, manifest: file, sender, time_ms: 0, stored_bytes: 0, named: None });
-        let (size, metadata, chunks, layout, etag, in_place) = Default::default();
-        catalogue
-            .name(file, &Manifest { name, size, sha256: zero, metadata, chunks, root: zero, layout, etag, in_place });
+        catalogue.name(
+            file,
+            &Manifest {
+                name,
+                size: Default::default(),
+                sha256: zero,
+                metadata: Default::default(),
+                chunks: Default::default(),
+                root: zero,
+                layout: Default::default(),
+                etag: Default::default(),
+                in_place: Default::default(),
+            },
+        );
     }
 
     #[test]

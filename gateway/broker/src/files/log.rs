@@ -58,19 +58,18 @@ impl FileTopicState {
     pub fn new(exchange: Arc<Exchange>, id: TopicId) -> Self {
         let ledgers = &exchange.ledgers;
         let owner = ledgers.system().topic(id).map_or(&ledgers.org, |topic| &topic.owner).clone();
-        let (seen, unread, checks, is_wanted, truncated, layouts) = Default::default();
         let catalogue = Catalogue::new(owner).into();
         let elsewhere = (Instant::now(), 0).into();
         FileTopicState {
             exchange,
             ledger: LedgerId::new(id, 0),
             catalogue,
-            seen,
-            unread,
-            checks,
-            is_wanted,
-            truncated,
-            layouts,
+            seen: watch::Sender::default(),
+            unread: Backlog::default(),
+            checks: Checks::default(),
+            is_wanted: watch::Sender::default(),
+            truncated: Mutex::default(),
+            layouts: Mutex::default(),
             elsewhere,
             folders: Mutex::default(),
         }

@@ -63,10 +63,20 @@ pub struct Writer {
 
 impl Writer {
     pub(super) fn new(topic: FileTopic, description: Description, file: Option<Offset>) -> Self {
-        let (earlier, run, buffer, ordering) = Default::default();
         let is_alone = file.is_none();
         let hasher = Some(Hasher::untagged());
-        Writer { topic, description, file, is_alone, earlier, run, hasher, position: 0, buffer, ordering }
+        Writer {
+            topic,
+            description,
+            file,
+            is_alone,
+            earlier: Vec::new(),
+            run: Run::default(),
+            hasher,
+            position: 0,
+            buffer: Bytes::default(),
+            ordering: VecDeque::new(),
+        }
     }
 
     /// Returns the number of bytes written, including those from before the upload was

@@ -68,10 +68,20 @@ struct Assigner<'a> {
 
 impl<'a> Assigner<'a> {
     fn new(ledgers: &'a Ledgers, policy: Policy, epoch: u64) -> Self {
-        let (busy, registered, serving, reports, led) = Default::default();
         let judge = Judge::new(policy);
         let all_at = Instant::now();
-        Assigner { ledgers, policy, epoch, judge, busy, all_at, registered, serving, reports, led }
+        Assigner {
+            ledgers,
+            policy,
+            epoch,
+            judge,
+            busy: BTreeMap::new(),
+            all_at,
+            registered: Vec::new(),
+            serving: BTreeSet::new(),
+            reports: BTreeMap::new(),
+            led: BTreeMap::new(),
+        }
     }
 
     async fn run(mut self) {

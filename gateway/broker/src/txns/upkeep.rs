@@ -89,9 +89,10 @@ impl TxnCoordinator {
             waybill_tasks::tick(CHECK_PARTNERS_EVERY).await;
             let mut overdue = Vec::new();
             for replica in read_by_us.replicas() {
-                let (Some(config), pending) = (replica.reader.config(), replica.reader.pending_txns()) else {
+                let Some(config) = replica.reader.config() else {
                     continue;
                 };
+                let pending = replica.reader.pending_txns();
                 let txns = pending.overdue(&config, self.ledgers.now_ms());
                 let txns = txns.filter(|txn| txn.org != *node.org() && node.looks_after(replica.ledger));
                 overdue.extend(txns.map(|txn| record_expiry(replica.clone(), txn.clone())));

@@ -133,8 +133,14 @@ impl Archive {
         // unavailable.
         self.report(&BTreeMap::new()).await;
         let state = self.open().await?;
-        let (days, passed, waiting, stalled) = Default::default();
-        let mut session = Session { archive: self, state, days, passed, waiting, stalled };
+        let mut session = Session {
+            archive: self,
+            state,
+            days: Days::default(),
+            passed: BTreeMap::new(),
+            waiting: BTreeSet::new(),
+            stalled: HashMap::default(),
+        };
         let global = self.broker.ledgers.consensus.global();
         let settled_after = SETTLED_AFTER.min(self.settings.interval);
         let mut known_system = None;

@@ -110,10 +110,18 @@ impl Unsent {
         let Some(entry) = self.entries.get_mut(&key) else {
             let began_ns = seen.finished_ns;
             let last_scan = self.scan;
-            let (has_changed, obstacle, pause) = Default::default();
             self.entries.insert(
                 key,
-                Entry { seen, step, began_ns, unfinished_since: now, has_changed, last_scan, obstacle, pause },
+                Entry {
+                    seen,
+                    step,
+                    began_ns,
+                    unfinished_since: now,
+                    has_changed: false,
+                    last_scan,
+                    obstacle: None,
+                    pause: None,
+                },
             );
             self.added += 1;
             if self.added > FILES_MAX {

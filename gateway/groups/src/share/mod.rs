@@ -88,8 +88,17 @@ impl ShareGroup {
         let partitions: BTreeMap<_, _> =
             positions.into_iter().map(|(ledger, position)| (ledger, SharePartition::at(position))).collect();
         let outstanding = partitions.values().map(SharePartition::outstanding).sum();
-        let (expiries, starting, unsaved, failures) = Default::default();
-        ShareGroup { limits, members, partitions, outstanding, expiries, starting, unsaved, version, failures }
+        ShareGroup {
+            limits,
+            members,
+            partitions,
+            outstanding,
+            expiries: BTreeSet::new(),
+            starting: BTreeSet::new(),
+            unsaved: Unsaved::default(),
+            version,
+            failures: Failures::default(),
+        }
     }
 
     /// Returns the group's members and their subscriptions.

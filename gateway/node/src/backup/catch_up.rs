@@ -129,8 +129,12 @@ impl RestoreCatchUp {
 
     /// Starts from the given state, and saves it in `dir` after each change.
     pub fn new(dir: &Path, state: RestoreState) -> Self {
-        let (knows_erasures, saving) = Default::default();
-        RestoreCatchUp(Some(Arc::new(Shared { dir: dir.to_owned(), state: state.into(), knows_erasures, saving })))
+        RestoreCatchUp(Some(Arc::new(Shared {
+            dir: dir.to_owned(),
+            state: state.into(),
+            knows_erasures: RwLock::default(),
+            saving: parking_lot::Mutex::default(),
+        })))
     }
 
     /// The node whose backup this one was restored from.
@@ -185,7 +189,8 @@ impl RestoreCatchUp {
 
     /// Repeats `round` until the node has caught up on every partition and has ended the lost node's transactions.
     pub async fn run(self, node: Node) {
-        let (Some(shared), mut pauses) = (&self.0, Backoff::new(PAUSE_MIN, PAUSE_MAX)) else { return };
+        let Some(shared) = &self.0 else { return };
+        let mut pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         while !self.round(&node).await || !shared.state.read().behind.is_empty() {
             sleep(pauses.pause()).await;
         }
@@ -195,7 +200,9 @@ impl RestoreCatchUp {
     ///
     /// Returns true if the only partitions left are ones that this node does not follow, or only reads.
     pub async fn round(&self, node: &Node) -> bool {
-        let (Some(shared), roster, system) = (&self.0, node.roster(), node.global().system()) else { return true };
+        let Some(shared) = &self.0 else { return true };
+        let roster = node.roster();
+        let system = node.global().system();
         let RestoreState { backup_ms, is_confirmed, .. } = *shared.state.read();
         let is_whole = |replica: &ReplicaHandle| {
             let takeovers = takeovers_since(&replica.reader, backup_ms);

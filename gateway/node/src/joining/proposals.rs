@@ -86,8 +86,14 @@ impl Proposals {
         let file = ListFile(dir.join("proposals"));
         let node = ledgers.consensus.clone();
         let docket = Mutex::new(Reviewed(Docket::new(node.network(), &node.roster(), file.load()), None));
-        let (obstacles, changed) = Default::default();
-        let proposals = Arc::new(Proposals { ledgers, identity, file, docket, obstacles, changed });
+        let proposals = Arc::new(Proposals {
+            ledgers,
+            identity,
+            file,
+            docket,
+            obstacles: Mutex::default(),
+            changed: watch::Sender::default(),
+        });
         let taking = proposals.clone();
         node.services().register_blocking(Service::NetworkChange, move |from, request| {
             let proposal = Proposal::from_bytes(&request).ok()?;

@@ -232,7 +232,8 @@ impl Work<'_> {
     }
 
     fn role(self, source: &Source) -> Result<ErasureRole, StepError> {
-        let (Some(replica), org) = (source.replica(), self.node.org()) else { return Ok(ErasureRole::NotFollowing) };
+        let Some(replica) = source.replica() else { return Ok(ErasureRole::NotFollowing) };
+        let org = self.node.org();
         Ok(if participation::reads(self.node, replica) {
             ErasureRole::Reader
         } else if self.node.global().last_received(self.ledger, org)?.is_some() {

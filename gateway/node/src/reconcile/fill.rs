@@ -412,9 +412,10 @@ impl Work<'_> {
 
     /// Decides what each of a partner's batches needs.
     async fn sort_partners(self, replica: &ReplicaHandle, entries: &[Arc<BatchEntry>]) -> Result<Vec<Need>, StepError> {
-        let (Some(first), Some(last), org) = (entries.first(), entries.last(), self.node.org()) else {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return Ok(Vec::new());
         };
+        let org = self.node.org();
         let received = self.node.global().received(self.ledger, org, first.base_offset..=last.last_offset())?;
         let is_received = |entry: &BatchEntry| {
             let range = received.get(received.partition_point(|range| range.last < entry.base_offset));

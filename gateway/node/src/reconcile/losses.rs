@@ -73,7 +73,8 @@ impl Reconciler {
     ///
     /// With `without_partners`, it also gives up the batches that an absent partner may have.
     pub async fn give_up(&self, ledgers: &Ledgers, topic: TopicId, without_partners: bool) -> Result<u64, GiveUpError> {
-        let (Some(topic), mut count) = (ledgers.system().topic(topic).cloned(), 0) else { return Ok(0) };
+        let Some(topic) = ledgers.system().topic(topic).cloned() else { return Ok(0) };
+        let mut count = 0;
         let is_lost = |lack| lack == Lack::Lost || without_partners && lack == Lack::AtPartners;
         for loss in
             self.losses().into_iter().filter(|loss| loss.ledger.topic == topic.id && loss.lack != Lack::Unavailable)

@@ -158,9 +158,18 @@ struct Partition {
 
 impl Partition {
     fn new(ledger: LedgerId) -> Arc<Self> {
-        let (wake, filling, fills_anew, copies, has_proposed, erased, heard) = Default::default();
         let fence = Arc::new(Semaphore::new(1));
-        Arc::new(Partition { ledger, wake, filling, fills_anew, copies, has_proposed, erased, heard, fence })
+        Arc::new(Partition {
+            ledger,
+            wake: watch::Sender::default(),
+            filling: Mutex::default(),
+            fills_anew: AtomicBool::default(),
+            copies: Mutex::default(),
+            has_proposed: AtomicBool::default(),
+            erased: Mutex::default(),
+            heard: Mutex::default(),
+            fence,
+        })
     }
 }
 

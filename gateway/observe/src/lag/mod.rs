@@ -182,8 +182,15 @@ impl Lag {
 
 impl Backlog {
     fn new(reader: Reader, topic: TopicId) -> Self {
-        let (topic_name, partitions, history) = Default::default();
-        Backlog { reader, topic, topic_name, records: 0, oldest_ms: None, partitions, history }
+        Backlog {
+            reader,
+            topic,
+            topic_name: String::new(),
+            records: 0,
+            oldest_ms: None,
+            partitions: Vec::new(),
+            history: Vec::new(),
+        }
     }
 
     /// How long the oldest record has been waiting; zero if there is none.

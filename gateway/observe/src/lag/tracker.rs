@@ -29,8 +29,14 @@ pub(super) struct Tracker {
 impl Tracker {
     pub(super) fn new(naming: Naming) -> Self {
         let movements = Movements::new(&naming.ledgers.consensus).of_upkeep();
-        let (due, commits, backlogs) = Default::default();
-        Tracker { naming, movements, due, commits, commits_index: None, backlogs }
+        Tracker {
+            naming,
+            movements,
+            due: BTreeSet::new(),
+            commits: Commits::default(),
+            commits_index: None,
+            backlogs: HashMap::default(),
+        }
     }
 
     /// Queues the partitions that were active, and returns whether an update is needed. Does no I/O.

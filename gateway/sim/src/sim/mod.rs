@@ -98,8 +98,17 @@ impl Sim {
             .tcp_capacity(SOCKET_CAPACITY)
             .build();
         let clients = add_machine(&mut world, "clients");
-        let (hosts, held, cut_links, settings, workload, archives, records_traffic) = Default::default();
-        Sim { world, hosts, clients, held, cut_links, settings, workload, archives, records_traffic }
+        Sim {
+            world,
+            hosts: Vec::new(),
+            clients,
+            held: BTreeSet::new(),
+            cut_links: Vec::new(),
+            settings: Vec::new(),
+            workload: Arc::default(),
+            archives: BTreeMap::new(),
+            records_traffic: false,
+        }
     }
 
     /// Lets virtual time pass.

@@ -147,8 +147,15 @@ struct Process {
 
 impl Machine {
     pub fn new(name: &'static str) -> &'static Machine {
-        let (disk, clock_offset_ms, has_aborted, decrypted, counts, process) = Default::default();
-        Box::leak(Box::new(Machine { name, disk, clock_offset_ms, has_aborted, decrypted, counts, process }))
+        Box::leak(Box::new(Machine {
+            name,
+            disk: Mutex::default(),
+            clock_offset_ms: AtomicI64::default(),
+            has_aborted: AtomicBool::default(),
+            decrypted: Mutex::default(),
+            counts: Counts::default(),
+            process: Mutex::default(),
+        }))
     }
 
     /// The machine whose code is running. `None` in the scenario itself.

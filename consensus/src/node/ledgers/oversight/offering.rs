@@ -65,8 +65,8 @@ struct Offering {
 
 pub(super) async fn run(context: Context, hurried: Arc<Notify>) {
     let movements = Movements::of(&context.replicas).of_upkeep();
-    let (ledgers, unsettled, responding) = Default::default();
-    let mut offering = Offering { context, ledgers, movements, unsettled, responding };
+    let mut offering =
+        Offering { context, ledgers: BTreeMap::new(), movements, unsettled: Vec::new(), responding: BTreeSet::new() };
     for round in 1.. {
         let is_timed = tokio::select! {
             () = waybill_tasks::tick(ROUND) => true,

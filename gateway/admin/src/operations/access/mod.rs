@@ -245,7 +245,8 @@ fn withdraw(ledgers: &Ledgers, topics: TopicPattern) -> Proposal {
 
 /// Addresses an offer, or its withdrawal, to a single partner if the operator has named one.
 fn addressed(ledgers: &Ledgers, partner: Option<String>, proposal: Proposal) -> Result<Proposal, AccessError> {
-    let (system, SystemChange::OfferTopics(offer)) = (ledgers.system(), &proposal.change) else { return Ok(proposal) };
+    let system = ledgers.system();
+    let SystemChange::OfferTopics(offer) = &proposal.change else { return Ok(proposal) };
     let Some(partner) = partner.map(organisation).transpose()? else {
         let is_unseen = system.hides_members() && offer.description.is_some();
         let remark = if is_unseen { " to the core only: a hidden member sees what --to offers it" } else { "" };

@@ -126,7 +126,8 @@ impl Follower {
     async fn check(&mut self, entries: Vec<Arc<BatchEntry>>) {
         let reader = &self.replica.reader;
         let org = self.node.org();
-        let (Some(config), erasures) = (reader.config(), reader.erasures()) else { return };
+        let Some(config) = reader.config() else { return };
+        let erasures = reader.erasures();
         let mut wanted = Vec::new();
         let mut permits = Vec::new();
         for entry in entries {

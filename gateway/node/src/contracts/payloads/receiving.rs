@@ -43,8 +43,13 @@ pub struct Checker {
 impl Checker {
     /// Creates the checker, of which a node has only one.
     pub fn new(node: Node) -> Arc<Self> {
-        let (verdicts, modules, refusing, logged) = Default::default();
-        Arc::new(Checker { node, verdicts, modules, refusing, logged })
+        Arc::new(Checker {
+            node,
+            verdicts: Mutex::default(),
+            modules: Mutex::default(),
+            refusing: Mutex::default(),
+            logged: LogLimiter::default(),
+        })
     }
 
     /// Whether consumers may have `batch`, the copy of `entry` that was verified against `payload`.

@@ -43,9 +43,10 @@ impl Log<'_> {
     /// Puts our earlier payloads of these batches on the ledger in place of the lost ones, as far as the state machine
     /// allows a rewrite.
     pub(super) async fn rewrite_outdated(self, batches: BTreeSet<Offset>) -> Result<(), CleanError> {
-        let (Some(first), Some(last), reader) = (batches.first(), batches.last(), &self.replica.reader) else {
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
             return Ok(());
         };
+        let reader = &self.replica.reader;
         let is_compacted = reader.config().is_some_and(|config| config.compacted);
         let erasures = self.erasures()?;
         let is_due = |entry: &BatchEntry| {

@@ -23,7 +23,8 @@ impl GroupTask {
         if matches!(request, Request::Join(..)) {
             self.downgrade_if_possible();
         }
-        let (Some(group), now_ms) = (&mut self.consumers, self.clock.now_ms()) else { return Some(request) };
+        let Some(group) = &mut self.consumers else { return Some(request) };
+        let now_ms = self.clock.now_ms();
         self.replies.push(match request {
             Request::ConsumerHeartbeat(beat, catalog, to) => {
                 reply(to, group.beat(now_ms, *beat, &*catalog).map_err(Refusal::from))
