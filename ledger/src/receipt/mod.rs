@@ -135,9 +135,11 @@ pub(crate) mod content_fixture;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code, clippy::unwrap_used))]
 #[doc(hidden)]
+#[path = "../fixture.rs"]
 pub mod fixture;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::unwrap_used)]
+#[path = "../hub_fixture.rs"]
 pub(crate) mod hub_fixture;
 #[cfg(test)]
 mod tests;
